@@ -337,12 +337,17 @@ impl Replica {
             let buckets = sessions.buckets().filter(|_| word == Word::Dump);
             buckets.map(|(due, ids)| (due, ids.collect())).collect()
         };
+        let ensemble = self.ensemble_facts(now.monotonic);
+        if let Some(ensemble) = ensemble.as_ref().filter(|_| word == Word::Mntr) {
+            // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
+            self.note_lag(&ensemble.members);
+        }
         let facts = ReplicaFacts {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),
             local_sessions: self.local_sessions().map_or(0, SessionTracker::len),
             outstanding: self.outstanding.len(),
             has_room: self.log.room() != Room::Out,
-            ensemble: self.ensemble_facts(now.monotonic),
+            ensemble,
             expiries: self.leads().then(|| by_expiry(&self.sessions)),
             local_expiries: self.local_sessions().map(by_expiry),
         };

@@ -207,6 +207,25 @@ fn check_reset(both: &Both) {
     });
 }
 
+/// Learners were sampled by a timer alone: whoever asked just behind an election or a reset found no series for them.
+#[test]
+fn a_leader_has_figures_of_each_learner_that_it_counts() {
+    let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new().observers(1));
+    let leader = member(&ensemble, Mode::Leader);
+    // The timer may come between the two words, but not each time.
+    for _ in 0..10 {
+        let text = ensemble.wait_for("two learners", |ensemble| {
+            tell(ensemble, leader, "srst");
+            Some(tell(ensemble, leader, "mntr")).filter(|text| text.contains("zk_learners\t2\n"))
+        });
+        for family in ["_learner_handler_qp_size", "_learner_handler_qp_time_ms"] {
+            let mut sampled = metrics(&text);
+            sampled.retain(|(name, count)| name.starts_with("cnt_") && name.ends_with(family) && *count != "0");
+            assert_eq!(sampled.len(), 2, "{family}: {sampled:?}");
+        }
+    }
+}
+
 /// A server in a time zone.
 struct Zoned {
     child: Child,

@@ -165,6 +165,13 @@ impl Replica {
         times.for_each(|(summary, ms)| self.metrics.note(summary, ms));
     }
 
+    /// Samples how far each connected learner is behind.
+    pub(in super::super) fn note_lag(&mut self, members: &[MemberFacts]) {
+        for learner in members.iter().filter(|member| member.state != MemberState::Down) {
+            self.metrics.behind(learner.sid, learner.lag_zxids, learner.lag_ms.max(0).unsigned_abs());
+        }
+    }
+
     /// Tells the log who has changed, and how.
     pub(super) fn look_at_members(&mut self, now: Now) {
         let member = self.member_mut();
@@ -186,11 +193,7 @@ impl Replica {
             }
             !is_synced
         });
-        for facts in &facts {
-            if facts.state != MemberState::Down {
-                self.metrics.behind(facts.sid, facts.lag_zxids, facts.lag_ms.max(0).unsigned_abs());
-            }
-        }
+        self.note_lag(&facts);
         synced.into_iter().for_each(|is_snap| self.note_in_flight(is_snap));
         let member = self.member_mut();
         for facts in facts {
