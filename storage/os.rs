@@ -55,7 +55,10 @@ impl OsDisk {
         if !sysfs_knows_queue(path) {
             return Ok(None);
         }
-        match options(open).custom_flags(flags).dma_open(path).await.map_err(plain) {
+        // Write-only, which keeps it off the polled ring. glommio 0.9 polls a disk for good if one polled read of its first file
+        // succeeds, and that of an empty file does on any disk. Then the executor spins during each write, and a disk without queues
+        // for polling may refuse it (EOPNOTSUPP).
+        match options(open).read(false).custom_flags(flags).dma_open(path).await.map_err(plain) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
             Err(error) => Err(error),

@@ -129,6 +129,21 @@ fn every_strategy_keeps_what_it_acknowledged() {
     }
 }
 
+/// Direct writes went to the polled ring whatever the disk. Linux 7.3 refuses an overwrite there unless the disk has queues for
+/// polling, so no segment could be used again. Counted, as other kernels let it pass.
+#[test]
+fn direct_writes_are_not_polled() {
+    let dir = tempfile::tempdir().unwrap();
+    LocalExecutor::default().run(async {
+        for open in [Open::Fresh, Open::Existing] {
+            let file = OsDisk::new().open(&dir.path().join("file"), open, Strategy::Direct).await.unwrap();
+            write_zeros(&file, 0, BLOCK as u64).await.unwrap();
+            file.sync().await.unwrap();
+            assert_eq!(glommio::executor().io_stats().poll_ring.file_writes(), (0, 0));
+        }
+    });
+}
+
 #[test]
 fn strategy_may_change_between_starts() {
     let dir = tempfile::tempdir().unwrap();
