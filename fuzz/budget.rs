@@ -7,7 +7,8 @@ use std::alloc::System;
 
 use cap::Cap;
 
-#[global_allocator]
+// Without cargo-fuzz the server's library sets the allocator, and a program can have only one.
+#[cfg_attr(fuzzing, global_allocator)]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
 /// How much a parser may have allocated at any one time.

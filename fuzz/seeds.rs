@@ -51,13 +51,17 @@ fn main() {
     let exported = br#"{"path":"/a","data":"x","acl":["world:anyone:cdrwa"],"kind":"container"}"#;
     write("fuzz_exported", &[exported.to_vec(), br#"{"path":"","base64":"AP8=","ttl_ms":7}"#.to_vec()]);
     let member = br#"{"serviceEndpoint":{"host":"h","port":1},"status":"ALIVE"}"#;
-    let instance = br#"{"name":"s","id":"i","address":"::1","port":"80","uriSpec":{"parts":[{"value":"port","variable":true}]}}"#;
+    let instance =
+        br#"{"name":"s","id":"i","address":"::1","port":"80","uriSpec":{"parts":[{"value":"port","variable":true}]}}"#;
     write("fuzz_instance", &[member.to_vec(), instance.to_vec()]);
     let srvr = b"Latency min/avg/max: 0/0.7/18\nReceived: 7\nZxid: 0x2000000ca\nMode: leader\nzk_a\t1\n";
     let cons = b" /127.0.0.1:5[1](queued=0,recved=1,sent=0,sid=0x1,lop=PING,est=5,to=4000,maxlat=3)\n";
     write("fuzz_survey", &[srvr.to_vec(), cons.to_vec()]);
     let change = br#"{"path":"/a","user":"u:p","what":{"set":{"data":"x","version":0}}}"#;
-    write("fuzz_page", &[br#"{"path":"/a","after":"b","part":"c","user":"u:p"}"#.to_vec(), change.to_vec(), b"[::1]:80".to_vec()]);
+    write(
+        "fuzz_page",
+        &[br#"{"path":"/a","after":"b","part":"c","user":"u:p"}"#.to_vec(), change.to_vec(), b"[::1]:80".to_vec()],
+    );
     write("fuzz_segment", &[segment(), segment()[BATCHES_AT as usize..].to_vec()]);
     write("fuzz_record", &[records()]);
     write("fuzz_register", &[register()]);
