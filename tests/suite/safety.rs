@@ -27,15 +27,16 @@ const PAUSE: Duration = Duration::from_millis(1_200);
 const SESSION: [&str; 2] = ["--session-timeout", "2000"];
 
 /// Reads and writes the number under a lock of the file system's, which lasts for one look: `read` or `write VALUE`.
+///
+/// Each access appends one line, `OPERATION TOKEN VALUE`, and the last line is the state. A holder that loses its lock is
+/// killed at any point, so rewriting the file could leave it empty.
 const RESOURCE: &str = r#"#!/bin/sh
-exec 9>>"$R.lock"; flock 9
-seen=$(cat "$R.token" 2>/dev/null || echo 0)
-[ "$RINGKEEPER_FENCE" -ge "$seen" ] || exit 9
-echo "$RINGKEEPER_FENCE" > "$R.token"
-case $1 in
-    read) cat "$R" ;;
-    write) echo "$2" > "$R"; echo "$RINGKEEPER_FENCE" >> "$R.writes" ;;
-esac
+exec 9>>"$R"; flock 9
+operation=$1 new=$2
+set -- $(tail -n 1 "$R")
+[ "$RINGKEEPER_FENCE" -ge "$2" ] || exit 9
+echo "$operation $RINGKEEPER_FENCE ${new:-$3}" >&9
+[ "$operation" = write ] || echo "$3"
 "#;
 
 /// Adds one, and takes its time between looking and writing.
@@ -45,7 +46,7 @@ fn resource(directory: &Path) -> PathBuf {
     use std::os::unix::fs::PermissionsExt;
     let path = directory.join("number");
     let script = path.with_extension("sh");
-    fs::write(&path, "0\n").expect("ours");
+    fs::write(&path, "start 0 0\n").expect("ours");
     fs::write(&script, RESOURCE).expect("ours");
     fs::set_permissions(script, fs::Permissions::from_mode(0o700)).expect("ours");
     path
@@ -104,10 +105,9 @@ fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
     let all = all.join(",");
-    let folder = tempfile::tempdir().expect("there is room");
     for words in [&["lock", "/l"][..], &["elect", "/e"]] {
+        let folder = tempfile::tempdir().expect("there is room");
         let number = resource(folder.path());
-        let _ = fs::remove_file(number.with_extension("writes"));
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             for _ in 0..3 {
@@ -122,11 +122,13 @@ fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
             trouble(&mut ensemble, || command(&all, words, &slow, &number).spawn().expect("it runs"));
             is_over.store(true, Ordering::Relaxed);
         });
-        let tokens: Vec<i64> =
-            lines(&number.with_extension("writes")).iter().map(|token| token.parse().expect("a number")).collect();
-        assert!(tokens.is_sorted(), "{words:?}: a lower token wrote after a greater one: {tokens:?}");
-        assert!(tokens.len() > FAULTS, "{words:?}: hardly anybody wrote: {tokens:?}");
-        assert_eq!(lines(&number), [tokens.len().to_string()], "{words:?}: a write is lost");
+        let history = lines(&number);
+        let parse = |word: &str| word.parse::<usize>().expect("a number");
+        let writes = history.iter().filter_map(|line| line.strip_prefix("write ")?.split_once(' '));
+        let (tokens, values): (Vec<_>, Vec<_>) = writes.map(|(token, value)| (parse(token), parse(value))).unzip();
+        assert!(tokens.is_sorted(), "{words:?}: a lower token wrote after a greater one: {history:?}");
+        assert!(tokens.len() > FAULTS, "{words:?}: hardly anybody wrote: {history:?}");
+        assert!(values.into_iter().eq(1..=tokens.len()), "{words:?}: a write is lost: {history:?}");
     }
 }
 
