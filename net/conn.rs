@@ -391,8 +391,11 @@ impl Connection {
                 self.flush().await?;
             }
             rustix::net::shutdown(sys::stream_fd(&self.stream.borrow()), Shutdown::Write).map_err(io::Error::from)?;
-            while self.receive(inbox).await? > 0 {
+            while poll_fn(|cx| self.poll_socket(cx, inbox)).await? > 0 {
                 inbox.skip(inbox.bytes().len());
+                if self.is_flooded.take() {
+                    reactor_turn().await;
+                }
             }
             Ok(())
         };

@@ -2,12 +2,14 @@
 //!
 //! Flow       received -> [`Session::open`] -> plain bytes, and what must be answered;  plain -> [`Session::seal`] -> to be sent.
 //! Invariant  what is to be sent leaves in the order in which it was made, or the peer cannot read it.
+//! Invariant  rustls keeps offsets into received bytes until it reports them used, and panics if a call comes without them.
+//!            So sealing takes the received bytes too, and after an error rustls is only asked for its alert.
 //! Absent     sockets, which `conn` has, and who is trusted, which the settings say that a session is made from.
 
 use std::{fmt, sync::Arc};
 
 use rustls::{
-    ClientConfig, CommonState, Error, ServerConfig,
+    ClientConfig, CommonState, Error, InvalidMessage, ServerConfig,
     client::UnbufferedClientConnection,
     pki_types::{CertificateDer, ServerName},
     server::UnbufferedServerConnection,
@@ -23,11 +25,18 @@ const OVERHEAD_MAX: usize = 64;
 /// Bytes in a record, as rustls cuts them.
 const RECORD_MAX: usize = 16 * 1024;
 
+/// Received for handshake messages that are not complete yet. The longest that rustls takes has 64 KiB.
+pub(crate) const HELD_MAX_BYTES: usize = 128 * 1024;
+
 /// One side of a connection.
 pub struct Session {
     side: Side,
-    /// The peer has said that nothing follows.
+    /// One side has said that nothing follows.
     is_ended: bool,
+    /// Whole records at the front of the received bytes that rustls has read and still refers to.
+    held_bytes: usize,
+    /// The first error in what was received. Every later call returns it.
+    failure: Option<Error>,
 }
 
 enum Side {
@@ -58,7 +67,7 @@ impl Session {
     /// # Errors
     /// When `settings` contradict themselves.
     pub fn server(settings: Arc<ServerConfig>) -> Result<Session, Error> {
-        Ok(Session { side: Side::Server(UnbufferedServerConnection::new(settings)?), is_ended: false })
+        Ok(Session::new(Side::Server(UnbufferedServerConnection::new(settings)?)))
     }
 
     /// Of who has connected to `name`.
@@ -66,7 +75,11 @@ impl Session {
     /// # Errors
     /// When `settings` contradict themselves.
     pub fn client(settings: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Session, Error> {
-        Ok(Session { side: Side::Client(UnbufferedClientConnection::new(settings, name)?), is_ended: false })
+        Ok(Session::new(Side::Client(UnbufferedClientConnection::new(settings, name)?)))
+    }
+
+    fn new(side: Side) -> Session {
+        Session { side, is_ended: false, held_bytes: 0, failure: None }
     }
 
     fn state(&self) -> &CommonState {
@@ -96,24 +109,55 @@ impl Session {
     ) -> (usize, Result<Opened, Error>) {
         let mut used = 0;
         loop {
+            if let Some(error) = &self.failure {
+                return (used, Err(error.clone()));
+            }
             if self.is_ended {
                 return (used, Ok(Opened::End));
             }
+            // One new record at a time, to know how far rustls has read. Of an incomplete one it only checks the header.
+            let record = record_len(&received[used + self.held_bytes..]);
+            self.held_bytes += record.unwrap_or(0);
+            let end = if record.is_some() { used + self.held_bytes } else { received.len() };
+            let (count, opened) = self.process(&mut received[used..end], outgoing, take);
+            used += count;
+            self.held_bytes -= count;
+            match opened {
+                Err(error) => self.fail(error, outgoing),
+                Ok(_) if self.held_bytes > HELD_MAX_BYTES => {
+                    self.fail(InvalidMessage::HandshakePayloadTooLarge.into(), outgoing);
+                }
+                Ok(Opened::End) => self.is_ended = true,
+                Ok(Opened::Nothing) if record.is_some() => {}
+                Ok(opened) => return (used, Ok(opened)),
+            }
+        }
+    }
+
+    /// Steps until rustls has plain bytes, or nothing left to do.
+    fn process(
+        &mut self,
+        received: &mut [u8],
+        outgoing: &mut Vec<u8>,
+        take: &mut dyn FnMut(&[u8]),
+    ) -> (usize, Result<Opened, Error>) {
+        let mut used = 0;
+        loop {
             let (count, step) = self.step(&mut received[used..], outgoing, take);
             used += count;
             match step {
                 Ok(Step::Again) => {}
-                Ok(Step::Opened(opened)) => {
-                    self.is_ended |= opened == Opened::End;
-                    return (used, Ok(opened));
-                }
-                Err(error) => {
-                    // What tells the peer of it.
-                    while let (_, Ok(Step::Again)) = self.step(&mut [], outgoing, take) {}
-                    return (used, Err(error));
-                }
+                Ok(Step::Opened(opened)) => return (used, Ok(opened)),
+                Err(error) => return (used, Err(error)),
             }
         }
+    }
+
+    /// Ends the session, and adds the alert for the peer to `outgoing`.
+    fn fail(&mut self, error: Error, outgoing: &mut Vec<u8>) {
+        // While it has something to send, rustls does not look at what was received.
+        while self.state().wants_write() && self.step(&mut [], outgoing, &mut |_| {}).1.is_ok() {}
+        self.failure = Some(error);
     }
 
     fn step(
@@ -128,28 +172,39 @@ impl Session {
         }
     }
 
-    /// Adds `plain` to `outgoing`, in as many records as it needs.
+    /// Adds `plain` to `outgoing`, in as many records as it needs. `received` is what [`open`](Session::open) has not used.
     ///
     /// # Errors
-    /// When no more can be sent with the keys of this session.
-    pub(crate) fn seal(&mut self, plain: &[u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
+    /// When no more can be sent with the keys of this session, or it has failed or is closed.
+    pub(crate) fn seal(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         let room = plain.len() + (plain.len() / RECORD_MAX + 1) * OVERHEAD_MAX;
-        self.write(outgoing, room, Write::Bytes(plain))
+        self.write(received, outgoing, room, Write::Bytes(plain))
     }
 
-    /// Adds the word that nothing follows.
+    /// Adds the word that nothing follows. Nothing is opened afterwards: no alert could answer a bad record.
     ///
     /// # Errors
     /// As [`seal`](Session::seal).
-    pub(crate) fn seal_end(&mut self, outgoing: &mut Vec<u8>) -> Result<(), Error> {
-        self.write(outgoing, OVERHEAD_MAX, Write::End)
+    pub(crate) fn seal_end(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
+        self.is_ended = true;
+        self.write(received, outgoing, OVERHEAD_MAX, Write::End)
     }
 
-    fn write(&mut self, outgoing: &mut Vec<u8>, room: usize, write: Write<'_>) -> Result<(), Error> {
+    fn write(
+        &mut self,
+        received: &mut [u8],
+        outgoing: &mut Vec<u8>,
+        room: usize,
+        write: Write<'_>,
+    ) -> Result<(), Error> {
+        if let Some(error) = &self.failure {
+            return Err(error.clone());
+        }
+        let held = &mut received[..self.held_bytes];
         loop {
             let written = match &mut self.side {
-                Side::Server(connection) => write_to(connection.process_tls_records(&mut []), outgoing, room, write),
-                Side::Client(connection) => write_to(connection.process_tls_records(&mut []), outgoing, room, write),
+                Side::Server(connection) => write_to(connection.process_tls_records(held), outgoing, room, write),
+                Side::Client(connection) => write_to(connection.process_tls_records(held), outgoing, room, write),
             };
             if written? {
                 return Ok(());
@@ -180,7 +235,8 @@ fn write_to<Data>(
     let UnbufferedStatus { state: Ok(ConnectionState::WriteTraffic(mut traffic)), .. } = status else {
         return match handle(status, outgoing, &mut |_| {}).1? {
             Step::Again => Ok(false),
-            Step::Opened(Opened::End) => Ok(matches!(write, Write::End)),
+            Step::Opened(Opened::End) if matches!(write, Write::End) => Ok(true),
+            Step::Opened(Opened::End) => Err(Error::General("the TLS connection is closed".into())),
             Step::Opened(_) => Err(Error::HandshakeNotComplete),
         };
     };
@@ -266,10 +322,9 @@ fn append<E: Shortage>(
     }
 }
 
-/// Whether `received` begins with a whole record, as far as its header tells.
-pub(crate) fn has_record(received: &[u8]) -> bool {
-    match received {
-        [_, _, _, high, low, rest @ ..] => rest.len() >= usize::from(u16::from_be_bytes([*high, *low])),
-        _ => false,
-    }
+/// The length of the first record of `received`, with its header, if it is there whole.
+pub(crate) fn record_len(received: &[u8]) -> Option<usize> {
+    let header @ [_, _, _, high, low] = received.first_chunk()?;
+    let len = header.len() + usize::from(u16::from_be_bytes([*high, *low]));
+    (len <= received.len()).then_some(len)
 }

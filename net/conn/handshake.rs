@@ -2,7 +2,7 @@
 //!
 //! Flow       received -> a thread beside the executor judges and signs -> its answer is sent -> until both sides are content.
 //! Invariant  nobody on the executor waits for arithmetic, which takes up to a millisecond. Who knocks waits for those before him.
-//! Bound      [`RECEIVED_MAX_BYTES`] for a connection. The time is the caller's to bound.
+//! Bound      [`HELD_MAX_BYTES`] for a connection. The time is the caller's to bound.
 //!
 //! Rejected: the executor's own thread for what blocks. It has files to rename for the log, and lives on the executor's CPU.
 
@@ -17,11 +17,8 @@ use rustix::{
 use super::{Connection, sealed::Sealed};
 use crate::{
     buffer::ReceiveBuffer,
-    tls::{Opened, Session, has_record},
+    tls::{HELD_MAX_BYTES, Opened, Session, record_len},
 };
-
-/// Messages of a handshake that are not understood yet. The longest that rustls takes has 64 KiB.
-const RECEIVED_MAX_BYTES: usize = 128 * 1024;
 
 /// The handshakes of an executor. Their thread begins with the first.
 #[derive(Debug, Default)]
@@ -84,10 +81,10 @@ impl Handshakes {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 let len = received.len() + first.bytes().len();
-                if len > RECEIVED_MAX_BYTES {
+                if len > HELD_MAX_BYTES {
                     return Err(io::Error::other("the handshake does not end"));
                 }
-                if !received.is_empty() || has_record(first.bytes()) {
+                if !received.is_empty() || record_len(first.bytes()).is_some() {
                     break;
                 }
             }

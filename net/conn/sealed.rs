@@ -1,8 +1,8 @@
 //! What stands between a connection and its socket once TLS is spoken.
 //!
 //! Flow       socket -> `inbox` -> opened -> the caller's buffer;  the connection's outbox -> sealed -> `outbox` -> socket.
-//! Bound      one record and what came with it on the way in, [`SEAL_MAX_BYTES`] on the way out. Neither keeps memory while
-//!            nothing is under way.
+//! Bound      one record or handshake message and what came with it on the way in, [`SEAL_MAX_BYTES`] on the way out.
+//!            Neither keeps memory while nothing is under way.
 
 use std::{
     cell::{RefCell, RefMut},
@@ -76,10 +76,10 @@ impl Sealed {
         if outbox.is_empty() && !plain.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let used = plain.slices(&mut slices, SEAL_MAX_BYTES);
-            let mut session = self.session.borrow_mut();
+            let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
             let mut count = 0;
             for slice in &slices[..used] {
-                outbox.append(|outgoing| session.seal(slice, outgoing)).map_err(io::Error::other)?;
+                outbox.append(|outgoing| session.seal(slice, inbox.bytes_mut(), outgoing)).map_err(io::Error::other)?;
                 count += slice.len();
             }
             plain.advance(count);
@@ -89,8 +89,9 @@ impl Sealed {
 
     /// Tells the peer that nothing follows.
     pub(super) fn end(&self) {
+        let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
         // With keys that are used up it learns of the end from the socket.
-        let _ = self.outbox.borrow_mut().append(|outgoing| self.session.borrow_mut().seal_end(outgoing));
+        let _ = self.outbox.borrow_mut().append(|outgoing| session.seal_end(inbox.bytes_mut(), outgoing));
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {

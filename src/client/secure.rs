@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
 use tokio_rustls::TlsConnector;
 
 use crate::tls::verify;
@@ -44,6 +44,16 @@ pub fn connector(host: &str) -> io::Result<Option<(TlsConnector, ServerName<'sta
     settings().map(|settings| Ok((TlsConnector::from(settings), name(host)?))).transpose()
 }
 
+/// What to tell the user, if `error` is one of TLS. With TLS 1.3 a server's refusal arrives after the handshake.
+pub fn explain(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref()? {
+        rustls::Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            "TLS: it requires a client certificate; give one with --tls-key".to_owned()
+        }
+        reason => format!("TLS: {}", verify::explain(reason, "--tls ")),
+    })
+}
+
 /// A connection to a server.
 #[derive(Debug)]
 pub enum Stream {
@@ -64,10 +74,7 @@ impl Stream {
         let mut stream = StreamOwned::new(session, socket);
         while stream.conn.is_handshaking() {
             let done = stream.conn.complete_io(&mut stream.sock);
-            done.map_err(|error| match error.get_ref().and_then(|error| error.downcast_ref()) {
-                Some(reason) => io::Error::other(format!("TLS: {}", verify::explain(reason, "--tls "))),
-                None => error,
-            })?;
+            done.map_err(|error| explain(&error).map_or(error, io::Error::other))?;
         }
         Ok(Stream::Sealed(Box::new(stream)))
     }

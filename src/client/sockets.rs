@@ -26,7 +26,7 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 use super::connect_string::Address;
 use super::core::{Action, Core, State, Wishes};
 use super::handle::Client;
-use super::secure::Stream;
+use super::secure::{self, Stream};
 use super::servers::Servers;
 use super::word::word;
 use crate::balance::Policy;
@@ -226,7 +226,8 @@ impl Driven {
                 return is_sealed;
             }
             Err(error) if is_later(&error) => {}
-            Ok(_) | Err(_) => self.lose(),
+            Err(error) => self.fail(&error),
+            Ok(_) => self.lose(),
         }
         false
     }
@@ -237,14 +238,21 @@ impl Driven {
             match stream.write(unsent) {
                 Ok(count) => drop(unsent.drain(..count)),
                 Err(error) if is_later(&error) => return,
-                Err(_) => return self.lose(),
+                Err(error) => return self.fail(&error),
             }
         }
         if let Err(error) = stream.flush()
             && !is_later(&error)
         {
-            self.lose();
+            self.fail(&error);
         }
+    }
+
+    fn fail(&mut self, error: &io::Error) {
+        if let Some(why) = secure::explain(error) {
+            self.client.complain(why);
+        }
+        self.lose();
     }
 
     fn lose(&mut self) {

@@ -60,6 +60,7 @@ mod snapshots;
 mod starts;
 mod tidy;
 mod tls;
+mod tls_records;
 mod tune;
 mod wiped;
 mod zkcli;

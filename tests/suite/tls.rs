@@ -315,6 +315,19 @@ fn our_commands_come_by_tls() {
     }
 }
 
+/// Our client sends its empty certificate list and its next message in one record, so the refusal leaves a message unread.
+#[test]
+fn both_sides_name_a_missing_certificate() {
+    let authority = authority();
+    let (settings, secure) = settings(&authority);
+    let server = Server::start(&under_test(), settings);
+    let trusted = authority.path("ca.pem").display().to_string();
+    let refused = ringkeeper(&["cli", "--server", &secure.to_string(), "--tls", &trusted, "whoami"], None);
+    let log = server.log();
+    assert!(log.contains("it shows no certificate; ssl.clientAuth=want") && !log.contains("panicked"), "{log}");
+    assert!(!refused.status.success() && refused.stderr.contains("--tls-key"), "{refused:?}");
+}
+
 /// Lines for members that know each other by certificates.
 pub fn member_lines(authority: &Authority) -> Vec<(String, String)> {
     let stores = authority.settings("ssl.quorum.", "server");
