@@ -272,7 +272,7 @@ impl Server {
         fs::write(self.config_path(), text).expect("our own directory is writable");
     }
 
-    /// Waits until it answers `srvr` with what it is.
+    /// Waits until it answers `srvr` with its role. Read-only mode is none: such a member has not joined a leader yet.
     ///
     /// # Errors
     /// It ended, or a generous limit passed; it is killed then.
@@ -284,7 +284,7 @@ impl Server {
             }
             // The original never answers a command that comes while its threads start: ask anew soon.
             let answer = four_letter::ask_bytes(self.address, b"srvr", PROBE_LIMIT);
-            if answer.is_ok_and(|answer| answer.contains("Mode: ")) {
+            if answer.is_ok_and(|answer| answer.contains("Mode: ") && !answer.contains("Mode: read-only")) {
                 return Ok(());
             }
             if Instant::now() > deadline {

@@ -67,9 +67,7 @@ pub fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
 
 fn bring_back(ensemble: &mut Ensemble, alone: usize) {
     (0..ensemble.size()).filter(|index| *index != alone).for_each(|index| ensemble.spawn(index));
-    ensemble.wait_for("a quorum", |ensemble| {
-        (0..ensemble.size()).all(|index| ensemble.mode(index).is_some()).then_some(())
-    });
+    ensemble.wait_until_all_serve();
 }
 
 /// A handshake's outcome in words: the session, or how it was refused.

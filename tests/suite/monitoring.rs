@@ -124,11 +124,11 @@ fn states(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// As agents tell values apart.
+/// As agents tell values apart. Java writes large and small decimals with an exponent: `4.3078488E7`.
 fn kind_of(value: &str) -> &'static str {
     let is_whole = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match value.strip_prefix('-').unwrap_or(value).split_once('.') {
-        Some((whole, rest)) if is_whole(whole) && is_whole(rest) => "decimal",
+        Some((whole, _)) if is_whole(whole) && value.parse::<f64>().is_ok() => "decimal",
         None if is_whole(value.strip_prefix('-').unwrap_or(value)) => "whole",
         _ => "text",
     }
