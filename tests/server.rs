@@ -412,8 +412,14 @@ impl Server {
 }
 
 impl Drop for Server {
+    /// Fails the test if the server has panicked: a test that kills members or expects a refusal would not notice.
     fn drop(&mut self) {
         self.kill();
+        if !thread::panicking() {
+            let log = self.log();
+            let report: Vec<&str> = log.lines().skip_while(|line| !line.contains(" panicked at ")).take(40).collect();
+            assert!(report.is_empty(), "the server panicked:\n{}", report.join("\n"));
+        }
     }
 }
 
