@@ -30,6 +30,9 @@ pub const STORED: Budget = Budget { per_byte: 6, fixed_bytes: 64 << 10 };
 /// Text from the administrator: a line of two bytes may earn a whole sentence.
 pub const TEXT: Budget = Budget { per_byte: 1024, fixed_bytes: 256 << 10 };
 
+/// Two TLS sessions. Two bytes of input write up to 255, which are kept in four growing vectors.
+pub const TLS: Budget = Budget { per_byte: 2048, fixed_bytes: 512 << 10 };
+
 /// Gives `bytes` to `parser`, which aborts when it allocates beyond `budget`.
 pub fn run(budget: Budget, bytes: &[u8], parser: impl FnOnce(&[u8])) {
     let limit = ALLOCATOR.allocated() + budget.per_byte * bytes.len() + budget.fixed_bytes;

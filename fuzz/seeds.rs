@@ -47,6 +47,7 @@ fn main() {
     write("fuzz_key_store", &stores.map(read).collect::<Vec<_>>());
     let revoked = fs::read_dir(home().join("../src/tls/testdata/revoked")).expect("the files are there");
     write("fuzz_revocation", &revoked.map(read).collect::<Vec<_>>());
+    write("fuzz_tls_records", &fuzz_support::tls_records::seeds());
     write("fuzz_jks", &[include_bytes!("../src/tls/testdata/both.jks")[4..].to_vec()]);
     let exported = br#"{"path":"/a","data":"x","acl":["world:anyone:cdrwa"],"kind":"container"}"#;
     write("fuzz_exported", &[exported.to_vec(), br#"{"path":"","base64":"AP8=","ttl_ms":7}"#.to_vec()]);

@@ -46,7 +46,7 @@ enum Side {
 
 /// What came of looking at what was received.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Opened {
+pub enum Opened {
     /// A record of plain bytes.
     Bytes,
     /// Nothing, until more is received.
@@ -90,7 +90,7 @@ impl Session {
     }
 
     /// Whether nothing else can be said yet.
-    pub(crate) fn is_handshaking(&self) -> bool {
+    pub fn is_handshaking(&self) -> bool {
         self.state().is_handshaking()
     }
 
@@ -101,7 +101,10 @@ impl Session {
 
     /// Takes records off the front of `received` until one has plain bytes, which `take` gets. Says how many bytes that were.
     /// What must be answered is added to `outgoing`, in case of an error too.
-    pub(crate) fn open(
+    ///
+    /// # Panics
+    /// If `received` does not begin with the bytes that the last call left unused.
+    pub fn open(
         &mut self,
         received: &mut [u8],
         outgoing: &mut Vec<u8>,
@@ -176,7 +179,7 @@ impl Session {
     ///
     /// # Errors
     /// When no more can be sent with the keys of this session, or it has failed or is closed.
-    pub(crate) fn seal(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
+    pub fn seal(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         let room = plain.len() + (plain.len() / RECORD_MAX + 1) * OVERHEAD_MAX;
         self.write(received, outgoing, room, Write::Bytes(plain))
     }
@@ -185,7 +188,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`seal`](Session::seal).
-    pub(crate) fn seal_end(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
+    pub fn seal_end(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         self.is_ended = true;
         self.write(received, outgoing, OVERHEAD_MAX, Write::End)
     }

@@ -1,0 +1,206 @@
+//! A client's and a server's `net::tls::Session`, with the fuzzer as the network between them.
+//!
+//! Flow       a byte of options, then steps of two bytes: the side (lowest bit) with an action, and its argument.
+//! Invariant  nothing panics; unless bytes were tampered with, no side fails and each reads what the other wrote.
+
+use std::sync::{Arc, LazyLock};
+
+use net::tls::{Opened, Session};
+use ringkeeper::tls::store::{self, Store};
+use ringkeeper::tls::verify::{Clients, Servers};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, Error, ServerConfig};
+
+use crate::null_cipher::{TAG, TLS12, TLS13};
+
+/// Option: TLS 1.3 instead of 1.2.
+const USE_TLS13: u8 = 1;
+/// Option: both sides cut messages into the shortest records that rustls writes.
+const FRAGMENT: u8 = 2;
+
+/// Action: receive everything that is in flight.
+const RECEIVE_ALL: u8 = 0;
+/// Action: receive so many bytes of it.
+const RECEIVE: u8 = 2;
+/// Action: write so many bytes.
+const WRITE: u8 = 4;
+/// Action: send `close_notify`.
+const CLOSE: u8 = 6;
+/// Action: put a record in front of what is in flight. So many bytes of the input are its type and payload.
+const FORGE: u8 = 8;
+/// Action: overwrite the front of what is in flight with so many bytes of the input.
+const OVERWRITE: u8 = 10;
+/// Action: connect again, which resumes the session if it can.
+const RECONNECT: u8 = 12;
+
+const CLIENT: u8 = 0;
+const SERVER: u8 = 1;
+const ROUND_TRIP: [u8; 4] = [CLIENT | RECEIVE_ALL, 0, SERVER | RECEIVE_ALL, 0];
+
+/// Both sides show this certificate and trust it.
+static STORE: LazyLock<Store> =
+    LazyLock::new(|| store::open(include_bytes!("../src/tls/testdata/self.pem"), "").expect("it is PEM"));
+
+/// Plays `bytes` as a script.
+pub fn fuzz_tls_records(bytes: &[u8]) {
+    if let Some((&options, steps)) = bytes.split_first() {
+        play(options, steps);
+    }
+}
+
+/// Scripts that forge one record for either side after each flight of the handshake, and go on.
+pub fn seeds() -> Vec<Vec<u8>> {
+    // Half a KeyUpdate, a whole one, a HelloRequest, a warning, and data.
+    let records: [&[u8]; 5] =
+        [&[22, 24, 0, TAG], &[22, 24, 0, 0, 1, 1, TAG], &[22, 0, 0, 0, 0, TAG], &[21, 1, 90, TAG], &[23, 7, TAG]];
+    let mut seeds = Vec::new();
+    for options in 0..=(USE_TLS13 | FRAGMENT) {
+        for side in [CLIENT, SERVER] {
+            let rest = [side | RECEIVE_ALL, 0, side | WRITE, 9, side | CLOSE, 0, RECONNECT, 0];
+            for flights in 0..4 {
+                let [before, after] = [flights, 3].map(|count| ROUND_TRIP.repeat(count));
+                seeds
+                    .extend(records.map(|record| [&[options], &*before, &forge(side, record), &rest, &after].concat()));
+            }
+        }
+    }
+    seeds
+}
+
+fn forge(side: u8, record: &[u8]) -> Vec<u8> {
+    [&[side | FORGE, u8::try_from(record.len()).expect("it is short")], record].concat()
+}
+
+struct Side {
+    session: Session,
+    /// On its way to this side.
+    in_flight: Vec<u8>,
+    received: Vec<u8>,
+    written: Vec<u8>,
+    read: Vec<u8>,
+    failure: Option<Error>,
+}
+
+impl Side {
+    fn new(session: Session) -> Side {
+        let [in_flight, received, written, read] = Default::default();
+        Side { session, in_flight, received, written, read, failure: None }
+    }
+
+    /// Opens up to the first record with data, as a connection does that writes between two reads.
+    fn receive(&mut self, count: usize, outgoing: &mut Vec<u8>) -> bool {
+        self.received.extend(self.in_flight.drain(..count.min(self.in_flight.len())));
+        let (used, opened) = self.session.open(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
+        self.received.drain(..used);
+        let has_data = opened == Ok(Opened::Bytes);
+        self.failure = opened.err();
+        has_data
+    }
+
+    fn write(&mut self, count: u8, outgoing: &mut Vec<u8>) {
+        let plain: Vec<u8> = (0..count).collect();
+        if self.session.seal(&plain, &mut self.received, outgoing).is_ok() {
+            self.written.extend(plain);
+        }
+    }
+}
+
+fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
+    let (client, server) = configs(options);
+    let connect = || {
+        let name = "localhost".try_into().expect("it is a host name");
+        [Session::client(Arc::clone(&client), name), Session::server(Arc::clone(&server))]
+            .map(|session| Side::new(session.expect("the settings fit")))
+    };
+    let (mut sides, mut is_tampered) = (connect(), false);
+    while let Some(&[action, count]) = steps.split_off(..2) {
+        let [client, server] = &mut sides;
+        let (side, other) = if action & SERVER == 0 { (client, server) } else { (server, client) };
+        let mut forged = || {
+            is_tampered = true;
+            steps.split_off(..usize::from(count)).unwrap_or_default()
+        };
+        match action & 0b1110 {
+            RECEIVE_ALL => while side.receive(usize::MAX, &mut other.in_flight) {},
+            RECEIVE => _ = side.receive(count.into(), &mut other.in_flight),
+            WRITE if !side.session.is_handshaking() => side.write(count, &mut other.in_flight),
+            CLOSE if !side.session.is_handshaking() => {
+                _ = side.session.seal_end(&mut side.received, &mut other.in_flight);
+            }
+            FORGE => {
+                if let [kind, payload @ ..] = forged() {
+                    side.in_flight = [&[*kind, 3, 3, 0, count - 1], payload, &side.in_flight].concat();
+                }
+            }
+            OVERWRITE => side.in_flight.iter_mut().zip(forged()).for_each(|(old, new)| *old = *new),
+            RECONNECT => sides = connect(),
+            _ => {}
+        }
+        if !is_tampered {
+            let [client, server] = &sides;
+            assert_eq!((&client.failure, &server.failure), (&None, &None));
+            assert!(client.written.starts_with(&server.read) && server.written.starts_with(&client.read));
+        }
+    }
+    sides
+}
+
+/// New for each input, so that none resumes the session of another.
+#[expect(deprecated, reason = "the server uses ring too")]
+fn configs(options: u8) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
+    let suite = if options & USE_TLS13 == 0 { (&*TLS12).into() } else { (&*TLS13).into() };
+    let provider = Arc::new(CryptoProvider { cipher_suites: vec![suite], ..ring::default_provider() });
+    let chain = &STORE.trusted;
+    let key = ring::sign::any_supported_type(&STORE.keys[0]).expect("it is P-256");
+    let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key)));
+    let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&[suite.version()])
+        .expect("it has a suite")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Servers::new(chain, &provider, false)))
+        .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&identity));
+    let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&[suite.version()])
+        .expect("it has a suite")
+        .with_client_cert_verifier(Arc::new(Clients::new(chain, &provider, true)))
+        .with_cert_resolver(identity);
+    client.max_fragment_size = (options & FRAGMENT != 0).then_some(32);
+    server.max_fragment_size = client.max_fragment_size;
+    (Arc::new(client), Arc::new(server))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::InvalidMessage;
+
+    use super::*;
+
+    #[test]
+    fn data_arrives_with_every_option() {
+        for options in 0..=(USE_TLS13 | FRAGMENT) {
+            let steps = [&ROUND_TRIP.repeat(3)[..], &[CLIENT | WRITE, 200, SERVER | WRITE, 100], &ROUND_TRIP].concat();
+            assert_eq!(play(options, &steps).map(|side| side.read.len()), [100, 200], "options {options}");
+        }
+    }
+
+    #[test]
+    fn no_seed_panics() {
+        for seed in seeds() {
+            fuzz_tls_records(&seed);
+        }
+    }
+
+    /// rustls bounds the message, but not the headers and padding of the records that it comes in.
+    #[test]
+    fn a_message_in_tiny_records_is_held_only_up_to_a_bound() {
+        let failure_after = |records| {
+            // Forged records go to the front: this header of a 60 KiB message arrives first.
+            let message = [forge(SERVER, &[22, 0, TAG]).repeat(records), forge(SERVER, &[22, 24, 0, 240, 0, TAG])];
+            let [_, server] = play(USE_TLS13, &[ROUND_TRIP.repeat(3), message.concat(), ROUND_TRIP.into()].concat());
+            server.failure
+        };
+        assert_eq!(failure_after(18_000), None);
+        assert_eq!(failure_after(19_000), Some(InvalidMessage::HandshakePayloadTooLarge.into()));
+    }
+}
