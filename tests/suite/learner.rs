@@ -94,6 +94,32 @@ fn searches(ensemble: &Ensemble, index: usize) -> usize {
     ensemble.member(index).log().matches("looking for a leader").count()
 }
 
+/// Creates `/n0`, `/n1` and so on, of a megabyte each. Disks that are busy with them may cost a leader its place. It has no
+/// other reason to hang up.
+fn create_large_nodes(ensemble: &Ensemble, count: usize) {
+    // Searches are counted once per connection: a leader may answer one write and step down before the next is sent.
+    let connect = || {
+        let leader = ensemble.wait_for_agreement();
+        (leader, searches(ensemble, leader), ensemble.session(leader))
+    };
+    let (mut leader, mut searched, mut client) = connect();
+    for number in 0..count {
+        let body = Writer::new().string(&format!("/n{number}")).buffer(Some(&[7; 1_000_000])).open_acl().int(0).done();
+        let mut codes = vec![0];
+        let code = loop {
+            if let Ok(reply) = client.try_call(opcode::CREATE, &body) {
+                break reply.err;
+            }
+            ensemble.wait_for("search by the leader that hung up", |_| {
+                (searches(ensemble, leader) > searched).then_some(())
+            });
+            codes.push(NODE_EXISTS);
+            (leader, searched, client) = connect();
+        };
+        assert!(codes.contains(&code), "/n{number}: {code}");
+    }
+}
+
 /// A leader that stands still in the middle of its state is lost, as any that says nothing: the learner finds the next one.
 #[test]
 fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
@@ -101,27 +127,8 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     let kind_of_all = under_test();
     let kinds = [kind_of_all.clone(), kind_of_all.clone(), kind_of_all.clone(), kind_of_all];
     let mut ensemble = Ensemble::start(&kinds, Settings::new().observers(1).line("snapCount", 20));
-    let mut leader = ensemble.wait_for_agreement();
-    let mut client = ensemble.session(leader);
-    for number in 0..80 {
-        let body = Writer::new().string(&format!("/n{number}")).buffer(Some(&[7; 1_000_000])).open_acl().int(0).done();
-        let (mut codes, searches) = (vec![0], searches(&ensemble, leader));
-        let code = loop {
-            match client.try_call(opcode::CREATE, &body) {
-                Ok(reply) => break reply.err,
-                // Disks that are busy with all of this may cost a leader its place. Else it has no reason to hang up.
-                Err(_) => {
-                    let has_lost = |ensemble: &Ensemble| self::searches(ensemble, leader) > searches;
-                    ensemble
-                        .wait_for("the search of a leader that hung up", |ensemble| has_lost(ensemble).then_some(()));
-                    codes.push(NODE_EXISTS);
-                    leader = ensemble.wait_for_agreement();
-                    client = ensemble.session(leader);
-                }
-            }
-        };
-        assert!(codes.contains(&code), "/n{number}: {code}");
-    }
+    create_large_nodes(&ensemble, 80);
+    let leader = ensemble.wait_for_agreement();
     // With a snapshot on disk, and a log that is not much shorter, the state is sent and not the history.
     let snapshots = ensemble.member(leader).data_dir().join("version-2/ringkeeper/snapshots");
     ensemble.wait_for("a snapshot", |_| {
