@@ -2,7 +2,7 @@
 //!
 //! Flow       `begin_snapshot` -> `snapshot_step` until it says done: sessions, ACL lists, then nodes.
 //! Invariant  each node that existed at the start is emitted once, as it was then, and after its parent: the walk goes by
-//!            slab index and emits unreached ancestors first; whoever changes a node that has not been emitted
+//!            slab index and queues unreached ancestors first; whoever changes a node that has not been emitted
 //!            (`before_change`) queues its old image, ancestors first, and the next step writes the queue.
 //! Bound      the queue holds at most every node once; large data in it is shared, not copied.
 //! Absent     bytes and files: storage has those. Nodes created meanwhile: their slots are marked as emitted.
@@ -22,6 +22,9 @@ use crate::place::Place;
 use crate::stat::StatPersisted;
 use crate::tree::{Tree, write_path};
 use crate::znode::{Data, NodeId, ROOT, Slab};
+
+/// A step ends once it has emitted this much. The caller copies it on the thread that answers requests and heartbeats.
+const STEP_MAX_BYTES: usize = 256 * 1024;
 
 /// One record of a snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +54,17 @@ pub enum SnapshotItem<'a> {
         /// As kept.
         stat: StatPersisted,
     },
+}
+
+impl SnapshotItem<'_> {
+    /// The length of the parts whose size a client chooses.
+    fn payload_bytes(&self) -> usize {
+        match self {
+            SnapshotItem::Session { .. } => 0,
+            SnapshotItem::Acl { list, .. } => list.iter().map(|acl| acl.scheme.len() + acl.id.len()).sum(),
+            SnapshotItem::Node { path, data, .. } => path.len() + data.map_or(0, |data| data.as_slice().len()),
+        }
+    }
 }
 
 /// How far a snapshot has come.
@@ -115,7 +129,7 @@ impl SnapshotRun {
         }
     }
 
-    /// A node is about to change or go.
+    /// Queues a node as it is now, behind its ancestors that have not been emitted.
     pub(crate) fn preserve(&mut self, slab: &Slab, id: NodeId) {
         if id >= self.bound || self.settled.contains(id) {
             return;
@@ -190,7 +204,7 @@ impl Tree {
         head
     }
 
-    /// Emits about `budget` items (a few more where ancestors go first), or skips as many empty slots.
+    /// Emits up to `budget` items, or skips as many empty slots. Stops early after the item that brings it to 256 KiB.
     ///
     /// # Panics
     /// If no snapshot is under way.
@@ -198,7 +212,15 @@ impl Tree {
         let mut run = self.snapshot.take().expect("a snapshot is under way");
         // Only for this step: until the next one the tree may change.
         let mut place = Place::default();
+        let mut emitted_bytes = 0;
         for _ in 0..budget {
+            if emitted_bytes >= STEP_MAX_BYTES {
+                break;
+            }
+            let mut out = |item: SnapshotItem<'_>| {
+                emitted_bytes += item.payload_bytes();
+                out(item);
+            };
             if let Some((id, timeout_ms)) = run.sessions.pop() {
                 out(SnapshotItem::Session { id: SessionId::new(id), timeout_ms });
             } else if run.acl_next < run.acl_bound {
@@ -226,12 +248,12 @@ impl Tree {
     fn visit(&self, run: &mut SnapshotRun, place: &mut Place, out: &mut impl FnMut(SnapshotItem<'_>)) {
         let id = run.cursor;
         run.cursor += 1;
-        if self.slab.get(id).is_none() {
-            return;
-        }
-        for id in run.unsettled_line(&self.slab, id) {
+        let Some(node) = self.slab.get(id).filter(|_| !run.settled.contains(id)) else { return };
+        if id != ROOT && !run.settled.contains(node.parent) {
+            // Its ancestors go first, and may be too many for one step.
+            run.preserve(&self.slab, id);
+        } else {
             run.settled.insert(id);
-            let node = &self.slab[id];
             let path = place.go(&self.slab, id);
             out(SnapshotItem::Node { path, data: node.data(), acl_key: i64::from(node.acl), stat: node.stat() });
         }
@@ -257,4 +279,41 @@ fn emit_image(image: &Image, out: &mut impl FnMut(SnapshotItem<'_>)) {
     });
     let path = &image.lowest_path[..image.path_len];
     out(SnapshotItem::Node { path, data, acl_key: i64::from(image.acl), stat: image.stat });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::format;
+
+    use super::*;
+    use crate::fixture::{Server, create, delete, set};
+
+    /// A step was bounded by nodes alone: with large values it copied 128 MB, and the leader sent no heartbeat meanwhile.
+    #[test]
+    fn a_step_emits_one_large_value_at_most() {
+        let value = "x".repeat(1_000_000);
+        let siblings: Vec<String> = (0..6).map(|number| format!("/n{number}")).collect();
+        let chain: Vec<String> = (1..=6).map(|depth| "/a".repeat(depth)).collect();
+        for (paths, is_changed) in [(&siblings, false), (&siblings, true), (&chain, false)] {
+            let mut server = Server::new();
+            // Slots are reused last first, so the walk meets the bottom of the chain before its ancestors.
+            siblings.iter().for_each(|path| _ = server.ok(&create(path)));
+            siblings.iter().for_each(|path| _ = server.ok(&delete(path, -1)));
+            for path in paths {
+                server.ok(&create(path));
+                server.ok(&set(path, &value, -1));
+            }
+            server.tree.begin_snapshot();
+            if is_changed {
+                paths.iter().for_each(|path| _ = server.ok(&set(path, "", -1)));
+            }
+            let mut counts = Vec::new();
+            while server.tree.is_snapshotting() {
+                let mut count = 0;
+                server.tree.snapshot_step(128, |item| count += item.payload_bytes() / value.len());
+                counts.extend((count > 0).then_some(count));
+            }
+            assert_eq!(counts, [1; 6], "{paths:?}, changed: {is_changed}");
+        }
+    }
 }

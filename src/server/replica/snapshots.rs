@@ -25,7 +25,7 @@ use crate::server::notify::Notify;
 const SLICE_NODES: usize = 128;
 
 /// A snapshot goes past the page cache, and every sync of the log waits for what is in the disk's own cache: so it is
-/// written at 25 MB/s at most, however fast the disk is.
+/// written at 25 MB/s at most, however fast the disk is. A larger value gets one rest: 100 MB/s for values of a megabyte.
 const REST_BYTES: usize = 256 * 1024;
 const REST: Duration = Duration::from_millis(10);
 

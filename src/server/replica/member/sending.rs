@@ -19,7 +19,7 @@ use crate::server::codec::snapshot::Encoder;
 use crate::server::messages::ToLog;
 use crate::server::replica::{Replica, snapshots};
 
-/// Nodes encoded before the piece's length is looked at: each may have a megabyte.
+/// Nodes encoded before the piece's length is looked at.
 const SLICE_NODES: usize = 8;
 
 /// Bytes of a state that are on their way to a learner at once.
