@@ -124,11 +124,11 @@ fn states(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// As agents tell values apart. Java writes large and small decimals with an exponent: `4.3078488E7`.
+/// As agents tell values apart.
 fn kind_of(value: &str) -> &'static str {
     let is_whole = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match value.strip_prefix('-').unwrap_or(value).split_once('.') {
-        Some((whole, _)) if is_whole(whole) && value.parse::<f64>().is_ok() => "decimal",
+        Some((whole, rest)) if is_whole(whole) && is_whole(rest) => "decimal",
         None if is_whole(value.strip_prefix('-').unwrap_or(value)) => "whole",
         _ => "text",
     }
@@ -172,7 +172,9 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
     for (name, value) in original {
         match find(*name) {
             Some(ours) => {
-                assert_eq!(kind_of(ours), kind_of(value), "{mode:?}: {name} is {ours:?}, not as {value:?}");
+                // Java writes large and small decimals with an exponent: `4.3078488E7`.
+                let mantissa = value.split_once('E').map_or(*value, |(mantissa, _)| mantissa);
+                assert_eq!(kind_of(ours), kind_of(mantissa), "{mode:?}: {name} is {ours:?}, not as {value:?}");
                 let is_lived = LIVED.contains(name);
                 assert!(!is_lived || (ours == "0") == (*value == "0"), "{mode:?}: {name} is {ours}, not {value}");
             }
