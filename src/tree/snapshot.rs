@@ -3,7 +3,7 @@
 //! Flow       `begin_snapshot` -> `snapshot_step` until it says done: sessions, ACL lists, then nodes.
 //! Invariant  each node that existed at the start is emitted once, as it was then, and after its parent: the walk goes by
 //!            slab index and queues unreached ancestors first; whoever changes a node that has not been emitted
-//!            (`before_change`) queues its old image, ancestors first, and the next step writes the queue.
+//!            (`before_change`) queues its old image, ancestors first, and the next steps write the queue.
 //! Bound      the queue holds at most every node once; large data in it is shared, not copied.
 //! Absent     bytes and files: storage has those. Nodes created meanwhile: their slots are marked as emitted.
 
