@@ -9,10 +9,19 @@
 //! Called with `server` it *is* the server: what is measured is what was compiled, never a stale binary. `--server`
 //! names another.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, fs, io};
+
+use clap::{Parser, ValueEnum};
+use load::host::{Host, load_average};
+use load::page::page;
+use load::report::{Measurement, Report as LoadReport};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tuning::probe;
 
 use benches::experiments::{
     counts, failover, growth, idle, latency, million, pace, recipes, rejoin, saturate, soak, stall, tls,
@@ -21,12 +30,6 @@ use benches::report::Report;
 use benches::server::Program;
 use benches::trial::Trial;
 use benches::{Setup, echo};
-use clap::{Parser, ValueEnum};
-use ringkeeper::load::host::{Host, load_average};
-use ringkeeper::load::page::page;
-use ringkeeper::load::report::{Measurement, Report as LoadReport};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tuning::probe;
 
 /// Compares Ringkeeper with ZooKeeper, end to end.
 #[derive(Debug, Parser)]

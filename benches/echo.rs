@@ -7,11 +7,11 @@ use std::rc::Rc;
 
 use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::{Connection, Flushed};
-use net::frame::LEN_MAX_DEFAULT;
-use net::jute::{Record, decode};
 use net::listener::{ListenAddress, ListenOptions, Listener};
-use net::record::{ConnectResponse, GetDataResponse, PASSWORD_LEN, ReplyHeader, RequestHeader, Stat};
-use ringkeeper::runtime::run_with_sockets;
+use proto::frame::LEN_MAX_DEFAULT;
+use proto::jute::{Record, decode};
+use proto::record::{ConnectResponse, GetDataResponse, PASSWORD_LEN, ReplyHeader, RequestHeader, Stat};
+use runtime::run_with_sockets;
 
 const SESSION: ConnectResponse<'_> = ConnectResponse {
     protocol_version: 0,

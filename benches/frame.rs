@@ -7,15 +7,15 @@ use std::borrow::Cow;
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput};
+use load::template::{Template, node_path};
+use load::workload::Operation;
 use net::buffer::{Pool, ReplyBuffer};
-use net::frame::{HEADER_LEN, LEN_MAX_DEFAULT, Split, split};
-use net::jute::{Reader, Record};
-use net::opcode::OpCode;
-use net::record::{
+use proto::frame::{HEADER_LEN, LEN_MAX_DEFAULT, Split, split};
+use proto::jute::{Reader, Record};
+use proto::opcode::OpCode;
+use proto::record::{
     CreateResponse, GetDataResponse, ReplyHeader, Request, RequestHeader, SetDataResponse, Stat, WatcherEvent,
 };
-use ringkeeper::load::template::{Template, node_path};
-use ringkeeper::load::workload::Operation;
 
 /// Under it lie the nodes that are asked for.
 const PARENT: &str = "/load";

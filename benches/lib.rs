@@ -4,6 +4,8 @@
 //!            `ringkeeper::load`, and puts what was seen into a `Report`.
 //! Invariant  the load generator is the one that users have: what it measures here, they can measure.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 pub mod echo;
 pub mod experiments;
 pub mod machine;
@@ -54,3 +56,7 @@ impl Setup {
         }
     }
 }
+
+/// The allocator of the server, so that the benchmarks measure what it runs.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -9,6 +9,8 @@
 //!
 //! `cargo bench --bench log_append [-- <directory>]`. Under `cargo test` it runs a few iterations only.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use criterion::Criterion;
 use glommio::timer::sleep;
-use ringkeeper::runtime;
 use storage::{Log, LogOptions, OsDisk, Strategy, Wait};
 
 /// How much of it to do.

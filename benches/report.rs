@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
-use ringkeeper::load::chart::{Chart, decade};
-use ringkeeper::load::report::Measurement;
+use load::chart::{Chart, decade};
+use load::report::Measurement;
 
 use crate::server::Program;
 

@@ -4,19 +4,17 @@
 //! Invariant  both get the same zoo.cfg, a directory on the same disk, and no log lines to write in between.
 //! Absent     the test suite's short ticks and small heaps (`support::server`): they would measure something else.
 
-use std::env;
 use std::fs::{self, File};
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, io, thread};
 
+use client::connect_string::Address;
+use client::core::Wishes;
+use client::sockets;
 use futures_lite::future;
-use ringkeeper::client::connect_string::Address;
-use ringkeeper::client::core::Wishes;
-use ringkeeper::client::sockets;
 use rustix::process::{Pid, Signal, kill_process};
 use support::peers;
 use tempfile::TempDir;

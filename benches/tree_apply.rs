@@ -8,17 +8,18 @@
 //!
 //! The tables are timed by this thread's CPU clock: page faults and the allocator count, other programs do not.
 
-use std::env;
-use std::fmt;
-use std::fs;
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::hint::black_box;
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fmt, fs};
+
+use criterion::Criterion;
+use load::generator::thread_cpu;
+use tree::watch::{Watch, WatcherId};
 
 use benches::machine::Machine;
-use criterion::Criterion;
-use ringkeeper::load::generator::thread_cpu;
-use tree::watch::{Watch, WatcherId};
 
 const DATA: [u8; 100] = [b'x'; 100];
 /// Children per parent in the trees that are measured by size.

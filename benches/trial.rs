@@ -4,15 +4,15 @@ use std::cell::RefCell;
 use std::io;
 use std::time::Duration;
 
-use ringkeeper::load::generator::Progress;
-use ringkeeper::load::outcome::Outcome;
-use ringkeeper::load::report::Measurement;
-use ringkeeper::load::workload::{Mixes, Pace};
+use load::generator::Progress;
+use load::outcome::Outcome;
+use load::plan::Load;
+use load::report::Measurement;
+use load::workload::{Mixes, Pace};
 
 use crate::Setup;
 use crate::report::Report;
 use crate::server::{Program, Server};
-use ringkeeper::load::plan::Load;
 
 /// Nodes of a load, unless an experiment says otherwise.
 const NODES: u32 = 10_000;

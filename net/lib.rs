@@ -8,13 +8,9 @@
 
 pub mod buffer;
 pub mod conn;
-pub mod election;
-pub mod error;
-pub mod frame;
-pub mod jute;
 pub mod listener;
-pub mod opcode;
-pub mod quorum;
-pub mod record;
 mod sys;
 pub mod tls;
+
+#[doc(hidden)]
+pub use proto::{election, error, frame, jute, opcode, quorum, record};

@@ -6,6 +6,8 @@
 //! Absent     Ringkeeper's own codecs: `wire` is a second reading of the protocol, so that an error that the server's
 //!            decoder and encoder share cannot hide here.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 pub mod browser;
 pub mod certificates;
 pub mod client;
@@ -23,5 +25,4 @@ pub mod peers;
 pub mod random;
 pub mod scenario;
 pub mod server;
-pub mod sim;
 pub mod wire;

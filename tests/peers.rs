@@ -136,7 +136,7 @@ pub fn system_python() -> Command {
 /// A program that checks the script of the server's page, in that script's folder.
 pub fn web_tool(name: &str) -> Command {
     let mut command = Command::new(present(directory().join("web/node_modules/.bin").join(name)));
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/server/http/page"));
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/server/admin/page"));
     command
 }
 

@@ -6,15 +6,14 @@
 //! Allocations are counted where the program's allocator has a symbol, which is in builds that were not stripped.
 
 use std::cell::{Cell, OnceCell};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
-use ringkeeper::load::outcome::Outcome;
-use ringkeeper::load::plan::Load;
-use ringkeeper::load::workload::Pace;
+use load::outcome::Outcome;
+use load::plan::Load;
+use load::workload::Pace;
 
 use crate::machine::Machine;
 use crate::server::{Program, Server};

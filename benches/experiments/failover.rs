@@ -4,13 +4,13 @@
 
 use std::io;
 
-use ringkeeper::load::fault::Fault;
-use ringkeeper::load::workload::Pace;
+use load::fault::Fault;
+use load::plan::Load;
+use load::workload::Pace;
 use support::four_letter;
 
 use crate::server::Server;
 use crate::trial::Trial;
-use ringkeeper::load::plan::Load;
 
 /// Who writes.
 const SESSIONS: usize = 6;

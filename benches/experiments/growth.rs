@@ -6,10 +6,10 @@
 use std::io;
 use std::time::Duration;
 
-use ringkeeper::load::workload::Pace;
+use load::plan::Load;
+use load::workload::Pace;
 
 use crate::trial::Trial;
-use ringkeeper::load::plan::Load;
 
 /// Outstanding on each session while sessions grow: the more there are, the more is asked at once.
 const WINDOW: Pace = Pace::Outstanding(1);

@@ -6,12 +6,12 @@
 use std::cell::Cell;
 use std::io;
 
-use ringkeeper::load::workload::Pace;
+use load::plan::Load;
+use load::workload::Pace;
 use tuning::probe;
 
 use crate::report::mebibytes;
 use crate::trial::Trial;
-use ringkeeper::load::plan::Load;
 
 /// One round of one program.
 ///

@@ -2,16 +2,15 @@
 //!
 //! One iteration is one request; at a rate, a Poisson process over 16 sessions, timed from the intended moment of sending.
 
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use ringkeeper::load::workload::Pace;
+use load::plan::Load;
+use load::workload::Pace;
 
 use super::etcd;
 use crate::server::Program;
 use crate::trial::{ALL, Trial};
-use ringkeeper::load::plan::Load;
 
 /// Sessions that share a load.
 const SESSIONS: usize = 16;

@@ -2,16 +2,15 @@
 //!
 //! One iteration is one set; and, of a server alone, one stop by SIGTERM with one restart.
 
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use ringkeeper::load::workload::Pace;
+use load::plan::Load;
+use load::workload::Pace;
 
 use crate::report::mebibytes;
 use crate::server::Server;
 use crate::trial::{ALL, Trial};
-use ringkeeper::load::plan::Load;
 
 /// Sets per second while a snapshot is due.
 const SETS_PER_SECOND: f64 = 5_000.0;

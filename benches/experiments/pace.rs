@@ -8,9 +8,9 @@
 use std::io;
 use std::time::Duration;
 
-use ringkeeper::load::outcome::Outcome;
-use ringkeeper::load::plan::Load;
-use ringkeeper::load::workload::{Operation, Pace};
+use load::outcome::Outcome;
+use load::plan::Load;
+use load::workload::{Operation, Pace};
 use tuning::probe;
 
 use crate::server::Server;

@@ -8,14 +8,14 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringkeeper::client::connect_string::Address;
-use ringkeeper::client::core::Wishes;
-use ringkeeper::client::error::ClientError;
-use ringkeeper::client::handle::Client;
-use ringkeeper::client::sockets;
-use ringkeeper::recipe::lock::{Lock, Mode};
-use ringkeeper::recipe::queue::{PRIORITY, Queue};
-use ringkeeper::recipe::topic::{Retention, Topic};
+use client::connect_string::Address;
+use client::core::Wishes;
+use client::error::ClientError;
+use client::handle::Client;
+use client::sockets;
+use recipe::lock::{Lock, Mode};
+use recipe::queue::{PRIORITY, Queue};
+use recipe::topic::{Retention, Topic};
 use support::peers;
 
 use crate::server::Server;

@@ -4,18 +4,17 @@
 //! One iteration is one return: from the process's start to the first answer to a client of its own, for which it must have
 //! applied what was committed before. The others' clients set nodes all the time, at a quarter of the moderate rate.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use ringkeeper::load::workload::Pace;
+use load::plan::Load;
+use load::workload::Pace;
 
 use super::failover::find;
 use crate::server::LIMIT;
 use crate::trial::Trial;
-use ringkeeper::load::plan::Load;
 
 /// Sessions that feel what happens.
 const FEELERS: usize = 16;

@@ -5,12 +5,12 @@
 use std::io;
 use std::time::Duration;
 
-use ringkeeper::load::outcome::Outcome;
+use load::outcome::Outcome;
+use load::plan::Load;
 
 use super::etcd;
 use crate::server::Program;
 use crate::trial::Trial;
-use ringkeeper::load::plan::Load;
 
 /// One round of one program.
 ///

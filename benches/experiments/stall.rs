@@ -3,20 +3,19 @@
 //! One iteration is one get, due every millisecond whether the last was answered or not. The disturbances: nothing, the names
 //! of a million children, and a change that all watchers are told.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use ringkeeper::load::generator::{Phase, Progress};
-use ringkeeper::load::outcome::Outcome;
-use ringkeeper::load::workload::Pace;
+use load::generator::{Phase, Progress};
+use load::outcome::Outcome;
+use load::plan::Load;
+use load::workload::Pace;
 
 use crate::server::LIMIT;
 use crate::trial::Trial;
-use ringkeeper::load::plan::Load;
 
 /// Gets per second.
 const RATE: f64 = 1_000.0;

@@ -3,21 +3,19 @@
 //!
 //! Clients show certificates. The generator seals and opens as much as the server, on the same CPUs.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
-use ringkeeper::load::generator::{Phase, Progress};
-use ringkeeper::load::plan::Load;
-use ringkeeper::load::workload::Pace;
-use ringkeeper::tls::settings::{ClientAuth, Contents, Rules, client, identities};
-use ringkeeper::tls::store;
+use load::generator::{Phase, Progress};
+use load::plan::Load;
+use load::workload::Pace;
 use support::certificates::{Authority, LOOPBACK};
 use support::four_letter;
+use tls::settings::{ClientAuth, Contents, Rules, client, identities};
+use tls::store;
 
 use crate::report::mebibytes;
 use crate::server::free_ports;

@@ -7,8 +7,9 @@
 
 use std::rc::Rc;
 
+use proto::frame::{self, FrameError, HEADER_LEN, Split};
+
 use super::pool::Pool;
-use crate::frame::{self, FrameError, HEADER_LEN, Split};
 
 /// Part of a block up to which bytes that have to wait are moved out, so that the block can serve others.
 const STOW_FRACTION: usize = 8;

@@ -8,13 +8,11 @@
 use std::{collections::VecDeque, fmt, io::IoSlice, rc::Rc};
 
 use bytes::{Buf, Bytes};
+use proto::frame::HEADER_LEN;
+use proto::jute::{Record, Writer};
+use proto::record::ReplyHeader;
 
 use super::pool::{BLOCK_BYTES, Pool};
-use crate::{
-    frame::HEADER_LEN,
-    jute::{Record, Writer},
-    record::ReplyHeader,
-};
 
 /// A value from this size on is sent from where it lies, a smaller one is copied: a reference costs two more slices in
 /// the system call, and the kernel copies anyway. Measured over loopback, copied against shared, nanoseconds per reply

@@ -6,13 +6,9 @@
 //!
 //! Rejected: the executor's own thread for what blocks. It has files to rename for the log, and lives on the executor's CPU.
 
-use std::{cell::RefCell, io, sync::mpsc, thread};
+use std::io;
 
-use futures_channel::oneshot;
-use rustix::{
-    process::getpid,
-    thread::{sched_getaffinity, sched_setaffinity},
-};
+use runtime::blocking::ThreadPool;
 
 use super::{Connection, sealed::Sealed};
 use crate::{
@@ -21,16 +17,13 @@ use crate::{
 };
 
 /// The handshakes of an executor. Their thread begins with the first.
-#[derive(Debug, Default)]
-pub struct Handshakes {
-    thread: RefCell<Option<mpsc::Sender<Task>>>,
-}
+#[derive(Debug)]
+pub struct Handshakes(ThreadPool);
 
-/// What the thread is given.
-struct Task {
-    session: Session,
-    received: Vec<u8>,
-    answer: oneshot::Sender<Stage>,
+impl Default for Handshakes {
+    fn default() -> Handshakes {
+        Handshakes(ThreadPool::serial("handshakes"))
+    }
 }
 
 /// What it gives back.
@@ -63,7 +56,7 @@ impl Handshakes {
         let plain = loop {
             received.extend_from_slice(first.bytes());
             first.skip(first.bytes().len());
-            let stage = self.stage(session, received).await?;
+            let stage = self.0.run(move || advance(session, received)).await.map_err(io::Error::other)?;
             session = stage.session;
             received = stage.received;
             if !stage.outgoing.is_empty() {
@@ -94,43 +87,12 @@ impl Handshakes {
         assert!(connection.sealed.set(Box::new(sealed)).is_ok(), "a connection has one handshake");
         Ok(())
     }
-
-    async fn stage(&self, session: Session, received: Vec<u8>) -> io::Result<Stage> {
-        let (answer, stage) = oneshot::channel();
-        self.ask(Task { session, received, answer })?;
-        stage.await.map_err(|_| io::Error::other("a handshake has failed by itself"))
-    }
-
-    /// Has the thread do it, or another one if that has ended.
-    fn ask(&self, task: Task) -> io::Result<()> {
-        let mut thread = self.thread.borrow_mut();
-        let task = match &*thread {
-            Some(running) => match running.send(task) {
-                Ok(()) => return Ok(()),
-                Err(mpsc::SendError(task)) => task,
-            },
-            None => task,
-        };
-        let (tasks, waiting) = mpsc::channel();
-        thread::Builder::new().name("handshakes".into()).spawn(move || work(&waiting))?;
-        // The thread waits for it.
-        let _ = tasks.send(task);
-        *thread = Some(tasks);
-        Ok(())
-    }
 }
 
-fn work(waiting: &mpsc::Receiver<Task>) {
-    // The executor may be bound to a CPU, which it is to have for itself. Without the right to leave it the work is done there.
-    let _ = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
-    while let Ok(Task { mut session, mut received, answer }) = waiting.recv() {
-        if answer.is_canceled() {
-            continue;
-        }
-        let (mut outgoing, mut plain) = (Vec::new(), Vec::new());
-        let (used, result) = session.open(&mut received, &mut outgoing, &mut |bytes| plain.extend_from_slice(bytes));
-        received.drain(..used);
-        // Who has given up meanwhile wants nothing more.
-        let _ = answer.send(Stage { session, received, outgoing, plain, result });
-    }
+/// Feeds received bytes to the handshake. Runs on the pool's thread, because signatures take up to a millisecond.
+fn advance(mut session: Session, mut received: Vec<u8>) -> Stage {
+    let (mut outgoing, mut plain) = (Vec::new(), Vec::new());
+    let (used, result) = session.open(&mut received, &mut outgoing, &mut |bytes| plain.extend_from_slice(bytes));
+    received.drain(..used);
+    Stage { session, received, outgoing, plain, result }
 }

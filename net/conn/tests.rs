@@ -8,13 +8,11 @@ use std::{
 
 use bytes::Bytes;
 use glommio::{LocalExecutorBuilder, Placement};
+use proto::frame::LEN_MAX_DEFAULT;
+use proto::record::ReplyHeader;
 
 use super::*;
-use crate::{
-    frame::LEN_MAX_DEFAULT,
-    listener::{ListenAddress, ListenOptions, Listener},
-    record::ReplyHeader,
-};
+use crate::listener::{ListenAddress, ListenOptions, Listener};
 
 /// Runs `server` with one accepted connection whose other end `client` has on a thread of its own.
 fn with_peer<C, R, S, F>(client: C, server: S) -> R
@@ -105,9 +103,9 @@ fn a_slow_reader_gets_everything_in_order() {
         flushing.await;
         assert_eq!((connection.pending_bytes(), connection.try_flush().unwrap()), (0, Flushed::All));
     });
-    let mut inbox = crate::jute::Reader::new(&answers);
+    let mut inbox = proto::jute::Reader::new(&answers);
     for nr in 0..VALUES {
-        let mut frame = crate::jute::Reader::new(inbox.buffer().unwrap().unwrap());
+        let mut frame = proto::jute::Reader::new(inbox.buffer().unwrap().unwrap());
         assert!(frame.buffer().unwrap().unwrap() == value(nr), "value {nr}");
     }
     assert!(inbox.rest().is_empty());

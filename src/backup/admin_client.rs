@@ -5,18 +5,16 @@
 use std::error::Error;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Empty, Limited};
+use client::secure;
+use http_client::{Connection, read_body};
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use output::cause::with_cause;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use super::secure;
-use crate::cause::with_cause;
+use tokio_rustls::TlsConnector;
 
 const ANSWER_MAX: usize = 256 << 20;
 /// How long a server may say nothing at all.
@@ -30,7 +28,7 @@ pub struct Operators {
     address: String,
     /// Who asks.
     proof: Option<HeaderValue>,
-    sender: Option<SendRequest<Empty<Bytes>>>,
+    sender: Option<Connection>,
 }
 
 impl Operators {
@@ -60,18 +58,20 @@ impl Operators {
         &self.address
     }
 
-    async fn connect(&self) -> Result<SendRequest<Empty<Bytes>>, String> {
+    async fn connect(&self) -> Result<Connection, String> {
         let away = |error: &(dyn Error + 'static)| format!("{}: {}", self.address, with_cause(error));
         let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await.map_err(|late| away(&late))?;
         let stream = stream.map_err(|error| away(&error))?;
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
-        let connector = secure::connector(host.trim_matches(['[', ']'])).map_err(|error| away(&error))?;
-        let Some((connector, name)) = connector else {
-            return speak(stream).await.map_err(|error| away(&error));
-        };
-        let sealed = timeout(CONNECT_TIMEOUT, connector.connect(name, stream)).await;
+        let Some(settings) = secure::settings() else { return self.open(stream).await };
+        let name = secure::name(host.trim_matches(['[', ']'])).map_err(|error| away(&error))?;
+        let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
         let sealed = sealed.map_err(|late| away(&late))?.map_err(|error| away(&error))?;
-        speak(sealed).await.map_err(|error| away(&error))
+        self.open(sealed).await
+    }
+
+    async fn open(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Connection, String> {
+        Connection::open(stream).await.map_err(|error| format!("{}: {error}", self.address))
     }
 
     /// What the server answers, as soon as it begins to.
@@ -85,27 +85,14 @@ impl Operators {
             Some(sender) => sender,
             None => self.connect().await?,
         };
-        let away = |error: &(dyn Error + 'static)| with_cause(error);
-        sender.ready().await.map_err(|error| away(&error))?;
         let mut request = Request::get(path).header(HOST, &self.address);
         if let Some(proof) = &self.proof {
             request = request.header(AUTHORIZATION, proof);
         }
-        let request = request.body(Empty::new()).map_err(|error| away(&error))?;
-        let answer = timeout(silence, sender.send_request(request)).await.map_err(|late| away(&late))?;
-        let answer = answer.map_err(|error| away(&error))?;
+        let answer = timeout(silence, sender.send(request, Bytes::new())).await.map_err(|late| late.to_string())??;
         self.sender = Some(sender);
         Ok(answer)
     }
-}
-
-async fn speak(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> hyper::Result<SendRequest<Empty<Bytes>>> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // Whoever waits for an answer hears how it ended.
-    tokio::spawn(async move { drop(connection.await) });
-    Ok(sender)
 }
 
 /// The whole body of an answer.
@@ -113,6 +100,5 @@ async fn speak(
 /// # Errors
 /// It breaks off, or is too long.
 pub async fn whole(answer: Response<Incoming>) -> Result<Bytes, String> {
-    let body = timeout(SILENCE, Limited::new(answer.into_body(), ANSWER_MAX).collect()).await;
-    body.map_err(|late| late.to_string())?.map(|body| body.to_bytes()).map_err(|error| error.to_string())
+    timeout(SILENCE, read_body(answer, ANSWER_MAX)).await.map_err(|late| late.to_string())?
 }

@@ -8,14 +8,14 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _};
 use std::path::{Path, PathBuf};
 
+use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
 use jiff::Timestamp;
 
-use super::damage::Broken;
-use super::manifest::{self, LogRecord, Manifest, ManifestError, Record, SnapshotRecord};
-use super::store;
-use super::timeline::{buffered, logs, read_through, snapshots};
-use crate::server::log::recovery::java_dir::VERSION_DIR;
+use crate::damage::Broken;
+use crate::manifest::{self, LogRecord, Manifest, ManifestError, Record, SnapshotRecord};
+use crate::store;
+use crate::timeline::{buffered, logs, read_through, snapshots};
 
 /// How often a reader starts again because files were pruned under it.
 const RETRIES_MAX: usize = 3;

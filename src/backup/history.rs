@@ -7,13 +7,13 @@
 
 use std::path::Path;
 
+use codec::java_dir::open;
+use codec::java_file::{FileError, read_snapshot};
+use codec::snapshot::Item;
 use tree::txn::TxnOp;
 
-use super::catalog::Listing;
-use super::log_reader::LogReader;
-use crate::server::codec::java_file::{FileError, read_snapshot};
-use crate::server::codec::snapshot::Item;
-use crate::server::log::recovery::java_dir::open;
+use crate::catalog::Listing;
+use crate::log_reader::LogReader;
 
 /// The transaction that created a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,6 +18,7 @@
 //!
 //! A new timeline begins when no server can continue the last one: its log was purged, or it was itself restored.
 
+pub mod admin_client;
 mod catalog;
 mod damage;
 mod history;

@@ -7,16 +7,16 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Take};
 use std::path::Path;
 
+use codec::java_dir::{LOG, VERSION_DIR};
+use codec::java_file::{FileError, LogFile};
+use codec::txn;
 use ids::Zxid;
 use tree::txn::Txn;
 
-use super::catalog::{Listing, Stored};
-use super::damage::Broken;
-use super::manifest::{DAMAGED, LogRecord};
-use super::timeline::buffered;
-use crate::server::codec::java_file::{FileError, LogFile};
-use crate::server::codec::txn;
-use crate::server::log::recovery::java_dir::{LOG, VERSION_DIR};
+use crate::catalog::{Listing, Stored};
+use crate::damage::Broken;
+use crate::manifest::{DAMAGED, LogRecord};
+use crate::timeline::buffered;
 
 /// Checksum and length, before each entry.
 const ENTRY_HEAD_LEN: usize = 12;

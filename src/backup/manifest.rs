@@ -18,7 +18,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use super::private;
+use crate::private;
 
 /// The manifest's name in the backup directory.
 pub(super) const FILE: &str = "manifest";

@@ -12,9 +12,9 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
-use super::catalog::{Catalog, Listing, Stored, read_consistently};
-use super::damage::{Broken, restore_command};
-use super::log_reader::{LogReader, end_of};
+use crate::catalog::{Catalog, Listing, Stored, read_consistently};
+use crate::damage::{Broken, restore_command};
+use crate::log_reader::{LogReader, end_of};
 
 /// A state of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

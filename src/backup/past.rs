@@ -10,21 +10,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, thread};
 
-use net::frame::HEADER_LEN;
-use net::jute::{Record as _, Writer, decode};
-use net::opcode::OpCode;
-use net::record::{ConnectRequest, ConnectResponse, GetAllChildrenNumberResponse, ReplyHeader, Request, RequestHeader};
+use codec::java_dir::Unreadable;
+use codec::reply::{encode_acl, encode_stat};
+use proto::frame::HEADER_LEN;
+use proto::jute::{Record as _, Writer, decode};
+use proto::opcode::OpCode;
+use proto::record::{
+    ConnectRequest, ConnectResponse, GetAllChildrenNumberResponse, ReplyHeader, Request, RequestHeader,
+};
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::owner::OwnerRules;
 use tree::scheme::Schemes;
 use tree::tree::{Tree, TreeOptions};
 
-use super::moment::{FindError, Moment};
-use super::state;
-use crate::random;
-use crate::server::codec::reply::{encode_acl, encode_stat};
-use crate::server::log::recovery::java_dir::Unreadable;
+use crate::moment::{FindError, Moment};
+use crate::state;
 
 /// The scheme by which the secret is presented.
 pub const SCHEME: &str = "past";

@@ -6,9 +6,9 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-use super::catalog::{Listing, file_name};
-use super::repair::check_last_state;
-use super::store::{Store, invalid};
+use crate::catalog::{Listing, file_name};
+use crate::repair::check_last_state;
+use crate::store::{Store, invalid};
 
 /// Returns the files and timelines that were removed.
 pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {

@@ -8,15 +8,15 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use super::catalog::{Listing, file_name};
-use super::damage::Broken;
-use super::history;
-use super::log_reader::{LogReader, end_of, missing};
-use super::manifest::{self, DAMAGED, LogRecord, Record};
-use super::private;
-use super::store::{Store, invalid};
-use super::timeline::{RECEIVING, Timeline, buffered, entries};
-use crate::server::log::recovery::java_dir::VERSION_DIR;
+use codec::java_dir::VERSION_DIR;
+
+use crate::catalog::{Listing, file_name};
+use crate::damage::Broken;
+use crate::log_reader::{LogReader, end_of, missing};
+use crate::manifest::{self, DAMAGED, LogRecord, Record};
+use crate::store::{Store, invalid};
+use crate::timeline::{RECEIVING, Timeline, buffered, entries};
+use crate::{history, private};
 
 /// The end of a backup.
 #[derive(Default)]

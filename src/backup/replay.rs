@@ -5,18 +5,18 @@
 use std::collections::HashSet;
 use std::path::PathBuf;
 
+use codec::java_dir::load;
+use codec::java_file::Noted;
 use ids::{SessionId, Xid, Zxid};
 use tree::effects::Effects;
 use tree::tree::{Tree, TreeOptions};
 use tree::txn::{Txn, TxnOp};
 use tuning::shell::quoted;
 
-use super::catalog::{Listing, Stored};
-use super::damage::Broken;
-use super::log_reader::LogReader;
-use super::manifest::SnapshotRecord;
-use crate::server::codec::java_file::Noted;
-use crate::server::log::recovery::java_dir::load;
+use crate::catalog::{Listing, Stored};
+use crate::damage::Broken;
+use crate::log_reader::LogReader;
+use crate::manifest::SnapshotRecord;
 
 /// Timeout for a session that a fuzzy snapshot lacks: ZooKeeper's default maximum.
 const UNKNOWN_SESSION_TIMEOUT_MS: i32 = 40_000;
@@ -164,8 +164,8 @@ mod tests {
     use tree::stat::StatPersisted;
 
     use super::*;
-    use crate::server::codec::java_file::SnapshotFile;
-    use crate::server::codec::snapshot::Encoder;
+    use codec::java_file::SnapshotFile;
+    use codec::snapshot::Encoder;
 
     #[test]
     fn an_ephemeral_node_of_a_fuzzy_snapshot_gets_a_session_that_can_expire() {

@@ -6,17 +6,17 @@ use std::io;
 use std::io::Write;
 use std::time::Duration;
 
+use client::secure;
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode};
 use ids::Zxid;
+use output::cause::with_cause;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use crate::cause::with_cause;
-use crate::client::operators::{Operators, SILENCE, whole};
-use crate::client::secure;
+use crate::admin_client::{Operators, SILENCE, whole};
 
 /// Timeout while the server writes the requested snapshot.
 const SNAPSHOT_SILENCE: Duration = Duration::from_secs(3600);

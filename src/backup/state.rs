@@ -5,15 +5,15 @@
 
 use std::path::Path;
 
+use codec::java_dir::Found;
 use ids::Zxid;
 use tree::tree::TreeOptions;
 
-use super::catalog::{Catalog, Listing, read_consistently};
-use super::damage::{Broken, restore_command};
-use super::log_reader::end_of;
-use super::moment::{FindError, Moment, locate};
-use super::replay::Replay;
-use crate::server::log::recovery::java_dir::Found;
+use crate::catalog::{Catalog, Listing, read_consistently};
+use crate::damage::{Broken, restore_command};
+use crate::log_reader::end_of;
+use crate::moment::{FindError, Moment, locate};
+use crate::replay::Replay;
 
 /// Builds the tree of a moment. `backups` is a backup directory, or one of its timelines.
 ///

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
+use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
 use jiff::{Timestamp, ToSpan as _};
 use storage::{DirLock, LockError};
 
-use super::catalog::{Catalog, Listing, file_name};
-use super::damage::Broken;
-use super::log_reader::end_of;
-use super::manifest::{self, Manifest, Record, TIMELINE_NAME};
-use super::timeline::{RECEIVING, Timeline};
-use super::{history, private, prune, repair};
-use crate::server::log::recovery::java_dir::VERSION_DIR;
+use crate::catalog::{Catalog, Listing, file_name};
+use crate::damage::Broken;
+use crate::log_reader::end_of;
+use crate::manifest::{self, Manifest, Record, TIMELINE_NAME};
+use crate::timeline::{RECEIVING, Timeline};
+use crate::{history, private, prune, repair};
 
 /// A timeline.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ pub fn timelines(dir: &Path) -> io::Result<Vec<Known>> {
 }
 
 /// Whether `dir` is the directory of one timeline.
-pub(crate) fn is_timeline(dir: &Path) -> bool {
+pub fn is_timeline(dir: &Path) -> bool {
     manifest::begun_ms(&file_name(dir)).is_some() && dir.join(VERSION_DIR).is_dir()
 }
 

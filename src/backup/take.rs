@@ -10,19 +10,19 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant, SystemTime};
 
+use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
 use jiff::Span;
 use tokio::time::sleep;
 use zab::restored::EPOCH_GAP;
 
-use super::damage::Broken;
-use super::moment::before;
-use super::prune::is_full;
-use super::repair::{self, Tip};
-use super::source::{Source, SourceError};
-use super::store::Store;
-use super::timeline::{Entry, Timeline, entries, snapshots};
-use crate::server::log::recovery::java_dir::VERSION_DIR;
+use crate::damage::Broken;
+use crate::moment::before;
+use crate::prune::is_full;
+use crate::repair::{self, Tip};
+use crate::source::{Source, SourceError};
+use crate::store::Store;
+use crate::timeline::{Entry, Timeline, entries, snapshots};
 
 /// How often a server that is behind the backup, and cannot confirm that it is up to date, is asked again.
 const LOOKS_MAX: u32 = 30;

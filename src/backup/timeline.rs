@@ -9,14 +9,14 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use codec::java_dir::{LOG, SNAPSHOT, VERSION_DIR, files, open};
+use codec::java_file::{FileError, HEADER_LEN, LogFile, read_snapshot};
+use codec::txn;
 use ids::Zxid;
 
-use super::log_reader::is_torn_write;
-use super::manifest::LogRecord;
-use super::private::{self, sync_dir};
-use crate::server::codec::java_file::{FileError, HEADER_LEN, LogFile, read_snapshot};
-use crate::server::codec::txn;
-use crate::server::log::recovery::java_dir::{LOG, SNAPSHOT, VERSION_DIR, files, open};
+use crate::log_reader::is_torn_write;
+use crate::manifest::LogRecord;
+use crate::private::{self, sync_dir};
 
 /// The name of a file or timeline until it is complete.
 pub(super) const RECEIVING: &str = "receiving";

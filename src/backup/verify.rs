@@ -9,11 +9,11 @@ use ids::Zxid;
 use tree::tree::TreeOptions;
 use tuning::shell::quoted;
 
-use super::catalog::{Catalog, Listing, read_consistently};
-pub use super::damage::Broken;
-use super::log_reader;
-use super::replay::Replay;
-use super::state::unrecorded;
+use crate::catalog::{Catalog, Listing, read_consistently};
+pub use crate::damage::Broken;
+use crate::log_reader;
+use crate::replay::Replay;
+use crate::state::unrecorded;
 
 /// A range of states that can be restored: a whole timeline, or a part of one between damaged files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

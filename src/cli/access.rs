@@ -1,15 +1,16 @@
 //! Who may do what: access lists, and who we are.
 
-use net::record::{GetAclRequest, GetAclResponse, Request, SetAclRequest, SetAclResponse, WhoAmIResponse};
+use client::znodes::decoded;
+use output::{errln, outln};
+use proto::record::{GetAclRequest, GetAclResponse, Request, SetAclRequest, SetAclResponse, WhoAmIResponse};
 use serde_json::json;
 use tree::acl::letters;
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::Cli;
-use super::show::{acl_text, parse_acl, stat_json, stat_text};
-use super::walk::{Walk, Want};
-use crate::client::znodes::decoded;
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::Cli;
+use crate::show::{acl_text, parse_acl, stat_json, stat_text};
+use crate::walk::{Walk, Want};
 
 pub(super) async fn get_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = &given.words[0];
@@ -17,15 +18,15 @@ pub(super) async fn get_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let response: GetAclResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.problem(error))?;
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
-        println!("{}", json!({ "acl": list, "stat": stat_json(&response.stat) }));
+        outln!("{}", json!({ "acl": list, "stat": stat_json(&response.stat) }));
         return Ok(());
     }
     for acl in &response.acl {
         let (scheme, id) = (acl.id.scheme.as_deref().unwrap_or_default(), acl.id.id.as_deref().unwrap_or_default());
-        println!("'{scheme},'{id}\n: {}", letters(acl.perms));
+        outln!("'{scheme},'{id}\n: {}", letters(acl.perms));
     }
     if given.has("s") {
-        println!("{}", stat_text(&response.stat));
+        outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
@@ -41,7 +42,7 @@ pub(super) async fn set_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
         let reply = cli.ask(&request(&root), shown).await?;
         if given.has("s") {
             let response: SetAclResponse = decoded(&reply.record, shown).map_err(|error| cli.problem(error))?;
-            println!("{}", stat_text(&response.stat));
+            outln!("{}", stat_text(&response.stat));
         }
         return Ok(());
     }
@@ -52,7 +53,7 @@ pub(super) async fn set_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
         let path = if path.is_empty() { "/" } else { &path };
         if let Err(problem) = cli.ask(&request(path), cli.shown(path)).await {
             // The others are to have it all the same.
-            eprintln!("{}", problem.text);
+            errln!("{}", problem.text);
             failed = Some(problem);
         }
     }
@@ -69,7 +70,7 @@ pub(super) fn add_auth(cli: &mut Cli, given: &Given) {
 pub(super) async fn who_am_i(cli: &Cli) -> Result<(), CliError> {
     let reply = cli.read(&Request::WhoAmI, "").await?;
     let response: WhoAmIResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.problem(error))?;
-    println!("Auth scheme: User");
-    response.client_info.iter().for_each(|info| println!("{}: {}", info.auth_scheme, info.user));
+    outln!("Auth scheme: User");
+    response.client_info.iter().for_each(|info| outln!("{}: {}", info.auth_scheme, info.user));
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! What there is to type, and who does it.
 
-use super::failure::CliError;
-use super::options::{Given, Known};
-use super::session::Cli;
-use super::{access, copying, difference, ensemble, listing, moving, nodes, quota, top, transfer, watches};
+use output::outln;
+
+use crate::failure::CliError;
+use crate::options::{Given, Known};
+use crate::session::Cli;
+use crate::{access, copying, difference, ensemble, listing, moving, nodes, quota, top, transfer, watches};
 
 /// A command, as `help` shows it.
 pub struct Command {
@@ -202,7 +204,7 @@ pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
         }
         "printwatches" => {
             match given.words.first() {
-                None => println!("printwatches is {}", if cli.prints_watches { "on" } else { "off" }),
+                None => outln!("printwatches is {}", if cli.prints_watches { "on" } else { "off" }),
                 Some(word) => cli.prints_watches = word == "on",
             }
             Ok(())
@@ -265,13 +267,13 @@ fn find(name: &str) -> Result<&'static Command, CliError> {
 fn help(name: Option<&String>) -> Result<(), CliError> {
     if let Some(name) = name {
         let command = find(name)?;
-        println!("{} {}\n    {}", command.name, command.usage, command.about);
+        outln!("{} {}\n    {}", command.name, command.usage, command.about);
         return Ok(());
     }
     for command in COMMANDS {
-        println!("{:22}{}", command.name, command.about);
+        outln!("{:22}{}", command.name, command.about);
     }
-    println!("\nhelp COMMAND shows what stands behind it.");
+    outln!("\nhelp COMMAND shows what stands behind it.");
     Ok(())
 }
 

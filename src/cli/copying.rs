@@ -1,16 +1,17 @@
 //! Copies and deletes whole subtrees: `cp`, `rm` and `deleteall`.
 
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{CommitError, Life, delete, parent};
 use indicatif::ProgressBar;
+use output::{errln, outln};
 
-use super::failure::CliError;
-use super::options::Given;
-use super::overlap::{Overlap, overlap, relative};
-use super::records::{Record, Written, write};
-use super::session::{Cli, Place};
-use super::walk::{Step, Walk, Want};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{CommitError, Life, delete, parent};
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::overlap::{Overlap, overlap, relative};
+use crate::records::{Record, Written, write};
+use crate::session::{Cli, Place};
+use crate::walk::{Step, Walk, Want};
 
 /// Nodes that are written or deleted together.
 const BATCH: usize = 100;
@@ -71,7 +72,7 @@ impl<'p> Copier<'p> {
 pub(super) async fn cp(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let (from, to) = (cli.place(&given.words[0]).await?, cli.place(&given.words[1]).await?);
     let copied = Box::pin(copy(&from, &to, given.has("r"), given.has("f")));
-    eprintln!("{}", from.while_served(to.while_served(copied)).await?);
+    errln!("{}", from.while_served(to.while_served(copied)).await?);
     Ok(())
 }
 
@@ -109,7 +110,7 @@ async fn copy(from: &Place, to: &Place, is_recursive: bool, force: bool) -> Resu
     }
     let written = copier.finish().await?;
     if ephemerals > 0 {
-        eprintln!("{ephemerals} ephemeral nodes were not copied: they belong to sessions");
+        errln!("{ephemerals} ephemeral nodes were not copied: they belong to sessions");
     }
     Ok(written)
 }
@@ -117,7 +118,7 @@ async fn copy(from: &Place, to: &Place, is_recursive: bool, force: bool) -> Resu
 pub(super) async fn rm(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = &given.words[0];
     if !given.has("r") && !given.has("n") {
-        return super::nodes::delete(cli, given).await;
+        return crate::nodes::delete(cli, given).await;
     }
     if given.has("r") && given.has("v") {
         return Err("-v checks the version of a single node, and cannot be combined with -r".into());
@@ -127,14 +128,14 @@ pub(super) async fn rm(cli: &Cli, given: &Given) -> Result<(), CliError> {
         let mut walk = Walk::new(&cli.client, &path, Want::Names).await.map_err(|error| cli.problem(error))?;
         let mut count = 0;
         while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
-            println!("{}{}", shown.trim_end_matches('/'), visit.path);
+            outln!("{}{}", shown.trim_end_matches('/'), visit.path);
             count += 1;
         }
-        eprintln!("{count} nodes would be deleted");
+        errln!("{count} nodes would be deleted");
         return Ok(());
     }
     let count = delete_all(&cli.own(&path, shown)).await?;
-    eprintln!("{count} nodes deleted");
+    errln!("{count} nodes deleted");
     Ok(())
 }
 

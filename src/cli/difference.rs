@@ -2,12 +2,14 @@
 
 use std::cmp::Ordering;
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::{Cli, Place};
-use super::show::acl_text;
-use super::transfer::order;
-use super::walk::{Visit, Walk, Want};
+use output::outln;
+
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::{Cli, Place};
+use crate::show::acl_text;
+use crate::transfer::order;
+use crate::walk::{Visit, Walk, Want};
 
 /// One side.
 struct Side<'p> {
@@ -61,7 +63,7 @@ async fn print_differences(one: &Place, other: &Place) -> Result<(), CliError> {
             }
         };
         if let Some(line) = line {
-            println!("{line}");
+            outln!("{line}");
             count += 1;
         }
     }

@@ -2,25 +2,26 @@
 
 use std::fs;
 
-use net::record::{GetDataRequest, GetDataResponse, ReconfigRequest, Request};
+use client::znodes::decoded;
+use output::outln;
+use proto::VERSION_TEXT;
+use proto::record::{GetDataRequest, GetDataResponse, ReconfigRequest, Request};
 use tree::tree::CONFIG;
 use zab::config::EnsembleConfig;
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::Cli;
-use super::show::stat_text;
-use crate::client::znodes::decoded;
-use crate::server::serve::words::report::VERSION_TEXT;
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::Cli;
+use crate::show::stat_text;
 
 pub(super) async fn config(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let request = Request::GetData(GetDataRequest { path: CONFIG.into(), watch: given.has("w") });
     let reply = cli.read(&request, CONFIG).await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG).map_err(|error| cli.problem(error))?;
     let text = String::from_utf8_lossy(response.data.unwrap_or_default());
-    println!("{}", if given.has("c") { connect_string(&text) } else { text.into_owned() });
+    outln!("{}", if given.has("c") { connect_string(&text) } else { text.into_owned() });
     if given.has("s") {
-        println!("{}", stat_text(&response.stat));
+        outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
@@ -52,13 +53,13 @@ pub(super) async fn reconfig(cli: &Cli, given: &Given) -> Result<(), CliError> {
     };
     let reply = cli.ask(&Request::Reconfig(request), "").await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.problem(error))?;
-    println!("Committed new configuration:\n{}", String::from_utf8_lossy(response.data.unwrap_or_default()));
+    outln!("Committed new configuration:\n{}", String::from_utf8_lossy(response.data.unwrap_or_default()));
     if given.has("s") {
-        println!("{}", stat_text(&response.stat));
+        outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
 
 pub(super) fn version() {
-    println!("ZooKeeper CLI version: {VERSION_TEXT}");
+    outln!("ZooKeeper CLI version: {VERSION_TEXT}");
 }

@@ -1,9 +1,8 @@
 //! Why a command has failed, in the words that scripts around zkCli look for.
 
+use client::core::Failure;
+use client::error::ClientError;
 use tree::code::Code;
-
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
 
 /// See the head of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]

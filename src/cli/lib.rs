@@ -12,6 +12,7 @@
 //! ```
 
 mod access;
+pub mod command;
 pub mod commands;
 mod copying;
 mod difference;

@@ -1,13 +1,14 @@
 //! Subtrees at a glance: tree, du, find, grep.
 
+use output::outln;
 use regex::bytes::RegexBuilder;
 use tree::owner::{Owner, OwnerRules};
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::Cli;
-use super::show::SCREEN_NAMES;
-use super::walk::{Step, Visit, Walk, Want};
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::Cli;
+use crate::show::SCREEN_NAMES;
+use crate::walk::{Step, Visit, Walk, Want};
 
 /// Of each node's children, what is shown on a screen.
 const SCREEN_CHILDREN: usize = 100;
@@ -51,7 +52,7 @@ pub(super) async fn tree(cli: &Cli, given: &Given) -> Result<(), CliError> {
                 let (depth, stat) = (depth(&visit.path), &visit.stat);
                 let name = if depth == 0 { shown } else { name(&visit.path) };
                 let data = if stat.data_length > 0 { format!("  {} B", stat.data_length) } else { String::new() };
-                println!("{:indent$}{name}{data}{}", "", kind(&visit), indent = depth * 2);
+                outln!("{:indent$}{name}{data}{}", "", kind(&visit), indent = depth * 2);
                 if depth == max {
                     left_out.push(visit.children.len());
                     walk.skip();
@@ -62,7 +63,7 @@ pub(super) async fn tree(cli: &Cli, given: &Given) -> Result<(), CliError> {
             Step::Leave(path) => {
                 let more = left_out.pop().unwrap_or_default();
                 if more > 0 {
-                    println!("{:indent$}… {more} more", "", indent = (depth(&path) + 1) * 2);
+                    outln!("{:indent$}… {more} more", "", indent = (depth(&path) + 1) * 2);
                 }
             }
         }
@@ -76,7 +77,7 @@ pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let mut walk = walk(cli, shown, Want::Stat).await?;
     // Bytes and nodes of each level that is open.
     let mut sums: Vec<(u64, u64)> = Vec::new();
-    println!("{:>14} {:>10}  path", "bytes", "nodes");
+    outln!("{:>14} {:>10}  path", "bytes", "nodes");
     let base = shown.trim_end_matches('/');
     while let Some(step) = walk.next().await.map_err(|error| cli.problem(error))? {
         match step {
@@ -85,7 +86,7 @@ pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
                 let (bytes, nodes) = sums.pop().expect("it was entered");
                 if depth(&path) <= max {
                     let full = format!("{base}{path}");
-                    println!("{bytes:>14} {nodes:>10}  {}", if full.is_empty() { "/" } else { &full });
+                    outln!("{bytes:>14} {nodes:>10}  {}", if full.is_empty() { "/" } else { &full });
                 }
                 if let Some(above) = sums.last_mut() {
                     (above.0, above.1) = (above.0 + bytes, above.1 + nodes);
@@ -138,7 +139,7 @@ pub(super) async fn find(cli: &Cli, given: &Given) -> Result<(), CliError> {
             && (!given.has("e") || kind(&visit).trim() == "ephemeral")
             && (!given.has("empty") || stat.data_length == 0 && stat.num_children == 0);
         if is_wanted {
-            println!("{}", if full.is_empty() { "/" } else { &full });
+            outln!("{}", if full.is_empty() { "/" } else { &full });
         }
     }
     Ok(())
@@ -158,11 +159,11 @@ pub(super) async fn grep(cli: &Cli, given: &Given) -> Result<(), CliError> {
         has_found = true;
         let full = format!("{base}{}", visit.path);
         match std::str::from_utf8(data) {
-            _ if given.has("l") => println!("{full}"),
-            Err(_) => println!("{full}: binary data matches"),
+            _ if given.has("l") => outln!("{full}"),
+            Err(_) => outln!("{full}: binary data matches"),
             Ok(text) => {
                 let lines = text.lines().filter(|line| pattern.is_match(line.as_bytes()));
-                lines.for_each(|line| println!("{full}: {}", short(cli, line)));
+                lines.for_each(|line| outln!("{full}: {}", short(cli, line)));
             }
         }
     }

@@ -7,19 +7,19 @@
 //!            and created again, so those are checked one round trip before the delete.
 //! Bound      memory holds the path and the `Stat` of each node, but not its data.
 
-use net::record::{DeleteRequest, ExistsRequest, ExistsResponse, MultiOp, Request, Stat};
+use client::error::ClientError;
+use client::znodes::{CommitError, Life, decoded, parent};
+use proto::record::{DeleteRequest, ExistsRequest, ExistsResponse, MultiOp, Request, Stat};
 use tree::code::Code;
 
-use super::copying::{Copier, progress};
-use super::failure::CliError;
-use super::options::Given;
-use super::overlap::{Overlap, overlap, relative};
-use super::records::{ATTEMPTS_MAX, Record};
-use super::session::{Cli, Place};
-use super::show::acl_text;
-use super::walk::{Walk, Want};
-use crate::client::error::ClientError;
-use crate::client::znodes::{CommitError, Life, decoded, parent};
+use crate::copying::{Copier, progress};
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::overlap::{Overlap, overlap, relative};
+use crate::records::{ATTEMPTS_MAX, Record};
+use crate::session::{Cli, Place};
+use crate::show::acl_text;
+use crate::walk::{Walk, Want};
 
 /// Nodes that are checked or deleted together.
 const BATCH: usize = 100;

@@ -2,7 +2,11 @@
 
 use std::borrow::Cow;
 
-use net::record::{
+use client::core::Reply;
+use client::znodes::decoded;
+use output::answer::print_item;
+use output::{errln, outln};
+use proto::record::{
     Acl, Create2Response, CreateRequest, CreateResponse, CreateTtlRequest, DeleteRequest, GetAllChildrenNumberRequest,
     GetAllChildrenNumberResponse, GetChildren2Response, GetChildrenRequest, GetDataRequest, GetDataResponse,
     GetEphemeralsRequest, GetEphemeralsResponse, Request, SetDataRequest, SetDataResponse, Stat,
@@ -10,14 +14,11 @@ use net::record::{
 use serde_json::json;
 use tree::code::Code;
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::{Cli, data_json};
-use super::show::{SCREEN_NAMES, base64, dump, from_base64, on_screen, parse_acl, stat_json, stat_text};
-use super::walk::{Walk, Want};
-use crate::answer::print_item;
-use crate::client::core::Reply;
-use crate::client::znodes::decoded;
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::{Cli, data_json};
+use crate::show::{SCREEN_NAMES, base64, dump, from_base64, on_screen, parse_acl, stat_json, stat_text};
+use crate::walk::{Walk, Want};
 
 /// Flags of nodes that vanish when they have not changed for a time.
 const TTL_FLAGS: (i32, i32) = (5, 6);
@@ -36,7 +37,7 @@ impl Cli {
 }
 
 fn show_stat(cli: &Cli, stat: &Stat) {
-    if cli.as_json { println!("{}", stat_json(stat)) } else { println!("{}", stat_text(stat)) }
+    if cli.as_json { outln!("{}", stat_json(stat)) } else { outln!("{}", stat_text(stat)) }
 }
 
 pub(super) async fn create(cli: &Cli, given: &Given) -> Result<(), CliError> {
@@ -66,9 +67,9 @@ pub(super) async fn create(cli: &Cli, given: &Given) -> Result<(), CliError> {
     };
     let made = made.map_err(|error| cli.problem(error))?;
     if cli.as_json {
-        println!("{}", json!({ "created": cli.shown(&made) }))
+        outln!("{}", json!({ "created": cli.shown(&made) }))
     } else {
-        eprintln!("Created {}", cli.shown(&made))
+        errln!("Created {}", cli.shown(&made))
     }
     Ok(())
 }
@@ -82,22 +83,22 @@ pub(super) async fn get(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let response: GetDataResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.problem(error))?;
     if cli.as_json {
         let (key, data) = data_json(response.data);
-        println!("{}", json!({ "path": shown, key: data, "stat": stat_json(&response.stat) }));
+        outln!("{}", json!({ "path": shown, key: data, "stat": stat_json(&response.stat) }));
         return Ok(());
     }
     // What has no data says so.
     let data = response.data.unwrap_or(b"null");
     if given.has("x") {
-        println!("{}", dump(data));
+        outln!("{}", dump(data));
     } else if given.has("b") {
-        println!("{}", base64(data));
+        outln!("{}", base64(data));
     } else if cli.is_terminal {
-        println!("{}", on_screen(data));
+        outln!("{}", on_screen(data));
     } else {
         print_item(data);
     }
     if given.has("s") {
-        println!("{}", stat_text(&response.stat));
+        outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
@@ -145,12 +146,12 @@ pub(super) async fn ls(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let mut names = response.children;
     names.sort_unstable();
     if cli.as_json {
-        println!("{}", json!(names));
+        outln!("{}", json!(names));
         return Ok(());
     }
     show_names(cli, &names);
     if given.has("s") {
-        println!("{}", stat_text(&response.stat));
+        outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
@@ -158,9 +159,9 @@ pub(super) async fn ls(cli: &Cli, given: &Given) -> Result<(), CliError> {
 /// In brackets, as Java shows lists. On a screen the first of them.
 fn show_names(cli: &Cli, names: &[Cow<'_, str>]) {
     let seen = if cli.is_terminal { names.len().min(SCREEN_NAMES) } else { names.len() };
-    println!("[{}]", names[..seen].join(", "));
+    outln!("[{}]", names[..seen].join(", "));
     if seen < names.len() {
-        eprintln!("… {} in all; through a pager they are all shown", names.len());
+        errln!("… {} in all; through a pager they are all shown", names.len());
     }
 }
 
@@ -174,9 +175,9 @@ async fn ls_all(cli: &Cli, shown: &str, watch: bool) -> Result<(), CliError> {
     let mut is_there = false;
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
         if !std::mem::replace(&mut is_there, true) {
-            println!("{shown}");
+            outln!("{shown}");
         }
-        visit.children.iter().for_each(|name| println!("{base}{}/{name}", visit.path));
+        visit.children.iter().for_each(|name| outln!("{base}{}/{name}", visit.path));
     }
     if is_there { Ok(()) } else { Err(CliError::refused(Code::NoNode.to_i32(), shown)) }
 }
@@ -186,7 +187,7 @@ pub(super) async fn all_children_number(cli: &Cli, given: &Given) -> Result<(), 
     let request = Request::GetAllChildrenNumber(GetAllChildrenNumberRequest { path: cli.path(shown)?.into() });
     let reply = cli.read(&request, shown).await?;
     let response: GetAllChildrenNumberResponse = decoded(&reply.record, shown).map_err(|error| cli.problem(error))?;
-    println!("{}", response.total_number);
+    outln!("{}", response.total_number);
     Ok(())
 }
 
@@ -198,7 +199,7 @@ pub(super) async fn ephemerals(cli: &Cli, given: &Given) -> Result<(), CliError>
     let mut names: Vec<Cow<'_, str>> = response.ephemerals.iter().map(|path| cli.shown(path).into()).collect();
     names.sort_unstable();
     if cli.as_json {
-        println!("{}", json!(names))
+        outln!("{}", json!(names))
     } else {
         show_names(cli, &names)
     }
@@ -208,6 +209,6 @@ pub(super) async fn ephemerals(cli: &Cli, given: &Given) -> Result<(), CliError>
 pub(super) async fn sync(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = &given.words[0];
     cli.client.sync(&cli.path(shown)?).await.map_err(|error| cli.problem(error))?;
-    println!("Sync is OK");
+    outln!("Sync is OK");
     Ok(())
 }

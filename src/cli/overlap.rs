@@ -4,10 +4,10 @@
 //! because a restored backup has the same metadata as its original. Two sessions are on one ensemble if they also share a sequence of
 //! zxids. The check creates and changes no node.
 
-use net::record::{CheckVersionRequest, MultiOp, Request, SyncRequest};
+use proto::record::{CheckVersionRequest, MultiOp, Request, SyncRequest};
 
-use super::failure::CliError;
-use super::session::Place;
+use crate::failure::CliError;
+use crate::session::Place;
 
 /// How a target relates to a source on the same ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

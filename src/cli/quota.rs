@@ -1,15 +1,16 @@
 //! Quotas: limits of a subtree, kept where servers look for them.
 
-use net::record::{CreateRequest, Request};
+use client::core::Failure;
+use client::znodes::parent;
+use output::{errln, outln};
+use proto::record::{CreateRequest, Request};
 use tree::code::Code;
 use tree::quota::{LIMITS, QuotaText, ROOT, STATS};
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::Cli;
-use super::walk::{Walk, Want};
-use crate::client::core::Failure;
-use crate::client::znodes::parent;
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::Cli;
+use crate::walk::{Walk, Want};
 
 /// Options, and the limits that they stand for: nodes and bytes, as warnings and for good.
 const KINDS: [&str; 4] = ["n", "b", "N", "B"];
@@ -63,7 +64,7 @@ async fn put(cli: &Cli, path: &str, text: &str) -> Result<(), CliError> {
 
 /// Makes a node that may be there.
 async fn make(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError> {
-    let acl = Some(vec![net::record::Acl::open()]);
+    let acl = Some(vec![proto::record::Acl::open()]);
     let request = CreateRequest { path: Some(path.into()), data: text.map(str::as_bytes), acl, flags: 0 };
     match cli.client.ask(&Request::Create(request)).await {
         Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => Ok(()),
@@ -100,15 +101,15 @@ async fn check_neighbours(cli: &Cli, path: &str, shown: &str) -> Result<(), CliE
 pub(super) async fn list(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = &given.words[0];
     let node = format!("{ROOT}{}", cli.path(shown)?);
-    eprintln!("absolute path is {node}/{LIMITS}");
+    errln!("absolute path is {node}/{LIMITS}");
     for (name, what) in [(LIMITS, "quota"), (STATS, "stat")] {
         let Some(found) = cli.client.get(&format!("{node}/{name}"), false).await.map_err(|error| cli.problem(error))?
         else {
-            eprintln!("quota for {shown} does not exist.");
+            errln!("quota for {shown} does not exist.");
             return Ok(());
         };
         let text = QuotaText::parse(&found.data).unwrap_or_default().to_text();
-        println!("Output {what} for {shown} {text}");
+        outln!("Output {what} for {shown} {text}");
     }
     Ok(())
 }
@@ -118,7 +119,7 @@ pub(super) async fn delete(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let node = format!("{ROOT}{}", cli.path(shown)?);
     let limit_path = format!("{node}/{LIMITS}");
     let Some(found) = cli.client.get(&limit_path, false).await.map_err(|error| cli.problem(error))? else {
-        println!("Quota does not exist for {shown}");
+        outln!("Quota does not exist for {shown}");
         return Ok(());
     };
     if KINDS.iter().any(|kind| given.has(kind)) {

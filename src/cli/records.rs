@@ -4,7 +4,11 @@
 
 use std::fmt;
 
-use net::record::{
+use client::core::Failure;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{Life, decoded, parent};
+use proto::record::{
     Acl, CreateRequest, CreateTtlRequest, GetAclRequest, GetAclResponse, MultiOp, Request, SetAclRequest,
 };
 use serde::de::{Deserializer as _, MapAccess, Visitor};
@@ -12,14 +16,10 @@ use serde_json::{Map, Value, json};
 use tree::code::Code;
 use tree::owner::{Owner, OwnerRules, TTL_MAX_MS};
 
-use super::failure::CliError;
-use super::session::data_json;
-use super::show::{acl_text, from_base64, parse_acl, parse_acl_entry};
-use super::walk::{Visit, owned};
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{Life, decoded, parent};
+use crate::failure::CliError;
+use crate::session::data_json;
+use crate::show::{acl_text, from_base64, parse_acl, parse_acl_entry};
+use crate::walk::{Visit, owned};
 
 /// How often a write is attempted. A server closes the connection on an oversized request, so retries must end.
 pub(super) const ATTEMPTS_MAX: usize = 5;

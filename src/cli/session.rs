@@ -2,16 +2,16 @@
 
 use std::io::{self, IsTerminal};
 
+use client::connect_string::ConnectString;
+use client::core::{State, Wishes};
+use client::error::ClientError;
+use client::handle::Client;
+use client::sockets::{self, Sessions};
 use futures_lite::future;
 use serde_json::{Value, json};
 use tree::code::Code;
 
-use super::failure::CliError;
-use crate::client::connect_string::ConnectString;
-use crate::client::core::{State, Wishes};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::sockets::{self, Sessions};
+use crate::failure::CliError;
 
 /// How long a command waits for an ensemble that does not answer.
 const ANSWER_MS: i64 = 5_000;
@@ -177,6 +177,6 @@ pub fn data_json(data: Option<&[u8]>) -> (&'static str, Value) {
     match data.map(std::str::from_utf8) {
         None => ("data", Value::Null),
         Some(Ok(text)) => ("data", json!(text)),
-        Some(Err(_)) => ("base64", json!(super::show::base64(data.unwrap_or_default()))),
+        Some(Err(_)) => ("base64", json!(crate::show::base64(data.unwrap_or_default()))),
     }
 }

@@ -7,15 +7,16 @@ mod editor;
 
 use std::io::{self, IsTerminal};
 
+use client::handle::Events;
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
+use output::{errln, outln};
 
-use super::commands::execute;
-use super::failure::CliError;
-use super::session::Cli;
-use super::watches::event_text;
-use super::words::words;
-use crate::client::handle::Events;
+use crate::commands::execute;
+use crate::failure::CliError;
+use crate::session::Cli;
+use crate::watches::event_text;
+use crate::words::words;
 use editor::{Editor, Typed};
 
 /// How long a command waits for a server.
@@ -143,20 +144,20 @@ impl Shell {
                 return Next::Line;
             };
             line = before.clone();
-            words = super::words::words(&line);
+            words = crate::words::words(&line);
         }
         self.history.push(line);
         match words[0].as_str() {
             "quit" | "exit" => return Next::End,
             "history" => {
                 let first = self.history.len().saturating_sub(HISTORY + 1);
-                self.history.iter().enumerate().skip(first).for_each(|(at, line)| println!("{at} - {line}"));
+                self.history.iter().enumerate().skip(first).for_each(|(at, line)| outln!("{at} - {line}"));
             }
             _ => self.run(&words).await,
         }
         while let Some(event) = self.events.take() {
             if self.cli.prints_watches {
-                println!("{}", event_text(&self.cli, &event));
+                outln!("{}", event_text(&self.cli, &event));
             }
         }
         Next::Line
@@ -186,16 +187,16 @@ impl Shell {
             self.events = self.cli.client.events();
         }
         // The next prompt comes behind what was said.
-        crate::server::logging::flush();
+        output::logging::flush();
     }
 
     fn fail(&mut self, problem: &CliError) {
         self.code = problem.code;
         if !problem.text.is_empty() {
-            eprintln!("{}", problem.text);
+            errln!("{}", problem.text);
         }
         if let Some(hint) = problem.hint.filter(|_| io::stderr().is_terminal()) {
-            eprintln!("  {hint}");
+            errln!("  {hint}");
         }
     }
 }

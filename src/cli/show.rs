@@ -4,11 +4,10 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use net::record::{Acl, Stat};
+use output::dates::java_date;
+use proto::record::{Acl, Stat};
 use serde_json::{Value, json};
 use tree::acl::{letters, perms};
-
-use crate::dates::java_date;
 
 /// Of a value, what is shown on a screen.
 const SCREEN_BYTES: usize = 8 << 10;

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use client::survey::{ClientFacts, ServerFacts, clients, facts, survey};
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use net::record::{AddWatchRequest, Request};
+use output::answer::is_reader_gone;
+use output::outln;
+use proto::record::{AddWatchRequest, Request};
 use serde_json::json;
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::Cli;
-use crate::answer::is_reader_gone;
-use crate::client::survey::{ClientFacts, ServerFacts, clients, facts, survey};
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::Cli;
 
 /// Between two looks, s.
 const PAUSE_S: i64 = 2;
@@ -71,7 +72,7 @@ pub(super) async fn top(cli: &Cli, given: &Given) -> Result<(), CliError> {
             let rows = paths.into_iter().take(LINES).map(|(path, count)| vec![path.clone(), count.to_string()]);
             screen += &format!("\n\n{}", table(&["path", "changes"], rows.collect()));
         }
-        println!("{}{screen}", if cli.is_terminal { CLEAR } else { "" });
+        outln!("{}{screen}", if cli.is_terminal { CLEAR } else { "" });
         if round + 1 < rounds {
             cli.client.sleep_until(cli.client.now().plus(pause_ms)).await;
         }
@@ -126,7 +127,7 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
     if cli.as_json {
         for client in &all {
             let ClientFacts { address, session, received, queued, timeout_ms, last_op, latency_max_ms } = client;
-            println!(
+            outln!(
                 "{}",
                 json!({ "session": format!("{session:#x}"), "address": address, "received": received, "queued": queued,
                     "timeout_ms": timeout_ms, "last_op": last_op, "latency_max_ms": latency_max_ms })
@@ -134,7 +135,7 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
         }
     } else {
         let head = ["client", "session", "requests", "queued", "longest ms", "last"];
-        println!("{}", table(&head, all.iter().map(client_row).collect()));
+        outln!("{}", table(&head, all.iter().map(client_row).collect()));
     }
     Ok(())
 }

@@ -9,15 +9,16 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::thread;
 
+use client::znodes::{Life, parent};
 use futures_channel::oneshot;
+use output::{errln, outln};
 
-use super::copying::{Copier, progress};
-use super::failure::CliError;
-use super::options::Given;
-use super::records::{Record, Written};
-use super::session::{Cli, Place};
-use super::walk::{Walk, Want};
-use crate::client::znodes::{Life, parent};
+use crate::copying::{Copier, progress};
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::records::{Record, Written};
+use crate::session::{Cli, Place};
+use crate::walk::{Walk, Want};
 
 /// Longest line: a value of the greatest `jute.maxbuffer` that anybody uses, in base64.
 const LINE_MAX: usize = 96 << 20;
@@ -56,7 +57,7 @@ pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
             continue;
         };
         match &mut file {
-            None => println!("{}", record.to_json()),
+            None => outln!("{}", record.to_json()),
             Some((file, _)) => {
                 writeln!(file, "{}", record.to_json()).map_err(|error| format!("cannot write: {error}"))?
             }
@@ -68,7 +69,7 @@ pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
     if let Some((file, _)) = file {
         file.sync_all().map_err(|error| format!("cannot write: {error}"))?;
     }
-    eprintln!("{count} nodes exported, {ephemerals} ephemeral ones left out");
+    errln!("{count} nodes exported, {ephemerals} ephemeral ones left out");
     Ok(())
 }
 
@@ -154,7 +155,7 @@ pub(super) async fn import(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let file = check(name, &to).await.map_err(|error| error.followed_by("Nothing was imported"))?;
     let outcome = "Earlier lines may have been imported. After fixing the cause, run import again";
     let written = write_all(Records::new(name, file), &to, given.has("f")).await;
-    eprintln!("{}", written.map_err(|error| error.followed_by(outcome))?);
+    errln!("{}", written.map_err(|error| error.followed_by(outcome))?);
     Ok(())
 }
 

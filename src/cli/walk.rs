@@ -8,14 +8,13 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::vec::IntoIter;
 
-use net::record::{
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::decoded;
+use proto::record::{
     Acl, ExistsRequest, ExistsResponse, GetAclRequest, GetAclResponse, GetChildrenRequest, GetChildrenResponse,
     GetDataRequest, GetDataResponse, Id, Request, Stat,
 };
-
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::decoded;
 
 /// What is to be known of each node, beside the names of its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

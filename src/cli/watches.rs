@@ -1,15 +1,16 @@
 //! What changes: watches as zkCli has them, and a stream of everything that happens.
 
-use net::record::{AddWatchRequest, RemoveWatchesRequest, Request};
+use client::core::{Event, State};
+use client::watches::Change;
+use output::answer::is_reader_gone;
+use output::dates::java_date;
+use output::{errln, outln};
+use proto::record::{AddWatchRequest, RemoveWatchesRequest, Request};
 use serde_json::json;
 
-use super::failure::CliError;
-use super::options::Given;
-use super::session::Cli;
-use crate::answer::is_reader_gone;
-use crate::client::core::{Event, State};
-use crate::client::watches::Change;
-use crate::dates::java_date;
+use crate::failure::CliError;
+use crate::options::Given;
+use crate::session::Cli;
 
 /// Modes of addWatch, with their numbers on the wire.
 const MODES: [(&str, i32); 2] = [("PERSISTENT", 0), ("PERSISTENT_RECURSIVE", 1)];
@@ -57,7 +58,7 @@ pub(super) async fn follow(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let base = root.trim_end_matches('/');
     while !is_reader_gone() {
         if !matches!(cli.client.state(), State::Connected { .. }) {
-            eprintln!("the connection is lost: what happens until it is back may be missing here");
+            errln!("the connection is lost: what happens until it is back may be missing here");
         }
         let connected = cli.client.connected().await.map_err(|error| cli.problem(error))?;
         // A watch goes with its session.
@@ -81,7 +82,7 @@ fn show_change(cli: &Cli, event: &Event) {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let (now_ms, path) = (i64::try_from(now.as_millis()).unwrap_or_default(), cli.shown(&event.path));
     if cli.as_json {
-        println!("{}", json!({ "time_ms": now_ms, "event": name(event.change), "path": path, "zxid": event.zxid }));
+        outln!("{}", json!({ "time_ms": now_ms, "event": name(event.change), "path": path, "zxid": event.zxid }));
     } else {
         let what = match event.change {
             Change::Created => "created",
@@ -89,6 +90,6 @@ fn show_change(cli: &Cli, event: &Event) {
             Change::Data => "set    ",
             Change::Children => "children",
         };
-        println!("{}  {what}  {path}", java_date(now_ms));
+        outln!("{}  {what}  {path}", java_date(now_ms));
     }
 }

@@ -24,18 +24,18 @@ mod proof;
 use std::collections::VecDeque;
 
 use ids::Millis;
-use net::frame::{self, Split};
-use net::jute::decode;
-use net::record::{
+use proto::frame::{self, Split};
+use proto::jute::decode;
+use proto::record::{
     ConnectRequest, ConnectResponse, ExistsRequest, PASSWORD_LEN, ReplyHeader, Request, WatcherEvent, xid,
 };
+use sasl::gssapi::Introduction;
 use tree::code::Code;
 
-use super::connect_string::Address;
-use super::servers::Servers;
-use super::watches::{Kind, Watches};
 use crate::balance::Policy;
-use crate::sasl::gssapi::Introduction;
+use crate::connect_string::Address;
+use crate::servers::Servers;
+use crate::watches::{Kind, Watches};
 use frames::{Effect, bare, effect_of, framed, introduction, login, number};
 use lease::{Lease, Reach};
 pub use messages::{Action, Event, Failure, Reply, State, Ticket, Wishes};

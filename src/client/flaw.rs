@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use net::record::Request;
+use proto::record::Request;
 
-use super::core::{Failure, Reply};
-use super::znodes::parent;
+use crate::core::{Failure, Reply};
+use crate::znodes::parent;
 
 /// See the head of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,14 +14,14 @@ use std::task::{Poll, Waker};
 
 use futures_lite::future;
 use ids::Millis;
-use net::record::{Acl, Request};
+use proto::record::{Acl, Request};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::connect_string::Address;
-use super::core::{Action, Core, Event, Failure, Reply, State, Ticket, Wishes};
-use super::flaw::Flaw;
-use super::servers::Servers;
+use crate::connect_string::Address;
+use crate::core::{Action, Core, Event, Failure, Reply, State, Ticket, Wishes};
+use crate::flaw::Flaw;
+use crate::servers::Servers;
 
 /// For the last answer.
 const FAREWELL_MS: i64 = 1_000;
@@ -184,19 +184,19 @@ impl Client {
         self.0.acl.borrow().clone()
     }
 
-    pub(crate) fn note_created(&self, path: &str) {
+    pub fn note_created(&self, path: &str) {
         if !self.has_created() {
             self.0.created.get_or_init(|| path.into());
             self.wake();
         }
     }
 
-    pub(crate) fn has_created(&self) -> bool {
+    pub fn has_created(&self) -> bool {
         self.0.created.get().is_some()
     }
 
     /// Waits for the first node that this client creates, not counting parents, and returns its path.
-    pub(crate) async fn until_created(&self) -> Box<str> {
+    pub async fn until_created(&self) -> Box<str> {
         self.wait_until(|inner| inner.created.get().cloned()).await
     }
 

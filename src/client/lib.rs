@@ -9,13 +9,13 @@
 //! `members` changes an ensemble's members, or says what a change would do; `word` and `survey` ask servers without a
 //! session.
 
+pub mod balance;
 pub mod connect_string;
 pub mod core;
 pub mod error;
 pub mod flaw;
 pub mod handle;
 pub mod members;
-pub mod operators;
 pub mod secure;
 pub mod servers;
 pub mod sockets;

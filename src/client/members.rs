@@ -11,18 +11,18 @@ use std::convert::Infallible;
 use std::fmt;
 
 use ids::Sid;
-use net::record::{GetDataResponse, ReconfigRequest, Request};
+use proto::record::{GetDataResponse, ReconfigRequest, Request};
 use tree::code::Code;
 use tree::tree::CONFIG;
 use zab::change::{Change, ChangeError};
 use zab::config::{EnsembleConfig, MemberSpec};
 
-use super::connect_string::Address;
-use super::core::Failure;
-use super::error::ClientError;
-use super::handle::Client;
-use super::word::word;
-use super::znodes::decoded;
+use crate::connect_string::Address;
+use crate::core::Failure;
+use crate::error::ClientError;
+use crate::handle::Client;
+use crate::word::word;
+use crate::znodes::decoded;
 
 /// Any version may be changed.
 const ANY_VERSION: i64 = -1;

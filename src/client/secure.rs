@@ -8,24 +8,26 @@ use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
-use tokio_rustls::TlsConnector;
-
-use crate::tls::verify;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 type Source = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
 
-static SETTINGS: OnceLock<Source> = OnceLock::new();
+/// Describes a TLS error to the user.
+type Describe = fn(&rustls::Error) -> String;
 
-/// From now on servers are reached by TLS, each time by what `settings` gives. Said once, at the start.
-pub fn speak(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) {
-    // Whoever says it again has said the same: the command line has not changed.
-    let _ = SETTINGS.set(Box::new(settings));
+static SETTINGS: OnceLock<(Source, Describe)> = OnceLock::new();
+
+/// Makes all later connections of this process use TLS. Only the first call has an effect.
+///
+/// `settings` is called for each connection, so it can return renewed certificates. `describe` turns a TLS error into the
+/// message for the user, since only the caller knows which options the user can change.
+pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, describe: Describe) {
+    let _ = SETTINGS.set((Box::new(settings), describe));
 }
 
 /// How TLS is spoken, if it is.
 pub fn settings() -> Option<Arc<ClientConfig>> {
-    SETTINGS.get().map(|settings| settings())
+    SETTINGS.get().map(|(settings, _)| settings())
 }
 
 /// The name that a server's certificate has to have.
@@ -36,22 +38,10 @@ pub fn name(host: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.to_owned()).map_err(|_| io::Error::other(format!("{host:?} is no host's name")))
 }
 
-/// The same for tokio: what speaks TLS with a host, if it is spoken.
-///
-/// # Errors
-/// As [`name`].
-pub fn connector(host: &str) -> io::Result<Option<(TlsConnector, ServerName<'static>)>> {
-    settings().map(|settings| Ok((TlsConnector::from(settings), name(host)?))).transpose()
-}
-
 /// What to tell the user, if `error` is one of TLS. With TLS 1.3 a server's refusal arrives after the handshake.
 pub fn explain(error: &io::Error) -> Option<String> {
-    Some(match error.get_ref()?.downcast_ref()? {
-        rustls::Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "TLS: it requires a client certificate; give one with --tls-key".to_owned()
-        }
-        reason => format!("TLS: {}", verify::explain(reason, "--tls ")),
-    })
+    let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
+    Some(format!("TLS: {}", SETTINGS.get().map_or_else(|| error.to_string(), |(_, describe)| describe(error))))
 }
 
 /// A connection to a server.

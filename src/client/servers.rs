@@ -10,8 +10,8 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, RngExt, SeedableRng};
 
-use super::connect_string::Address;
 use crate::balance::{Balancer, Policy};
+use crate::connect_string::Address;
 
 /// Nobody comes back gently here: a server that was tried is as good as the others in the next round.
 const ALWAYS: Millis = Millis::new(0);

@@ -22,16 +22,15 @@ use ids::Millis;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::fd::OwnedFd;
 use rustix::time::{ClockId, Timespec, clock_gettime};
+use sasl::gssapi::{self, Introduction, Service, Source};
 
-use super::connect_string::Address;
-use super::core::{Action, Core, State, Wishes};
-use super::handle::Client;
-use super::secure::{self, Stream};
-use super::servers::Servers;
-use super::word::word;
 use crate::balance::Policy;
-use crate::random;
-use crate::sasl::gssapi::{self, Introduction, Service, Source};
+use crate::connect_string::Address;
+use crate::core::{Action, Core, State, Wishes};
+use crate::handle::Client;
+use crate::secure::{self, Stream};
+use crate::servers::Servers;
+use crate::word::word;
 
 /// What a read asks for at once.
 const READ_BYTES: usize = 64 << 10;

@@ -4,13 +4,12 @@
 //! Absent     what a server may not say (`4lw.commands.whitelist`): all but `srvr` is missing by default.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::thread;
+use std::{io, thread};
 
 use futures_channel::oneshot;
 
-use super::connect_string::Address;
-use super::word::word;
+use crate::connect_string::Address;
+use crate::word::word;
 
 /// What one server says.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use net::record::{Request, SetWatches, SetWatches2, WatcherEvent};
+use proto::record::{Request, SetWatches, SetWatches2, WatcherEvent};
 
 /// Paths of one request that sets watches again, bytes.
 const PIECE_BYTES: usize = 128 << 10;

@@ -4,8 +4,8 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use super::connect_string::Address;
-use super::secure::Stream;
+use crate::connect_string::Address;
+use crate::secure::Stream;
 
 /// How long a server may take for anything.
 const LIMIT: Duration = Duration::from_secs(5);

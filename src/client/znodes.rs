@@ -6,17 +6,17 @@
 
 use std::borrow::Cow;
 
-use net::jute::{Record, decode};
-use net::record::{
+use proto::jute::{Record, decode};
+use proto::record::{
     Acl, Create2Response, CreateRequest, DeleteRequest, ExistsRequest, ExistsResponse, GetChildrenRequest,
     GetChildrenResponse, GetDataRequest, GetDataResponse, MultiOp, MultiRequest, MultiResponse, MultiResult, Request,
     SetDataRequest, SetDataResponse, Stat, SyncRequest,
 };
 use tree::code::Code;
 
-use super::core::{Failure, Reply, State};
-use super::error::ClientError;
-use super::handle::Client;
+use crate::core::{Failure, Reply, State};
+use crate::error::ClientError;
+use crate::handle::Client;
 
 /// How long a node lives. The numbers are the wire's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! Absent     the configuration's text, which the election reads itself when it needs to.
 
 use ids::Sid;
-use net::election as wire;
+use proto::election as wire;
 use zab::config::MemberSpec;
 use zab::origin::{EnsembleId, Holds};
 use zab::switchboard::DialAddress;
@@ -76,7 +76,7 @@ pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use net::frame::HEADER_LEN;
+    use proto::frame::HEADER_LEN;
     use zab::config::EnsembleConfig;
 
     use super::*;

@@ -15,11 +15,10 @@ use ids::{Epoch, Zxid};
 use tree::loader::{Source, TreeLoader};
 use tree::tree::{Tree, TreeOptions};
 
-use super::progress::Watched;
-use crate::random;
-use crate::server::codec::java_file::{FileError, Noted, read_snapshot};
-use crate::server::codec::snappy::Snappy;
-use crate::server::codec::snapshot::Item;
+use crate::java_file::{FileError, Noted, read_snapshot};
+use crate::progress::Watched;
+use crate::snappy::Snappy;
+use crate::snapshot::Item;
 use replay::Replay;
 pub use stopped::{LogDir, read_stopped};
 

@@ -16,11 +16,11 @@ use std::fmt;
 use std::io::{self, Read, Write};
 
 use ids::Zxid;
-use net::error::DecodeError;
-use net::jute::{Reader, Writer};
+use proto::error::DecodeError;
+use proto::jute::{Reader, Writer};
 use simd_adler32::Adler32;
 
-use super::snapshot::{Decoder, Item, SnapshotError};
+use crate::snapshot::{Decoder, Item, SnapshotError};
 
 const SNAPSHOT_MAGIC: &[u8; 4] = b"ZKSN";
 const LOG_MAGIC: &[u8; 4] = b"ZKLG";

@@ -5,8 +5,10 @@
 //!            never a panic. Encoding cannot fail.
 
 pub mod election;
+pub mod java_dir;
 pub mod java_file;
 pub mod members;
+pub(crate) mod progress;
 pub mod quorum;
 pub mod reply;
 pub mod request;
@@ -14,7 +16,5 @@ pub mod snappy;
 pub mod snapshot;
 pub mod txn;
 
-#[cfg(test)]
-mod replay;
-#[cfg(test)]
-pub(crate) mod testdata;
+#[cfg(any(test, feature = "testdata"))]
+pub mod testdata;

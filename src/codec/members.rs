@@ -3,7 +3,7 @@
 use tree::txn::TxnOp;
 use zab::config::EnsembleConfig;
 
-use super::txn;
+use crate::txn;
 
 /// Where a transaction's type stands in its entry, behind session, cxid, zxid and time.
 const TYPE_AT: usize = 28;
@@ -24,7 +24,7 @@ pub fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::codec::testdata;
+    use crate::testdata;
 
     #[test]
     fn the_captured_reconfiguration_carries_its_members_and_nothing_else_does() {

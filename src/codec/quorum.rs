@@ -10,9 +10,9 @@ use std::fmt;
 
 use bytes::Bytes;
 use ids::{Epoch, SessionId, Sid, Xid, Zxid};
-use net::error::DecodeError;
-use net::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, RequestData};
-use net::quorum::{RawPacket, encode_head, encode_tail, kind};
+use proto::error::DecodeError;
+use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, RequestData};
+use proto::quorum::{RawPacket, encode_head, encode_tail, kind};
 use tree::acl::Identity;
 use zab::message::{Hello, Packet};
 use zab::origin::{EnsembleId, Origin};
@@ -494,8 +494,8 @@ fn put_sid(sid: Sid, data: &mut Vec<u8>) {
 /// # Panics
 /// When it is not, which is a bug.
 pub fn fuzz_peer_packet(bytes: &[u8]) {
-    let limits = net::quorum::Limits::from_settings(bytes.len(), None);
-    let Ok(Some((raw, _))) = net::quorum::Decoder::new(limits).decode(bytes) else { return };
+    let limits = proto::quorum::Limits::from_settings(bytes.len(), None);
+    let Ok(Some((raw, _))) = proto::quorum::Decoder::new(limits).decode(bytes) else { return };
     for direction in [Direction::FromLearner, Direction::FromLeader] {
         let Ok(packet) = from_raw(raw.clone(), direction) else { continue };
         let mut again = Vec::new();
@@ -504,8 +504,8 @@ pub fn fuzz_peer_packet(bytes: &[u8]) {
             again.extend_from_slice(&payload);
             again.extend_from_slice(&tail);
         }
-        let limits = net::quorum::Limits::from_settings(again.len(), None);
-        let decoded = net::quorum::Decoder::new(limits).decode(&again).expect("our own packet");
+        let limits = proto::quorum::Limits::from_settings(again.len(), None);
+        let decoded = proto::quorum::Decoder::new(limits).decode(&again).expect("our own packet");
         let (raw, len) = decoded.expect("a whole one");
         assert_eq!((from_raw(raw, direction), len), (Ok(packet), again.len()));
     }

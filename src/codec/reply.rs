@@ -1,7 +1,7 @@
 //! Tree types as parts of replies. The tree has its own `Stat` and `Acl`, because it must not know the wire.
 
-use net::jute::{Record, Writer};
-use net::record as wire;
+use proto::jute::{Record, Writer};
+use proto::record as wire;
 use tree::acl::Acl;
 use tree::stat::Stat;
 

@@ -6,10 +6,10 @@
 
 use std::borrow::Cow;
 
-use net::error::DecodeError;
-use net::jute::{Record, decode};
-use net::record as wire;
-use net::record::{CreateRequest, CreateTtlRequest, MultiOp, MultiRequest};
+use proto::error::DecodeError;
+use proto::jute::{Record, decode};
+use proto::record as wire;
+use proto::record::{CreateRequest, CreateTtlRequest, MultiOp, MultiRequest};
 use tree::acl::AclEntry;
 use tree::code::Code;
 use tree::request::{Create, CreateKind, Request};

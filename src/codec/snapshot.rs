@@ -17,13 +17,13 @@ use std::borrow::Cow;
 use std::fmt;
 
 use ids::SessionId;
-use net::error::DecodeError;
-use net::jute::{Reader, Writer};
+use proto::error::DecodeError;
+use proto::jute::{Reader, Writer};
 use tree::acl::AclList;
 use tree::stat::StatPersisted;
 
-use super::reply::encode_acl;
-use super::txn::decode_acl;
+use crate::reply::encode_acl;
+use crate::txn::decode_acl;
 
 /// Stands for [`AclList::open`] without an entry in the table: the built-in nodes, and ZooKeeper's null list.
 pub const ACL_KEY_OPEN: i64 = -1;

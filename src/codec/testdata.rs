@@ -1,6 +1,6 @@
 //! Captured bytes: what ZooKeeper 3.8.0 and 3.9.3 wrote to disk and to an observer, as one line of hex each.
 
-use net::jute::Reader;
+use proto::jute::Reader;
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits = hex.trim().as_bytes();
@@ -10,12 +10,12 @@ fn bytes(hex: &str) -> Vec<u8> {
 /// Packets of the quorum port, by name: `net` has them.
 macro_rules! packets {
     ($($file:literal),* $(,)?) => {
-        [$(($file, bytes(include_str!(concat!("../../../net/testdata/", $file, ".hex"))))),*]
+        [$(($file, bytes(include_str!(concat!("../../net/proto/testdata/", $file, ".hex"))))),*]
     };
 }
 
 /// What a leader of ZooKeeper's sent to a learner.
-pub(crate) fn from_leader() -> Vec<(&'static str, Vec<u8>)> {
+pub fn from_leader() -> Vec<(&'static str, Vec<u8>)> {
     packets![
         "q02_LEADERINFO",
         "q04_SNAP_header",
@@ -36,7 +36,7 @@ pub(crate) fn from_leader() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// What learners sent to a leader: ZooKeeper's, or a script that ZooKeeper took for one.
-pub(crate) fn from_learner() -> Vec<(&'static str, Vec<u8>)> {
+pub fn from_learner() -> Vec<(&'static str, Vec<u8>)> {
     packets![
         "q01_OBSERVERINFO",
         "q03_ACKEPOCH",
@@ -66,7 +66,7 @@ macro_rules! captured {
 /// The entries of sixteen transactions in order, zxid 0x100000001 to 0x100000010: createSession, create, ephemeral,
 /// sequential, container, TTL, null data with a non-ASCII name, setData, create2, setACL, delete, error, multi, failed
 /// multi, createSession, closeSession.
-pub(crate) fn entries() -> Vec<Vec<u8>> {
+pub fn entries() -> Vec<Vec<u8>> {
     let packets = captured![
         "i_INFORM_00000001_createSession",
         "i_INFORM_00000002_create",
@@ -89,8 +89,8 @@ pub(crate) fn entries() -> Vec<Vec<u8>> {
 }
 
 /// The failed multi among them, sent again by a leader: every operation has type -1 and its old body.
-pub(crate) fn failed_multi_again() -> Vec<u8> {
-    packet_data(include_str!("../../../net/testdata/q12_PROPOSAL_failed_multi_from_committedLog.hex"))
+pub fn failed_multi_again() -> Vec<u8> {
+    packet_data(include_str!("../../net/proto/testdata/q12_PROPOSAL_failed_multi_from_committedLog.hex"))
 }
 
 /// A QuorumPacket's data: type i32, zxid i64, data buffer, authinfo vector.
@@ -103,12 +103,12 @@ fn packet_data(hex: &str) -> Vec<u8> {
 }
 
 /// A log file.
-pub(crate) fn log_files() -> [Vec<u8>; 1] {
+pub fn log_files() -> [Vec<u8>; 1] {
     captured!["d01_txnlog_380_log.100000001"].map(bytes)
 }
 
 /// The entries of a log file: header of 16 bytes, then checksum i64, length i32, entry, 'B'.
-pub(crate) fn log_entries() -> Vec<Vec<u8>> {
+pub fn log_entries() -> Vec<Vec<u8>> {
     let [file] = log_files();
     let mut reader = Reader::new(&file[16..]);
     let mut entries = Vec::new();
@@ -122,12 +122,12 @@ pub(crate) fn log_entries() -> Vec<Vec<u8>> {
 
 /// Snapshot files of the tree after those transactions, written by 3.8.0 and 3.9.3. The body begins behind a header of
 /// 16 bytes.
-pub(crate) fn snapshots() -> [Vec<u8>; 2] {
+pub fn snapshots() -> [Vec<u8>; 2] {
     captured!["d02_snapshot_380", "d03_snapshot_393"].map(bytes)
 }
 
 /// The stream that an empty leader sends, with its end mark.
-pub(crate) fn empty_stream() -> Vec<u8> {
+pub fn empty_stream() -> Vec<u8> {
     let [stream] = captured!["q05_SNAP_stream_empty_tree"];
     bytes(stream)
 }

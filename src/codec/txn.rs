@@ -15,15 +15,15 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
-use net::error::DecodeError;
-use net::jute::{Reader, Record, Writer};
-use net::opcode::OpCode;
-use net::record as wire;
+use proto::error::DecodeError;
+use proto::jute::{Reader, Record, Writer};
+use proto::opcode::OpCode;
+use proto::record as wire;
 use tree::acl::{Acl, AclList};
 use tree::request::CreateKind;
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp, data_for_txn};
 
-use super::reply::encode_acl;
+use crate::reply::encode_acl;
 
 /// How the digest is computed (DigestCalculator). Digests of another version mean nothing to us.
 const DIGEST_VERSION: i32 = 2;

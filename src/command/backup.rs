@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use backup::moment::before;
+use backup::source::{Source, SourceError};
+use backup::store::{Store, is_timeline};
+use backup::take::{Round, TakeError, Taker};
 use clap::Args;
+use cli::command::credentials::{AuthFileParser, AuthParser};
+use cli::command::exit::Exit;
 use jiff::Span;
+use output::{errln, outln};
 use storage::LockError;
 use tokio::time::sleep;
-
-use super::credentials::{AuthFileParser, AuthParser};
-use super::exit::Exit;
-use crate::backup::moment::before;
-use crate::backup::source::{Source, SourceError};
-use crate::backup::store::{Store, is_timeline};
-use crate::backup::take::{Round, TakeError, Taker};
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("error: {error}");
+            errln!("error: {error}");
             return Exit::Unexpected.into();
         }
     };
@@ -87,7 +87,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 
 async fn take(arguments: &Arguments) -> ExitCode {
     let fail = |error: &dyn Display, exit: Exit| {
-        eprintln!("error: {error}");
+        errln!("error: {error}");
         ExitCode::from(exit)
     };
     if let Err(text) = check_dir(arguments) {
@@ -114,7 +114,7 @@ async fn take(arguments: &Arguments) -> ExitCode {
         follow(&mut taker).await;
     }
     let (round, damage) = (taker.round().await, taker.take_damage());
-    damage.iter().for_each(|broken| eprintln!("error: {broken}"));
+    damage.iter().for_each(|broken| errln!("error: {broken}"));
     match round {
         Ok(round) => tell(&round),
         Err(error) => return fail(&error, Exit::Unexpected),
@@ -138,11 +138,11 @@ fn check_dir(arguments: &Arguments) -> Result<(), String> {
 
 fn set_aside(store: &Store, path: &Path) -> io::Result<()> {
     let before = store.end()?;
-    store.set_aside(path)?.iter().for_each(|moved| println!("moved      {}", moved.display()));
+    store.set_aside(path)?.iter().for_each(|moved| outln!("moved      {}", moved.display()));
     let after = store.end()?;
-    println!("newest     {}", after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}")));
+    outln!("newest     {}", after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}")));
     if after != before {
-        eprintln!("warning: the newest state was given up: run `ringkeeper backup` now");
+        errln!("warning: the newest state was given up: run `ringkeeper backup` now");
     }
     Ok(())
 }
@@ -211,13 +211,13 @@ const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state 
 
 fn tell(round: &Round) {
     if round.is_new_timeline && !round.has_no_log {
-        eprintln!("warning: {NEW_TIMELINE}");
+        errln!("warning: {NEW_TIMELINE}");
     }
     if let Some(zxid) = round.snapshot {
-        println!("snapshot   zxid {zxid}");
+        outln!("snapshot   zxid {zxid}");
     }
     if !round.has_no_log {
-        println!("log        {} transactions", round.txns);
+        outln!("log        {} transactions", round.txns);
     }
-    println!("reached    zxid {}", round.last);
+    outln!("reached    zxid {}", round.last);
 }

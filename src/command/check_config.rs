@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use cli::command::exit::Exit;
+use config::{Config, Effective, LoadError, Loaded};
+use output::cause::with_cause;
+use output::errln;
 use tuning::Plan;
 use tuning::host::Severity;
 
 use super::defines::Defines;
-use super::exit::Exit;
 use super::refusal;
-use crate::cause::with_cause;
-use crate::config::{self, Config, Effective, LoadError, Loaded};
 
 /// Shows every setting of a configuration with its origin, and says whether a server would start with them here.
 ///
@@ -33,19 +34,19 @@ pub(super) struct Arguments {
 
 /// Prints settings to standard output, warnings and errors to standard error.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments.defines.warnings().for_each(|warning| eprintln!("warning: {warning}"));
+    arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
     match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok((plan, Loaded { config, warnings, effective })) => {
-            warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             let shown = show(&effective);
             let would_start = judge(&config, &plan);
             // Settings that nobody can read are the lesser trouble.
             would_start.and(shown).map_or_else(ExitCode::from, |()| Exit::Success.into())
         }
         Err(LoadError { problems, warnings }) => {
-            warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-            problems.iter().for_each(|problem| eprintln!("error: {problem}"));
+            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
+            problems.iter().for_each(|problem| errln!("error: {problem}"));
             Exit::Configuration.into()
         }
     }
@@ -56,16 +57,16 @@ fn judge(config: &Config, plan: &Plan) -> Result<(), Exit> {
     let findings = refusal::lacks(config, plan);
     for finding in &findings {
         match finding.severity {
-            Severity::Stops => eprintln!("error: {finding}"),
-            Severity::Warns => eprintln!("warning: {finding}"),
+            Severity::Stops => errln!("error: {finding}"),
+            Severity::Warns => errln!("warning: {finding}"),
         }
     }
     if let Some(exit) = refusal::exit_for(&findings) {
         return Err(exit);
     }
     refusal::inspect(config).map_err(|error| {
-        eprintln!("error: {}", with_cause(&error));
-        Exit::from(&error)
+        errln!("error: {}", with_cause(&error));
+        refusal::exit_for_error(&error)
     })
 }
 
@@ -73,7 +74,7 @@ fn show(effective: &[Effective]) -> Result<(), Exit> {
     match print(effective) {
         // Whoever read it has seen enough, as `head` does; the configuration is right nonetheless.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            eprintln!("error: cannot write the settings: {error}");
+            errln!("error: cannot write the settings: {error}");
             Err(Exit::Unexpected)
         }
         _ => Ok(()),

@@ -6,14 +6,13 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use backup::past::{Past, SCHEME};
 use clap::Args;
-
-use super::client_arguments::{ClientArguments, Problem, end};
-use super::input::lines;
-use super::signals::signals;
-use crate::backup::past::{Past, SCHEME};
-use crate::cli::session::Cli;
-use crate::cli::shell::Shell;
+use cli::command::client_arguments::{ClientArguments, Problem, end};
+use cli::command::input::lines;
+use cli::command::signals::signals;
+use cli::session::Cli;
+use cli::shell::Shell;
 
 /// Looks at a tree and changes it, with the commands of ZooKeeper's zkCli and more.
 ///
@@ -92,7 +91,7 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
         (client.server, words) =
             moments::resolve(&words, |moment| past.open(backups, moment).map_err(|error| error.to_string()))?;
     }
-    let wishes = crate::client::core::Wishes { is_read_enough, ..client.wishes() };
+    let wishes = client::core::Wishes { is_read_enough, ..client.wishes() };
     let cli = Cli::new(client.server.clone(), wishes, arguments.json);
     let sessions = cli.sessions.clone();
     let signals = signals().map_err(|error| format!("no thread for signals: {error}"))?;

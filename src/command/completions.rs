@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-
-use super::exit::Exit;
-use crate::answer::print;
+use cli::command::exit::Exit;
+use output::answer::print;
+use output::errln;
 
 /// Writes what a shell needs to complete commands and options.
 ///
@@ -28,7 +28,7 @@ pub(super) fn run(arguments: &Arguments, line: Command) -> ExitCode {
     match print(script(arguments.shell, line)) {
         Ok(()) => Exit::Success.into(),
         Err(complaint) => {
-            eprintln!("error: {complaint}");
+            errln!("error: {complaint}");
             Exit::Unexpected.into()
         }
     }

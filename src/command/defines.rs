@@ -1,8 +1,7 @@
 //! `-Dname=value` and other things that start scripts write for a JVM.
 
 use clap::Args;
-
-use crate::config::Define;
+use config::Define;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct Defines {

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use output::outln;
+use server::log::recovery::detach::{Detached, detach};
 
 use super::defines::Defines;
 use super::offline;
-use crate::server::log::recovery::detach::{Detached, detach};
 
 /// Makes a file copy of a server's directories independent of its original.
 ///
@@ -27,8 +28,8 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     offline::run(&arguments.defines, arguments.path.as_deref(), detach, |Detached { last, nodes, replaced }| {
-        println!("nodes      {nodes}");
-        println!("reached    zxid {last}");
-        println!("old files  {}", replaced.display());
+        outln!("nodes      {nodes}");
+        outln!("reached    zxid {last}");
+        outln!("old files  {}", replaced.display());
     })
 }

@@ -8,24 +8,25 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
 
+use backup::admin_client::{Operators, SILENCE, whole};
 use clap::Args;
+use cli::command::credentials::Credentials;
+use cli::command::exit::Exit;
+use client::connect_string::Address;
+use client::survey::survey;
+use client::word::word;
+use config::{Config, LoadError, Loaded};
 use futures_lite::future;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
+use output::answer::print;
+use output::cause::with_cause;
+use output::{errln, outln};
+use server::admin::own_address;
 use tokio::runtime;
 
-use super::credentials::Credentials;
 use super::defines::Defines;
-use super::exit::Exit;
 use super::{refusal, tune};
-use crate::answer::print;
-use crate::cause::with_cause;
-use crate::client::connect_string::Address;
-use crate::client::operators::{Operators, SILENCE, whole};
-use crate::client::survey::survey;
-use crate::client::word::word;
-use crate::config::{self, Config, LoadError, Loaded};
-use crate::server::http::own_address;
 
 /// Writes down how a server, its host and its ensemble are, for whoever is to help.
 ///
@@ -58,11 +59,11 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     match written {
         Ok(()) if arguments.output.as_os_str() == "-" => Exit::Success.into(),
         Ok(()) => {
-            println!("written to {}", arguments.output.display());
+            outln!("written to {}", arguments.output.display());
             Exit::Success.into()
         }
         Err(error) => {
-            eprintln!("error: {error}");
+            errln!("error: {error}");
             Exit::Unexpected.into()
         }
     }

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use config::Config;
+use output::outln;
+use server::log::recovery::export::{Exported, export};
 
 use super::defines::Defines;
 use super::offline;
-use crate::config::Config;
-use crate::server::log::recovery::export::{Exported, export};
 
 /// Writes a server's data as ZooKeeper's files, with which ZooKeeper 3.5 to 3.9 can start.
 ///
@@ -30,9 +31,9 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let tell = |Exported { snapshot, last, nodes }| {
-        println!("snapshot   {}", snapshot.display());
-        println!("nodes      {nodes}");
-        println!("reached    zxid {last}");
+        outln!("snapshot   {}", snapshot.display());
+        outln!("nodes      {nodes}");
+        outln!("reached    zxid {last}");
     };
     let export = async |config: &Config| export(config, &arguments.dir).await;
     offline::run(&arguments.defines, Some(&arguments.path), export, tell)

@@ -5,14 +5,15 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
+use codec::java_dir::{self, Found, LOG, LogDir, Unreadable, VERSION_DIR, version_dir};
+use config::Config;
+use output::outln;
+use server::log::recovery::data_paths::is_same;
+use server::log::recovery::import;
 use tuning::shell::quoted;
 
 use super::defines::Defines;
 use super::offline;
-use crate::config::Config;
-use crate::server::log::recovery::data_paths::is_same;
-use crate::server::log::recovery::import;
-use crate::server::log::recovery::java_dir::{self, Found, LOG, LogDir, Unreadable, VERSION_DIR, version_dir};
 
 /// Imports the data of a stopped ZooKeeper 3.4 to 3.9.
 ///
@@ -90,12 +91,12 @@ pub(super) fn tell(found: &Found) {
     found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let tree = &found.tree;
     let snapshot = if found.snapshot.as_os_str().is_empty() { Path::new("none") } else { &found.snapshot };
-    println!("snapshot   {}", snapshot.display());
-    println!("log        {} transactions", found.txns);
-    println!("nodes      {}", tree.node_count());
-    println!("sessions   {}", tree.sessions().len());
-    println!("reached    zxid {}", tree.last_zxid());
-    println!(
+    outln!("snapshot   {}", snapshot.display());
+    outln!("log        {} transactions", found.txns);
+    outln!("nodes      {}", tree.node_count());
+    outln!("sessions   {}", tree.sessions().len());
+    outln!("reached    zxid {}", tree.last_zxid());
+    outln!(
         "digest     {}",
         match found.is_digest_right {
             Some(true) => "matches the recorded digest",

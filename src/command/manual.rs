@@ -8,8 +8,7 @@ use std::io;
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-
-use crate::server::serve::words::report::VERSION_TEXT;
+use proto::VERSION_TEXT;
 
 /// Above the examples at the end of a help.
 const EXAMPLES: [&str; 2] = ["Examples:", "Example:"];

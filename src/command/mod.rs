@@ -10,53 +10,35 @@
 //! Standard output carries answers, standard error the log and complaints.
 
 mod backup;
-mod barrier;
 mod bench;
 mod check_config;
 mod cli;
-mod client_arguments;
 mod completions;
-mod config;
-mod counter;
-mod credentials;
 mod defines;
 mod detach;
-mod discover;
 mod doctor;
-mod elect;
-mod exit;
 mod export;
-mod group;
-mod health;
 mod import;
-mod input;
-mod job;
-mod lock;
 mod manual;
 mod offline;
 mod package_files;
-mod queue;
-mod recipe_arguments;
-mod reconfig;
 mod refusal;
 mod repair;
 mod restore;
-mod semaphore;
 mod server;
-mod signals;
-mod status;
-mod tls_arguments;
-mod topic;
 mod tune;
 mod verify;
 
 use std::process::ExitCode;
 
+use ::cli::command::tls_arguments::TlsArguments;
+use ::cli::command::{
+    barrier, config, counter, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
+};
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use tls_arguments::TlsArguments;
-
-use crate::answer::is_answer_lost;
-use crate::server::logging::{self, Format};
+use output::answer::is_answer_lost;
+use output::logging::{self, Format};
+use output::{errln, outln};
 
 /// What the environment may say about the log, where no option does.
 const LEVEL_VARIABLE: &str = "RINGKEEPER_LOG";
@@ -175,13 +157,14 @@ impl LogArguments {
 
 /// Does what the command line says, and returns the process's exit code.
 pub fn run() -> ExitCode {
+    ::server::process::memory::set_release(crate::sys::release_memory);
     if let Some(exit) = job::supervise_if_asked() {
         return exit;
     }
     // Wrong usage exits here with 2, which is ZooKeeper's code for it too; help and version with 0.
     let line = Line::parse();
     if let Err(complaint) = line.log.init() {
-        eprintln!("error: {complaint}");
+        errln!("error: {complaint}");
         logging::flush();
         return exit::Exit::Configuration.into();
     }
@@ -193,7 +176,7 @@ pub fn run() -> ExitCode {
         _ => line.tls.apply(),
     };
     if let Err(complaint) = tls {
-        eprintln!("error: {complaint}");
+        errln!("error: {complaint}");
         logging::flush();
         return exit::Exit::Configuration.into();
     }
@@ -227,7 +210,7 @@ pub fn run() -> ExitCode {
         Command::Completions(arguments) => answered(completions::run(&arguments, Line::command())),
         Command::PackageFiles(arguments) => answered(package_files::run(&arguments, Line::command())),
         Command::Version => {
-            println!("ringkeeper {}", env!("CARGO_PKG_VERSION"));
+            outln!("ringkeeper {}", env!("CARGO_PKG_VERSION"));
             answered(ExitCode::SUCCESS)
         }
     };

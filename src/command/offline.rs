@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use cli::command::exit::Exit;
+use config::{Config, LoadError};
+use output::cause::with_cause;
+use server::error::RunError;
+use server::log::recovery::restored;
+
 use super::defines::Defines;
-use super::exit::Exit;
-use crate::cause::with_cause;
-use crate::config::{self, Config, LoadError};
-use crate::runtime;
-use crate::server::error::RunError;
-use crate::server::log::recovery::restored;
 
 /// Does something with the directories of the server that is configured so, and says what came of it.
 pub(super) fn run<T>(
@@ -39,7 +39,7 @@ pub(super) fn run<T>(
         }
         Err(error) => {
             tracing::error!("{}", with_cause(&error));
-            Exit::from(&error).into()
+            super::refusal::exit_for_error(&error).into()
         }
     }
 }

@@ -6,12 +6,12 @@ use std::{fs, io};
 
 use clap::{Args, Command};
 use clap_complete::Shell;
+use cli::command::exit::Exit;
+use output::errln;
+use server::serve::connection::tasks::accept_queue;
 use tuning::profile;
 
-use super::exit::Exit;
 use super::{completions, manual};
-use crate::config;
-use crate::server::serve::connections::accept_queue;
 
 /// Writes what a package installs beside this program: man pages, completions, a systemd unit and sysctl settings.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) fn run(arguments: &Arguments, line: Command) -> ExitCode {
     match write(&arguments.root, line) {
         Ok(()) => Exit::Success.into(),
         Err(error) => {
-            eprintln!("error: {}: {error}", arguments.root.display());
+            errln!("error: {}: {error}", arguments.root.display());
             Exit::Unexpected.into()
         }
     }

@@ -4,15 +4,13 @@
 //! Absent     what a server that runs already has taken: its port, and the lock on its directories. And damage within the
 //!            data, which shows when they are read through.
 
+use cli::command::exit::Exit;
+use config::Config;
+use server::error::RunError;
+use server::log::recovery;
+use server::log::recovery::data_paths::DataPaths;
 use tuning::Plan;
 use tuning::host::{self, Finding, Needs, Severity, Subject};
-
-use super::exit::Exit;
-use crate::config::Config;
-use crate::runtime;
-use crate::server::error::RunError;
-use crate::server::log::recovery;
-use crate::server::log::recovery::data_paths::DataPaths;
 
 /// What a server with this configuration and plan needs of the host.
 pub(super) fn needs(config: &Config, plan: &Plan) -> Needs {
@@ -68,5 +66,13 @@ mod tests {
         assert_eq!(exit_for(std::slice::from_ref(&warned)), None);
         assert_eq!(exit_for(&[warned, no_directory.clone()]), Some(Exit::DataDirectory));
         assert_eq!(exit_for(&[no_directory, no_ring]), Some(Exit::Unexpected));
+    }
+}
+
+/// Returns the exit status for a server that failed to start, or stopped with an error.
+pub(super) fn exit_for_error(error: &RunError) -> Exit {
+    match error {
+        RunError::DataDirectory(_) => Exit::DataDirectory,
+        _ => Exit::Unexpected,
     }
 }

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use config::Config;
+use output::outln;
+use server::log::recovery::repair::{self, Loss, Outcome};
 
 use super::defines::Defines;
 use super::offline;
-use crate::config::Config;
-use crate::server::log::recovery::repair::{self, Loss, Outcome};
 
 /// Cuts a damaged log where the damage begins, and keeps what it cuts beside the log.
 ///
@@ -42,27 +43,27 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 fn tell(outcome: &Outcome) {
     match outcome {
         Outcome::Cut { repaired, next } => {
-            println!("damage     {}", repaired.damage);
-            println!("log ends   at zxid 0x{:x} now", repaired.last_seq);
+            outln!("damage     {}", repaired.damage);
+            outln!("log ends   at zxid 0x{:x} now", repaired.last_seq);
             if let Some(next) = next {
-                println!("goes on    at zxid {next}, so that no new transaction is taken for one that was cut off");
+                outln!("goes on    at zxid {next}, so that no new transaction is taken for one that was cut off");
             }
-            repaired.saved.iter().for_each(|path| println!("cut off    {}", path.display()));
+            repaired.saved.iter().for_each(|path| outln!("cut off    {}", path.display()));
         }
-        Outcome::Sound => println!("sound      the log is whole: there is nothing to repair, and nothing was changed"),
-        Outcome::Accepted => println!("accepted   the next start of the server goes on with what is there"),
+        Outcome::Sound => outln!("sound      the log is whole: there is nothing to repair, and nothing was changed"),
+        Outcome::Accepted => outln!("accepted   the next start of the server goes on with what is there"),
     }
 }
 
 /// Whether the operator gives up what is lost.
 fn agrees(arguments: &Arguments, loss: &Loss) -> bool {
-    println!("{loss}");
+    outln!("{loss}");
     if arguments.accept_loss {
         return true;
     }
     let stdin = io::stdin();
     if stdin.is_terminal() {
-        println!("To go on without what is missing, type yes:");
+        outln!("To go on without what is missing, type yes:");
         return is_yes(&mut stdin.lock());
     }
     tracing::error!("what is missing is given up only with --accept-loss");

@@ -4,18 +4,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use backup::moment::{FindError, Moment, Place, find};
+use backup::state;
 use clap::Args;
+use codec::java_dir::{Found, Unreadable};
+use config::Config;
 use jiff::Span;
+use output::outln;
+use server::error::RunError;
+use server::log::recovery::import::import;
 use tuning::shell::quoted;
 
 use super::defines::Defines;
 use super::offline;
-use crate::backup::moment::{FindError, Moment, Place, find};
-use crate::backup::state;
-use crate::config::Config;
-use crate::server::error::RunError;
-use crate::server::log::recovery::import::import;
-use crate::server::log::recovery::java_dir::{Found, Unreadable};
 
 /// Restores a state of a backup as the data of a server.
 ///
@@ -85,7 +86,7 @@ async fn restore(backups: &Path, at: At, config: &Config) -> Result<Found, RunEr
 fn tell(Found { tree, snapshot, txns, is_digest_right, warnings, .. }: &Found) {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
-    println!("snapshot   {}\nlog        {txns} transactions", snapshot.display());
-    println!("nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}", tree.last_zxid());
-    println!("digest     {}", if is_digest_right.is_some() { "the same as the server's" } else { "not compared" });
+    outln!("snapshot   {}\nlog        {txns} transactions", snapshot.display());
+    outln!("nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}", tree.last_zxid());
+    outln!("digest     {}", if is_digest_right.is_some() { "the same as the server's" } else { "not compared" });
 }

@@ -10,17 +10,17 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use clap::Args;
+use cli::command::exit::Exit;
+use config::{Config, Effective, LoadError, Loaded, Local, Remark};
+use output::cause::with_cause;
+use output::logging;
+use server::process::reload::Reloader;
+use server::start::{self, Ended};
 use tuning::host::Severity;
 use tuning::{Machine, Plan, Wishes};
 
 use super::defines::Defines;
-use super::exit::Exit;
 use super::refusal;
-use crate::cause::with_cause;
-use crate::config::{self, Config, Effective, LoadError, Loaded, Local, Remark};
-use crate::server::logging;
-use crate::server::reload::Reloader;
-use crate::server::start::{self, Ended};
 
 /// Runs a server in the foreground until SIGTERM or SIGINT, with its log on standard error.
 #[derive(Debug, Args)]
@@ -99,7 +99,7 @@ fn serve(config: Config, settings: Vec<Effective>, plan: &Plan, reloader: Option
         Ok(Ended::Restored) => start_again(),
         Err(error) => {
             tracing::error!("{}", with_cause(&error));
-            Exit::from(&error).into()
+            refusal::exit_for_error(&error).into()
         }
     }
 }

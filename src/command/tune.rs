@@ -5,12 +5,17 @@
 
 mod report;
 
-use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::{env, fs};
 
 use clap::Args;
+use cli::command::exit::Exit;
+use config::{Config, LoadError, Loaded};
+use output::answer::print;
+use output::cause::with_cause;
+use output::errln;
+use server::serve::connection::tasks::accept_queue;
 use tuning::host::{self, Finding};
 use tuning::profile::{self, File, Service};
 use tuning::setup::Setup;
@@ -18,12 +23,7 @@ use tuning::shell::quoted;
 use tuning::{Machine, Plan, knobs, systemd};
 
 use super::defines::Defines;
-use super::exit::Exit;
 use super::refusal;
-use crate::answer::print;
-use crate::cause::with_cause;
-use crate::config::{self, Config, LoadError, Loaded};
-use crate::server::serve::connections::accept_queue;
 use report::{Figures, Report};
 
 /// Says what makes commits slow or unsafe on this host, and what mends it.
@@ -53,16 +53,16 @@ pub(super) struct Arguments {
 
 /// Prints what was found, or what was written and how to install it, to standard output.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments.defines.warnings().for_each(|warning| eprintln!("warning: {warning}"));
+    arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
     let (plan, config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok((plan, Loaded { config, warnings, .. })) => {
-            warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             (plan, config)
         }
         Err(LoadError { problems, warnings }) => {
-            warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-            problems.iter().for_each(|problem| eprintln!("error: {problem}"));
+            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
+            problems.iter().for_each(|problem| errln!("error: {problem}"));
             return Exit::Configuration.into();
         }
     };
@@ -70,8 +70,8 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let stops = refusal::exit_for(&lacks);
     // Without a ring nobody can look; what the host lacks is said below.
     if let Some(error) = stops.is_none().then(|| refusal::inspect(&config).err()).flatten() {
-        eprintln!("error: {}", with_cause(&error));
-        return Exit::from(&error).into();
+        errln!("error: {}", with_cause(&error));
+        return refusal::exit_for_error(&error).into();
     }
     let outcome = match &arguments.write {
         None => Ok(look(&config, &plan, lacks)),
@@ -80,7 +80,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     match outcome.and_then(|(exit, said)| print(&said).map(|()| exit)) {
         Ok(exit) => exit.into(),
         Err(complaint) => {
-            eprintln!("error: {complaint}");
+            errln!("error: {complaint}");
             Exit::Unexpected.into()
         }
     }

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use backup::moment::shown;
+use backup::verify::{Proven, verify};
 use clap::Args;
+use cli::command::exit::Exit;
+use output::{errln, outln};
 use tree::owner::OwnerRules;
 use tree::tree::TreeOptions;
-
-use super::exit::Exit;
-use crate::backup::moment::shown;
-use crate::backup::verify::{Proven, verify};
 
 /// Checks that every state of a backup can be restored.
 ///
@@ -32,20 +32,20 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     match verify(&arguments.dir, options, |proven| tell(&proven)) {
         Ok(()) => Exit::Success.into(),
         Err(broken) => {
-            eprintln!("error: {broken}");
+            errln!("error: {broken}");
             Exit::Unexpected.into()
         }
     }
 }
 
 fn tell(proven: &Proven) {
-    println!("timeline   {}", proven.dir.display());
-    println!("states     zxid {} to {}", proven.first, proven.last);
+    outln!("timeline   {}", proven.dir.display());
+    outln!("states     zxid {} to {}", proven.first, proven.last);
     if let Some(time) = proven.last_time {
-        println!("until      {}", shown(time));
+        outln!("until      {}", shown(time));
     }
-    println!("snapshots  {}", proven.snapshots);
-    println!("log        {} transactions", proven.txns);
-    println!("nodes      {}", proven.nodes);
-    println!("compared   {} digests{}", proven.compared, if proven.compared > 0 { ", all the same" } else { "" });
+    outln!("snapshots  {}", proven.snapshots);
+    outln!("log        {} transactions", proven.txns);
+    outln!("nodes      {}", proven.nodes);
+    outln!("compared   {} digests{}", proven.compared, if proven.compared > 0 { ", all the same" } else { "" });
 }

@@ -5,8 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::sasl::gssapi::{Client, Service};
-use crate::sasl::principal::Names;
+use sasl::gssapi::{Client, Service};
+
+use crate::kerberos::principal::Names;
 
 /// Settings of authentication and of the checks around ACLs.
 #[derive(Clone, Debug, PartialEq)]

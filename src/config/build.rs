@@ -5,11 +5,10 @@
 use std::mem;
 use std::path::{Path, PathBuf};
 
-use super::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
-use super::members;
-use super::settings::Settings;
-use super::storage::{LogStrategy, Purge, Retention, Storage};
-use super::{Audit, Config, Ensemble, Local};
+use crate::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
+use crate::settings::Settings;
+use crate::storage::{LogStrategy, Purge, Retention, Storage};
+use crate::{Audit, Config, Ensemble, Local, members};
 
 mod auth;
 mod client_port;

@@ -8,8 +8,8 @@
 //! and are read by `Integer.getInteger` or `Long.getLong` (nonsense is the default), by `Boolean.getBoolean` (all but
 //! "true" is false), or are compared with one word. The tables below are of those that differ.
 
-use super::keys::{Key, Kind, Scope, State};
-use super::value::{self, Value};
+use crate::keys::{Key, Kind, Scope, State};
+use crate::value::{self, Value};
 
 /// What counts in the place of a value.
 #[derive(Debug, PartialEq)]

@@ -2,8 +2,8 @@
 //!
 //! Invariant  nobody is warned of a setting that asks for what is so anyway, nor of one that ZooKeeper would not look at.
 
-use super::keys::{Key, State};
-use super::value::{self, Value};
+use crate::keys::{Key, State};
+use crate::value::{self, Value};
 
 /// Switches and what else begins as they do: while one is off, ZooKeeper looks at none of the others.
 const SWITCHES: &[(&str, &str)] = &[

@@ -15,6 +15,7 @@ mod auth;
 mod build;
 mod fallback;
 mod ineffective;
+pub mod kerberos;
 mod keys;
 mod limits;
 mod load;

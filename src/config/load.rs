@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs};
 
-use super::origin::{Origin, Remark};
-use super::settings::{Define, Effective, Settings};
-use super::{Config, build, keys, members, properties};
+use crate::origin::{Origin, Remark};
+use crate::settings::{Define, Effective, Settings};
+use crate::{Config, build, keys, members, properties};
 
 /// Longest zoo.cfg that is read, bytes; a thousand servers need a tenth of it.
 const FILE_MAX_BYTES: u64 = 1 << 20;

@@ -9,11 +9,10 @@ use std::sync::Arc;
 
 use ids::Sid;
 
-use super::keys;
-use super::membership::Member;
-use super::origin::{Origin, Remark};
-use super::properties;
-use super::settings::Settings;
+use crate::membership::Member;
+use crate::origin::{Origin, Remark};
+use crate::settings::Settings;
+use crate::{keys, properties};
 
 /// Longest membership file that is read, bytes.
 const DYNAMIC_FILE_MAX_BYTES: u64 = 1 << 20;

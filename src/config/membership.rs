@@ -8,8 +8,8 @@ use std::fmt::Write;
 
 use ids::Sid;
 
-use super::auth::MemberLogin;
-use super::tls::MemberTls;
+use crate::auth::MemberLogin;
+use crate::tls::MemberTls;
 
 /// What a member of an ensemble knows of it at its start.
 #[derive(Clone, Debug, PartialEq)]

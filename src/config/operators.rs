@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::tls::Stores;
+use crate::tls::Stores;
 
 /// TLS of the port for operators, by the stores of members.
 #[derive(Clone, Debug, PartialEq)]

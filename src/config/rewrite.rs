@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::properties;
+use crate::properties;
 
 /// The list's key in zoo.cfg.
 const POINTER: &str = "dynamicConfigFile";
@@ -73,7 +73,6 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config;
 
     const LIST: &str = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3\nversion=100000007";
 
@@ -114,7 +113,7 @@ mod tests {
         fs::write(&file, format!("{text}\nserver.10=c:1:2\nserver.2=b:1:2\n")).unwrap();
         let voters = LIST.replace("observer", "participant");
         rewrite(&file, &voters, true).unwrap();
-        let loaded = config::load(Some(&file), &[]).unwrap();
+        let loaded = crate::load(Some(&file), &[]).unwrap();
         assert_eq!(loaded.config.local.client_port, 3);
         let membership = loaded.config.membership.unwrap();
         assert_eq!(membership.version, 0x1_0000_0007);

@@ -9,13 +9,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::fallback::{self, Instead};
-use super::ineffective;
-use super::keys::own::PREFIX as OWN_PREFIX;
-use super::keys::{self, Key, Kind, Scope, State};
-use super::origin::{Origin, Remark};
-use super::properties::Property;
-use super::value::{self, Value};
+use crate::fallback::{self, Instead};
+use crate::ineffective;
+use crate::keys::own::PREFIX as OWN_PREFIX;
+use crate::keys::{self, Key, Kind, Scope, State};
+use crate::origin::{Origin, Remark};
+use crate::properties::Property;
+use crate::value::{self, Value};
 
 /// What ZooKeeper puts before a key to make it a system property.
 const SYSTEM_PREFIX: &str = "zookeeper.";

@@ -8,9 +8,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::auth::Secret;
-use crate::tls::settings::{Contents, Rules, identities};
-use crate::tls::store::{self, Store, StoreError};
+use tls::settings::{Contents, Rules, identities};
+use tls::store::{self, Store, StoreError};
+
+use crate::auth::Secret;
 
 /// Nobody has a larger one: a thousand certificates.
 const FILE_MAX_BYTES: u64 = 4 << 20;

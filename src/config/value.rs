@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use super::keys::{Key, Kind, Scope};
+use crate::keys::{Key, Kind, Scope};
 
 /// A value of its key's type, in bounds.
 #[derive(Clone, Debug, PartialEq)]
@@ -143,7 +143,7 @@ fn allowed(kind: Kind) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::keys;
+    use crate::keys;
 
     #[test]
     fn every_default_is_allowed_and_used_as_it_stands() {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::hdr::HdrLog;
-use super::workload::Operation;
+use crate::hdr::HdrLog;
+use crate::workload::Operation;
 
 /// An empty histogram of ns, from 1 µs to 10 min with an error of 0.1 %.
 pub fn histogram() -> Histogram<u64> {

@@ -17,18 +17,18 @@ use glommio::sync::Semaphore;
 use glommio::timer::sleep;
 use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::Handshakes;
-use net::record::{GetChildrenResponse, Request, SyncRequest};
+use proto::record::{GetChildrenResponse, Request, SyncRequest};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::count::{self, Count, Second};
-use super::fault::Step;
-use super::hdr::HdrLog;
-use super::outcome::{Outcome, SessionHealth};
-use super::plan::{Load, LoadError, SILENCE_MAX};
-use super::session::{News, Sent, Servers, Session, record};
-use super::template::{Template, children, create, delete, node_path};
-use super::workload::{Draw, Mix, Operation, Pace, Task};
+use crate::count::{self, Count, Second};
+use crate::fault::Step;
+use crate::hdr::HdrLog;
+use crate::outcome::{Outcome, SessionHealth};
+use crate::plan::{Load, LoadError, SILENCE_MAX};
+use crate::session::{News, Sent, Servers, Session, record};
+use crate::template::{Template, children, create, delete, node_path};
+use crate::workload::{Draw, Mix, Operation, Pace, Task};
 
 /// Sessions that are asked for at the same time.
 const OPENED_AT_ONCE: usize = 32;

@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use glommio::timer::sleep;
+use runtime::run_with_sockets;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::count::Second;
-use super::fault::Faults;
-use super::fleet::Fleet;
-use super::outcome::Outcome;
-use super::plan::{Load, LoadError};
-use super::search::Search;
-use super::workload::{Mix, Operation, Pace};
-use crate::runtime::run_with_sockets;
+use crate::count::Second;
+use crate::fault::Faults;
+use crate::fleet::Fleet;
+use crate::outcome::Outcome;
+use crate::plan::{Load, LoadError};
+use crate::search::Search;
+use crate::workload::{Mix, Operation, Pace};
 
 /// What a load does, one after the other; for each mix the two in the middle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

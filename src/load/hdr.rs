@@ -107,7 +107,7 @@ mod tests {
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 
     use super::*;
-    use crate::load::count::{histogram, record};
+    use crate::count::{histogram, record};
 
     #[test]
     fn what_was_seen_can_be_read_from_the_log() {

@@ -7,7 +7,7 @@ use std::{fmt, fs, io, thread};
 use serde::{Deserialize, Serialize};
 use tuning::probe::{self, SYNC_BYTES, Times};
 
-use super::workload::Operation;
+use crate::workload::Operation;
 
 /// p50 and p99, us.
 pub type Floor = [f64; 2];

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::count::{Count, Gap, Tally, histogram};
-use super::fault::Step;
-use super::workload::{Mix, Operation, Pace};
+use crate::count::{Count, Gap, Tally, histogram};
+use crate::fault::Step;
+use crate::workload::{Mix, Operation, Pace};
 
 /// From this share of a CPU on the figures are the generator's.
 const SHARE_MAX: f64 = 0.85;
@@ -100,7 +100,7 @@ impl Outcome {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::load::count::record;
+    use crate::count::record;
 
     /// One set.
     pub(in super::super) fn outcome(share: f64, latency_us: u64, lag_us: u64) -> Outcome {

@@ -2,8 +2,8 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::chart::{Chart, Line, decade, rounded};
-use super::report::{Comparison, Figures, Measurement, Moment, QUANTILES, Report, millis, unique};
+use crate::chart::{Chart, Line, decade, rounded};
+use crate::report::{Comparison, Figures, Measurement, Moment, QUANTILES, Report, millis, unique};
 
 const STYLE: &str = "body{font:15px/1.45 system-ui,sans-serif;margin:2em auto;max-width:1300px;padding:0 1em;color:#222}\
     h1{font-size:1.5em}h2{font-size:1.2em;margin-top:2em;border-top:1px solid #ccc;padding-top:1em}\
@@ -99,7 +99,7 @@ fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&Moment) -> f6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::report::tests::report;
+    use crate::report::tests::report;
 
     #[test]
     fn runs_stand_side_by_side_and_text_stays_text() {

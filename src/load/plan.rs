@@ -6,14 +6,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{fmt, io};
 
+use runtime::RuntimeError;
 use rustls::ClientConfig;
 
-use super::fault::Fault;
-use super::hdr::HdrLog;
-use super::session::Lost;
-use super::workload::{Keys, Lengths, Mix, Pace};
-use crate::random;
-use crate::runtime::RuntimeError;
+use crate::fault::Fault;
+use crate::hdr::HdrLog;
+use crate::session::Lost;
+use crate::workload::{Keys, Lengths, Mix, Pace};
 
 /// For connecting, and for any answer.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);

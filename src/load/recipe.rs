@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use glommio::channels::local_channel::LocalReceiver;
-use net::record::{CreateResponse, GetChildrenResponse};
+use proto::record::{CreateResponse, GetChildrenResponse};
 
-use super::fleet::{Fleet, in_time};
-use super::plan::{LoadError, SILENCE_MAX};
-use super::session::{Lost, Session, record};
-use super::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get, set};
-use super::workload::{Operation, Task};
+use crate::fleet::{Fleet, in_time};
+use crate::plan::{LoadError, SILENCE_MAX};
+use crate::session::{Lost, Session, record};
+use crate::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get, set};
+use crate::workload::{Operation, Task};
 
 /// Digits that a server puts behind the name of a sequential node.
 const SEQUENCE_DIGITS: usize = 10;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::fault::Step;
-use super::host::{Floor, Host};
-use super::outcome::{Outcome, SessionHealth};
-use super::workload::Operation;
+use crate::fault::Step;
+use crate::host::{Floor, Host};
+use crate::outcome::{Outcome, SessionHealth};
+use crate::workload::Operation;
 
 /// Quantiles that are told.
 pub const QUANTILES: [(&str, f64); 6] =
@@ -334,7 +334,7 @@ impl fmt::Display for Trouble {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::load::outcome::tests::outcome;
+    use crate::outcome::tests::outcome;
 
     pub(in super::super) fn report(latency_us: u64) -> Report {
         let host = Host {

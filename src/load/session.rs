@@ -11,24 +11,24 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use client::balance::Policy;
+use client::connect_string::Address;
+use client::core::{Action, Core, Failure, Reply, State, Ticket, Wishes};
+use client::secure;
+use client::servers::Servers as Order;
 use futures_lite::future;
 use glommio::channels::local_channel::{LocalReceiver, LocalSender, new_bounded};
 use glommio::timer::sleep;
 use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
-use net::jute::{Record, decode};
-use net::record::Request;
 use net::tls::Session as TlsSession;
+use proto::jute::{Record, decode};
+use proto::record::Request;
 use rustls::ClientConfig;
 
-use super::template::Template;
-use super::workload::Task;
-use crate::balance::Policy;
-use crate::client::connect_string::Address;
-use crate::client::core::{Action, Core, Failure, Reply, State, Ticket, Wishes};
-use crate::client::secure;
-use crate::client::servers::Servers as Order;
+use crate::template::Template;
+use crate::workload::Task;
 
 /// Longest answer that is taken, bytes: the names of some ten million nodes.
 const ANSWER_LEN_MAX: usize = 256 << 20;

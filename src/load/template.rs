@@ -4,14 +4,14 @@
 
 use std::borrow::Cow;
 
-use net::frame::HEADER_LEN;
-use net::record::{
+use client::core::frames::framed;
+use proto::frame::HEADER_LEN;
+use proto::record::{
     Acl, CheckVersionRequest, CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, MultiOp,
     MultiRequest, Request, SetDataRequest,
 };
 
-use super::workload::Operation;
-use crate::client::core::frames::framed;
+use crate::workload::Operation;
 
 /// Hexadecimal digits of a node's number in its path.
 const DIGITS: usize = 8;
@@ -137,9 +137,9 @@ pub fn children(path: &str) -> Request<'static> {
 
 #[cfg(test)]
 mod tests {
-    use net::jute::{Reader, Record};
-    use net::opcode::OpCode;
-    use net::record::RequestHeader;
+    use proto::jute::{Reader, Record};
+    use proto::opcode::OpCode;
+    use proto::record::RequestHeader;
 
     use super::*;
 

@@ -4,6 +4,8 @@ use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::errln;
+
 /// Whether an answer could not be written.
 static IS_ANSWER_LOST: AtomicBool = AtomicBool::new(false);
 /// Whether whoever read it has seen enough, as `head` does.
@@ -18,7 +20,7 @@ fn note(printed: Result<(), String>) {
     if let Err(complaint) = printed {
         // The rest of the answer has the same fate.
         if !IS_ANSWER_LOST.swap(true, Ordering::Relaxed) {
-            eprintln!("error: {complaint}");
+            errln!("error: {complaint}");
         }
     }
 }

@@ -24,6 +24,9 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use lines::Lines;
 use recent::Keeper;
 
+/// The target of audit lines. It is the name of ZooKeeper's audit logger, which existing log filters look for.
+pub const AUDIT_TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
+
 /// What goes to standard error.
 static LINES: Lines = Lines::new();
 

@@ -4,15 +4,15 @@
 //! group makes `ready`, and the last to leave takes it away with its own node, so that the next group does not find it. One that is
 //! left of a group that has died counts for nothing.
 
+use client::core::Failure;
+use client::error::ClientError;
+use client::handle::Client;
+use client::watches::Change;
+use client::znodes::{Life, delete};
 use ids::Millis;
 use tree::code::Code;
 
-use super::ephemerals::{Ephemerals, uuid};
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::watches::Change;
-use crate::client::znodes::{Life, delete};
+use crate::ephemerals::{Ephemerals, uuid};
 
 /// The node of a double barrier that lets everybody in.
 const READY: &str = "ready";

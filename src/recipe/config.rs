@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use net::record::MultiOp;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{CommitError, Life, delete, set};
+use proto::record::MultiOp;
 use tree::code::Code;
 
-use super::view::{Depth, View};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{CommitError, Life, delete, set};
+use crate::view::{Depth, View};
 
 /// Settings by their keys.
 pub type Settings = BTreeMap<String, String>;
@@ -106,10 +106,10 @@ pub async fn write(
 
 #[cfg(test)]
 mod tests {
-    use net::record::Stat;
+    use proto::record::Stat;
 
     use super::*;
-    use crate::client::znodes::Znode;
+    use client::znodes::Znode;
 
     #[test]
     fn a_tree_is_read_as_spring_reads_it() {

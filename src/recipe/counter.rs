@@ -5,12 +5,12 @@
 
 use std::fmt;
 
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{Life, parent, set};
 use tree::code::Code;
 
-use super::once::{Once, OnceError};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{Life, parent, set};
+use crate::once::{Once, OnceError};
 
 /// How the number stands in the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

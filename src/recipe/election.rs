@@ -2,10 +2,11 @@
 //!
 //! Standing for election is a [`Lock`](super::lock::Lock) of the kind [`Mode::Leader`](super::lock::Mode::Leader).
 
-use super::lock::Contender;
-use super::view::{Depth, View};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
+use client::error::ClientError;
+use client::handle::Client;
+
+use crate::lock::Contender;
+use crate::view::{Depth, View};
 
 /// What candidates say of themselves, first the leader.
 ///
@@ -32,10 +33,10 @@ fn in_order(view: &View) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use net::record::Stat;
+    use proto::record::Stat;
 
     use super::*;
-    use crate::client::znodes::Znode;
+    use client::znodes::Znode;
 
     #[test]
     fn a_candidate_counts_once() {

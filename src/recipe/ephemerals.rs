@@ -5,14 +5,13 @@
 //! Invariant  a create whose answer was lost is looked for, on a server that knows of everything that was answered, before another
 //!            is tried: nothing of ours stays behind, and nobody waits for himself.
 
+use client::core::Failure;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{CommitError, Done, Life, delete, parent};
 use futures_lite::future;
-use net::record::Stat;
+use proto::record::Stat;
 use tree::code::Code;
-
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{CommitError, Done, Life, delete, parent};
 
 /// Digits behind the name of a sequential node.
 pub const DIGITS: usize = 10;

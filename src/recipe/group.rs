@@ -5,12 +5,13 @@
 
 use std::convert::Infallible;
 
-use super::barrier::gone;
-use super::ephemerals::{Ephemerals, uuid};
-use super::view::{Depth, View};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::Znode;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::Znode;
+
+use crate::barrier::gone;
+use crate::ephemerals::{Ephemerals, uuid};
+use crate::view::{Depth, View};
 
 /// Behind the id in the names of kazoo's Party.
 const PARTY: &str = "__party__";
@@ -101,7 +102,7 @@ pub async fn stay(
 
 #[cfg(test)]
 mod tests {
-    use net::record::Stat;
+    use proto::record::Stat;
 
     use super::*;
 

@@ -8,15 +8,15 @@
 
 use std::pin::pin;
 
+use client::core::State;
+use client::error::ClientError;
+use client::znodes::CommitError;
 use futures_lite::future;
 use ids::Millis;
-use net::record::{CheckVersionRequest, MultiOp, MultiRequest, Request, SyncRequest};
+use proto::record::{CheckVersionRequest, MultiOp, MultiRequest, Request, SyncRequest};
 use tree::code::Code;
 
-use super::ephemerals::Ephemerals;
-use crate::client::core::State;
-use crate::client::error::ClientError;
-use crate::client::znodes::CommitError;
+use crate::ephemerals::Ephemerals;
 
 /// Probes per session timeout.
 const PROBES: i64 = 32;

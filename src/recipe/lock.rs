@@ -6,11 +6,11 @@
 //!            circle that only one of ours can open: it looks for that now and then, and queues again.
 //! Absent     taking a lock twice, and making a reader a writer.
 
+use client::error::ClientError;
+use client::handle::Client;
 use ids::Millis;
 
-use super::ephemerals::{DIGITS, Ephemerals, number};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
+use crate::ephemerals::{DIGITS, Ephemerals, number};
 
 /// Between two looks for a knot, ms.
 const KNOT_PAUSE_MS: i64 = 10_000;

@@ -4,12 +4,12 @@
 //! Invariant  there is at most one marker: the next transaction takes it away, and so does the end of the session.
 //! Limit      if the session ends before the marker is found, nobody can say whether it was done.
 
-use net::record::MultiOp;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{CommitError, Done, Life, delete};
+use proto::record::MultiOp;
 
-use super::ephemerals::uuid;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{CommitError, Done, Life, delete};
+use crate::ephemerals::uuid;
 
 /// See the head of the file.
 pub struct Once {

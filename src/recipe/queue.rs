@@ -7,15 +7,15 @@
 
 use std::collections::{HashSet, VecDeque};
 
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{CommitError, Life, delete};
 use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
-use super::ephemerals::{Ephemerals, number};
-use super::once::{Once, OnceError};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{CommitError, Life, delete};
+use crate::ephemerals::{Ephemerals, number};
+use crate::once::{Once, OnceError};
 
 /// The priority of most items. Lower ones come first.
 pub const PRIORITY: u16 = 100;

@@ -6,15 +6,15 @@
 //! Layouts    Curator's (InterProcessSemaphoreV2) and kazoo's (Semaphore) know nothing of each other: all who share a semaphore
 //!            use one of them, and the same number.
 
+use client::core::Failure;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{Life, parent};
 use ids::Millis;
 use tree::code::Code;
 
-use super::ephemerals::Ephemerals;
-use super::lock::{Lock, Mode};
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{Life, parent};
+use crate::ephemerals::Ephemerals;
+use crate::lock::{Lock, Mode};
 
 /// Whose nodes it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::instance::Instance;
-use super::view::{Depth, View};
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
+use client::error::ClientError;
+use client::handle::Client;
+
+use crate::instance::Instance;
+use crate::view::{Depth, View};
 
 /// What is known of one place in the tree.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -50,10 +51,10 @@ impl Known {
 
 #[cfg(test)]
 mod tests {
-    use net::record::Stat;
+    use proto::record::Stat;
 
     use super::*;
-    use crate::client::znodes::Znode;
+    use client::znodes::Znode;
 
     #[test]
     fn one_that_cannot_be_read_hides_nobody() {

@@ -3,12 +3,11 @@
 //! Invariant  everybody agrees on the number of locks, which the parent's data says: with another number a key would be another
 //!            lock. The number changes only when the parent is deleted.
 
+use client::core::Failure;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{Life, parent};
 use tree::code::Code;
-
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{Life, parent};
 
 /// Most locks of one parent.
 pub const STRIPES_MAX: i64 = 100_000;

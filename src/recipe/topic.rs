@@ -8,17 +8,17 @@
 use std::mem;
 use std::ops::RangeInclusive;
 
+use client::core::Failure;
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{Done, Life, delete};
 use ids::Millis;
-use net::record::Stat;
+use proto::record::Stat;
 use tree::code::Code;
 
-use super::ephemerals::{DIGITS, Ephemerals, number};
-use super::lock::{Lock, Mode};
-use super::once::{Once, OnceError};
-use crate::client::core::Failure;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{Done, Life, delete};
+use crate::ephemerals::{DIGITS, Ephemerals, number};
+use crate::lock::{Lock, Mode};
+use crate::once::{Once, OnceError};
 
 /// Messages that are kept where nobody says how many.
 pub const KEPT: u32 = 10_000;

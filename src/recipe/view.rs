@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use net::record::{GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Request};
-
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::znodes::{Znode, decoded};
+use client::error::ClientError;
+use client::handle::Client;
+use client::znodes::{Znode, decoded};
+use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Request};
 
 /// Nodes by their paths below the one that is looked at, without a slash in front.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,7 +94,7 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use net::record::Stat;
+    use proto::record::Stat;
 
     use super::*;
 

@@ -1,5 +1,7 @@
 //! The io_uring runtime: executors as the server, the load generator and the benchmarks need them.
 
+pub mod blocking;
+
 use std::fmt;
 use std::time::Duration;
 

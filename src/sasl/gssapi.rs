@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use super::sys::{Context, Credentials, GssError};
+use crate::sys::{Context, Credentials, GssError};
 
 /// No security layer, and what ZooKeeper says of the longest message of one.
 const OFFER: [u8; 4] = [1, 1, 0, 0];

@@ -10,10 +10,6 @@
 
 pub mod digest_md5;
 pub mod gssapi;
-mod java_regex;
 pub mod login_file;
 pub mod packet;
-pub mod principal;
-pub mod realm;
-mod rule;
 mod sys;

@@ -22,14 +22,14 @@ mod snapshot;
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use dispatch::Connection;
+use client::connect_string::Address;
+use config::{Config, Effective, Local};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
@@ -38,26 +38,25 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use secure::{Certificate, Peer, Secure, Stream};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tree::code::Code;
 
-use super::copies::Copies;
-use super::desk::Desk;
-use super::reload::Reloads;
-use super::serve::browse::{Shown, Wish};
-use super::serve::words::known::Report;
-use super::serve::words::word::Word;
-use super::shared::Shared;
-use super::signals::Stop;
-use crate::client::connect_string::Address;
-use crate::config::{Config, Effective, Local};
+use crate::backup_source::Copies;
+use crate::executor::shared::Shared;
+use crate::process::reload::Reloads;
+use crate::process::signals::Stop;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::word::Word;
+use crate::serve::inspect::browse::{Shown, Wish};
+use crate::task::request_channel::Desk;
+use dispatch::Connection;
 pub use page::fuzz_page;
 pub use page::record::Record;
 pub use restore::RestoreGate;
 pub use route::routes;
+use secure::{Certificate, Peer, Secure, Stream};
 
 /// Connections of one port.
 const CONNECTIONS_MAX: usize = 64;
@@ -161,7 +160,7 @@ impl Answer {
 }
 
 /// Where this server serves clients, itself among them: with TLS where there is no plain port.
-pub(crate) fn own_address(local: &Local) -> Address {
+pub fn own_address(local: &Local) -> Address {
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref()).filter(|_| local.client_port == 0);
     let (addresses, port) =
         secure.map_or((&local.client_addresses, local.client_port), |(addresses, port)| (addresses, *port));

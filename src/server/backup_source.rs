@@ -12,8 +12,8 @@ use glommio::timer::sleep;
 use ids::Zxid;
 use storage::Disk;
 
-use super::desk::Desk;
-use super::log::keeper::{COPIER, Keeper};
+use crate::log::member_store::{COPIER, Keeper};
+use crate::task::request_channel::Desk;
 
 /// Pause between two checks of a condition that a backup request waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -17,31 +17,17 @@
 //! revocations   certificates that were taken back
 //! ```
 
-pub mod audit;
-pub mod certificates;
-pub mod clock;
-pub mod codec;
-pub mod copies;
-pub mod desk;
+pub mod admin;
+pub mod backup_source;
 pub mod error;
 pub mod executor;
-pub mod http;
 pub mod link;
 pub mod log;
-pub mod logging;
 pub mod mailbox;
-pub mod messages;
 pub mod metrics;
-pub mod mutex;
-pub mod notify;
-pub mod reload;
+pub mod process;
 pub mod replica;
-pub mod revocations;
+pub mod security;
 pub mod serve;
-pub mod shared;
-pub mod signals;
 pub mod start;
-pub mod supervisor;
-pub mod troubles;
-pub mod turn;
-pub mod wiring;
+pub mod task;

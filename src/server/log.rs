@@ -9,7 +9,7 @@
 //! Group commit: while one sync is in flight everything that arrives gathers in the log's buffer; the next sync takes it
 //! all. The next one begins before the results of the last are applied, so that disk and CPU work at once.
 
-pub mod keeper;
+pub mod member_store;
 mod orders;
 pub mod recovery;
 pub mod server_log;
@@ -23,15 +23,15 @@ use std::time::{Duration, Instant};
 
 use glommio::timer::sleep;
 use ids::Zxid;
+use output::cause::with_cause;
 use storage::{AppendError, Disk, OsDisk, Wait};
 
-use super::mailbox::{Inlet, Outlet};
-use super::messages::{FromLog, ToLog};
-use super::notify::Notify;
-use super::shared::{Room, Shared};
-use super::signals::{Reason, Stop};
-use crate::cause::with_cause;
-use keeper::Keeper;
+use crate::executor::shared::{Room, Shared};
+use crate::mailbox::messages::{FromLog, ToLog};
+use crate::mailbox::{Inlet, Outlet};
+use crate::process::signals::{Reason, Stop};
+use crate::task::notify::Notify;
+use member_store::Keeper;
 use server_log::{ServerLog, Synced, Taken};
 use wait::WaitRule;
 

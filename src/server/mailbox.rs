@@ -19,7 +19,7 @@ use std::{iter, mem};
 use glommio::channels::shared_channel::{self, ConnectedReceiver, ConnectedSender, SharedReceiver, SharedSender};
 use glommio::{GlommioError, ResourceType};
 
-use super::notify::Notify;
+use crate::task::notify::Notify;
 
 /// Batches under way in one mailbox.
 pub const BATCHES_MAX: usize = 64;
@@ -292,5 +292,6 @@ impl<T: Send + 'static> Inlet<T> {
     }
 }
 
+pub mod messages;
 #[cfg(test)]
 mod tests;

@@ -6,43 +6,20 @@
 //! Absent     waiting. Every method here runs to its end; the tasks in `connections` and `core` do the awaiting.
 
 pub mod answer;
-pub mod arrival;
-mod audited;
 pub mod auth;
-pub mod browse;
-pub mod budget;
-pub mod client_link;
-mod conf;
 pub mod connection;
-pub mod connections;
 mod dispatch;
-mod doing;
-mod handshake;
-pub mod heavy;
-mod lifecycle;
-pub mod line;
-pub mod listing;
-pub mod login;
+pub mod four_letter;
+pub mod inspect;
+pub mod limits;
 mod mail;
-pub mod multi_read;
-mod pending;
-pub mod pieces;
 pub mod queue;
-mod reads;
-mod sasl;
-pub mod secure;
+mod read;
 pub mod settings;
-mod slow;
-mod stranger;
-pub mod survey;
-pub mod sys;
 #[cfg(test)]
 mod tests;
-pub mod throttle;
-pub mod tickets;
 mod watching;
-pub mod words;
-mod writes;
+mod write;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -58,18 +35,18 @@ use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::watch::Watches;
 
-use super::clock::Now;
-use super::mailbox::Outlet;
-use super::messages::{Asked, ConnId, Mode, Origin, ToReplica};
-use super::metrics::{Counter, Latency, Metrics, Summary};
-use super::notify::Notify;
-use super::shared::Shared;
-use super::troubles::Troubles;
-use budget::Budget;
+use crate::executor::shared::Shared;
+use crate::mailbox::Outlet;
+use crate::mailbox::messages::{Asked, ConnId, Mode, Origin, ToReplica};
+use crate::metrics::{Counter, Latency, Metrics, Summary};
+use crate::task::clock::Now;
+use crate::task::log_throttle::Troubles;
+use crate::task::notify::Notify;
+use auth::login::Login;
 use connection::{Conn, Phase};
-use heavy::Heavy;
-use line::{Cause, Lines, Turn};
-use login::Login;
+use inspect::top::Heavy;
+use limits::backpressure::{Cause, Lines, Turn};
+use limits::budget::Budget;
 use queue::Backlog;
 use settings::ServeSettings;
 
@@ -146,11 +123,11 @@ pub struct Frontend {
     /// Connections whose first entry is an answer that takes many turns, oldest first.
     long_answers: Vec<ConnId>,
     /// What handshakes cost.
-    handshakes: throttle::HandshakeBucket,
+    handshakes: limits::throttle::HandshakeBucket,
     /// Who came and was no client.
-    strangers: stranger::Strangers,
+    strangers: connection::wrong_protocol::Strangers,
     /// Who shows tickets of Kerberos.
-    pub tickets: tickets::Tickets,
+    pub tickets: auth::tickets::Tickets,
     /// Whose certificates and passwords were refused.
     troubles: Troubles,
     /// Rung when `long_answers` gets its first entry.
@@ -167,11 +144,11 @@ pub struct Frontend {
     pub requests: Rc<Cell<u64>>,
     /// Reads that this turn has answered.
     reads: u64,
-    slow: slow::SlowLog,
-    audit: audited::Auditor,
+    slow: inspect::slow::SlowLog,
+    audit: auth::audit::Auditor,
     /// Since when this server is to clients what it is.
     stands_since: Millis,
-    surveys: survey::Surveys,
+    surveys: inspect::survey::Surveys,
     /// Who asks most, and for what.
     heavy: Heavy,
     /// The digest after each transaction whose zxid is a multiple of 128, oldest first.
@@ -194,7 +171,7 @@ impl Frontend {
         let in_process_max = settings.global_outstanding_limit.div_ceil(serve_cores);
         let budget = Budget::new(settings.connection_memory_bytes, serve_cores);
         let handshakes =
-            throttle::HandshakeBucket::new(settings.config.local.connection_throttle.clone(), settings.started);
+            limits::throttle::HandshakeBucket::new(settings.config.local.connection_throttle.clone(), settings.started);
         Frontend {
             core,
             settings,
@@ -219,8 +196,8 @@ impl Frontend {
             budget,
             long_answers: Vec::new(),
             handshakes,
-            strangers: stranger::Strangers::default(),
-            tickets: tickets::Tickets::default(),
+            strangers: connection::wrong_protocol::Strangers::default(),
+            tickets: auth::tickets::Tickets::default(),
             troubles: Troubles::of_clients(),
             listing_work: Rc::new(Notify::default()),
             flush_work: Rc::new(Notify::default()),
@@ -229,10 +206,10 @@ impl Frontend {
             metrics: Metrics::new(),
             requests: Rc::default(),
             reads: 0,
-            slow: slow::SlowLog::default(),
-            audit: audited::Auditor::default(),
+            slow: inspect::slow::SlowLog::default(),
+            audit: auth::audit::Auditor::default(),
             stands_since,
-            surveys: survey::Surveys::default(),
+            surveys: inspect::survey::Surveys::default(),
             heavy: Heavy::new(),
             digests: VecDeque::new(),
             trees: 0,

@@ -10,28 +10,27 @@ pub mod port;
 use std::sync::{Arc, Mutex};
 use std::{process, thread};
 
+use client::secure;
+use config::{Config, Effective, Membership, Stores, without_secrets};
+use output::cause::with_cause;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tls::verify::explain_to_client;
 use tuning::{Plan, Role};
 
-use super::audit;
-use super::certificates::Certificates;
-use super::copies::Copies;
-use super::desk::Desk;
-use super::error::RunError;
-use super::executor::{Common, live};
-use super::http::secure::Secure;
-use super::http::{self, Office, Record, RestoreGate};
-use super::link::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls};
-use super::reload::{Reloader, Reloads};
-use super::serve::words::TRACE_MASK_DEFAULT;
-use super::shared::Shared;
-use super::signals::{Reason, Stop};
-use super::supervisor;
-use super::wiring;
-use crate::cause::with_cause;
-use crate::client::secure;
-use crate::config::{Config, Effective, Membership, Stores, without_secrets};
-use crate::runtime;
+use crate::admin::secure::Secure;
+use crate::admin::{self, Office, Record, RestoreGate};
+use crate::backup_source::Copies;
+use crate::error::RunError;
+use crate::executor::shared::Shared;
+use crate::executor::{Common, live, wiring};
+use crate::link::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls};
+use crate::process::reload::{Reloader, Reloads};
+use crate::process::signals::{Reason, Stop};
+use crate::process::systemd;
+use crate::security::audit;
+use crate::security::certificates::Certificates;
+use crate::serve::four_letter::TRACE_MASK_DEFAULT;
+use crate::task::request_channel::Desk;
 use dump::ThreadDump;
 
 /// Exit code of a thread that panicked, as of a process whose main thread does.
@@ -66,7 +65,7 @@ pub fn run(
     let tls = config.local.tls.as_ref();
     let certificates = tls.map(|tls| certificates_of(&tls.stores, "clients")).transpose()?;
     if let Some(certificates) = certificates.clone().filter(|_| config.local.client_port == 0) {
-        secure::speak(move || certificates.client());
+        secure::enable(move || certificates.client(), explain_to_client);
     }
     let dump = ThreadDump::default();
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
@@ -85,7 +84,7 @@ pub fn run(
         None => None,
     };
     let restore_gate = RestoreGate::default();
-    http::start(Office {
+    admin::start(Office {
         secure: operators_tls,
         config: config.clone(),
         file,
@@ -101,7 +100,7 @@ pub fn run(
         restore_gate: restore_gate.clone(),
         record: Record::default(),
     });
-    supervisor::tell_when_ready(desk.clone());
+    systemd::tell_when_ready(desk.clone());
     let common = Common {
         config,
         layout: plan.to_string(),

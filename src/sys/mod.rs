@@ -1,14 +1,23 @@
-//! The allocator's own word for giving memory back, which its crate offers only with a hundred others.
+//! The one function of mimalloc's C interface that the server needs. Its crate offers it only with a hundred others.
 #![expect(unsafe_code, reason = "mimalloc is a C library")]
 
-// Links it where it is not the allocator, as in unit tests: there it has nothing to give.
+use std::hint::black_box;
+
+// Links mimalloc even where it is not the global allocator, as in unit tests.
 use mimalloc as _;
 
 // SAFETY:
-// - the declaration is the one of `mimalloc.h`: `void mi_collect(bool force)`;
-// - it is linked: see above;
-// - any thread may call it at any time: it frees only what nobody has.
+// - the declaration matches `mimalloc.h`: `void mi_collect(bool force)`;
+// - the library is linked, by the import above;
+// - any thread may call it at any time, as it releases only memory that is free.
 unsafe extern "C" {
-    /// Gives the system back what is free. Of a gigabyte that takes hundreds of milliseconds, so no executor calls it.
+    /// Returns free memory to the operating system. For a gigabyte, this takes hundreds of milliseconds.
     pub safe fn mi_collect(force: bool);
+}
+
+/// Makes the allocator return its free memory to the operating system.
+pub(crate) fn release_memory() {
+    // `mi_collect` does nothing on a thread that has never allocated.
+    drop(black_box(Box::new(0_u8)));
+    mi_collect(true);
 }

@@ -19,8 +19,8 @@ use x509_parser::oid_registry::{
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Extension, X509Version};
 use x509_parser::public_key::PublicKey;
 
-use super::signature::is_signed_by;
-use super::{constraints, name};
+use crate::signature::is_signed_by;
+use crate::{constraints, name};
 
 /// Intermediate authorities in one path. The same limit as in rustls.
 const INTERMEDIATES_MAX: usize = 6;
@@ -32,14 +32,14 @@ const RSA_MODULUS_LEN_MIN: usize = 2048 / 8;
 
 /// The role of the peer that presents a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     Client,
     Server,
 }
 
 /// Why a chain is refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum ChainError {
+pub enum ChainError {
     #[error("its certificate cannot be parsed")]
     Malformed,
     #[error("its chain does not lead to the trust store")]

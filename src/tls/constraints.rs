@@ -10,7 +10,7 @@ use x509_parser::extensions::GeneralSubtree;
 use x509_parser::oid_registry::OID_X509_EXT_NAME_CONSTRAINTS;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
-use super::{der, name};
+use crate::{der, name};
 
 /// Names times subtrees, for one certificate and one authority.
 const COMPARISONS_MAX: usize = 10_000;

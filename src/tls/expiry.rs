@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::settings::Contents;
-use super::{chain, name};
+use crate::settings::Contents;
+use crate::{chain, name};
 
 /// The value of [`Certificate::store`] for a key store.
 pub const KEY_STORE: &str = "key";

@@ -10,7 +10,7 @@
 
 use sha1::{Digest, Sha1};
 
-use super::der;
+use crate::der;
 
 /// First bytes of a store.
 pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];

@@ -10,10 +10,10 @@
 //!
 //! TLS records and the handshake are in `net` and rustls.
 
-pub(crate) mod chain;
+pub mod chain;
 mod constraints;
 mod der;
-pub(crate) mod expiry;
+pub mod expiry;
 pub mod jks;
 pub mod name;
 mod p521;

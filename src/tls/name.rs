@@ -96,7 +96,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
             let mut text = format!("{}=#", named.unwrap_or(&number));
             let tag =
                 u8::try_from(value.tag().0).unwrap_or(0x1f) | if value.header.is_constructed() { 0x20 } else { 0 };
-            for byte in super::der::element(tag, &[value.data]) {
+            for byte in crate::der::element(tag, &[value.data]) {
                 let _ = write!(text, "{byte:02x}");
             }
             text
@@ -161,7 +161,7 @@ mod tests {
     /// The first common name was used, so `/CN=member/CN=alice` passed as a member and `/CN=Computers/CN=member` did not.
     #[test]
     fn the_last_common_name_is_the_host() {
-        use crate::tls::der::element;
+        use crate::der::element;
         let part = |text: &[u8]| element(0x31, &[&element(0x30, &[&[6, 3, 0x55, 4, 3], &element(12, &[text])])]);
         let der = element(0x30, &[&part(b"Computers"), &part(b"member")]);
         assert_eq!(common_name(&X509Name::from_der(&der).unwrap().1), Some("member"));

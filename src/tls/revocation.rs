@@ -15,9 +15,9 @@ use x509_parser::oid_registry::{OID_PKIX_ACCESS_DESCRIPTOR_OCSP, OID_PKIX_AUTHOR
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 use x509_parser::x509::AlgorithmIdentifier;
 
-use super::chain::{ChainError, Link, Purpose, Roots};
-use super::der::{element, is_whole, split};
-use super::{pem, signature};
+use crate::chain::{ChainError, Link, Purpose, Roots};
+use crate::der::{element, is_whole, split};
+use crate::{pem, signature};
 
 /// How far clocks may differ, in seconds.
 const CLOCKS_APART_MAX: i64 = 15 * 60;
@@ -52,7 +52,7 @@ pub fn questions(
 }
 
 /// Returns one question for each certificate on the validated path. Other certificates that the peer has sent are ignored.
-pub(crate) fn questions_for(
+pub fn questions_for(
     chain: &[CertificateDer<'_>],
     trusted: &[CertificateDer<'static>],
     purpose: Purpose,
@@ -72,7 +72,7 @@ pub(crate) fn questions_for(
 }
 
 /// Returns the rest of `address` if it starts with `scheme`, in upper or lower case.
-pub(crate) fn strip_scheme<'a>(address: &'a str, scheme: &str) -> Option<&'a str> {
+pub fn strip_scheme<'a>(address: &'a str, scheme: &str) -> Option<&'a str> {
     let (start, rest) = address.split_at_checked(scheme.len())?;
     start.eq_ignore_ascii_case(scheme).then_some(rest)
 }

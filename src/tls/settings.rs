@@ -13,9 +13,9 @@ use rustls::{
 };
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::p521::P521;
-use super::store::Store;
-use super::verify::{Clients, Servers};
+use crate::p521::P521;
+use crate::store::Store;
+use crate::verify::{Clients, Servers};
 
 /// Who we are: a key, and the certificates that say whose it is, its own first.
 #[derive(Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
-use super::pem::{self, Section};
-use super::{der, jks};
+use crate::pem::{self, Section};
+use crate::{der, jks};
 
 /// What a file has in it, in its order.
 #[derive(Debug, Default)]
@@ -157,7 +157,7 @@ pub fn fuzz_key_store(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::settings::{SettingsError, identities};
+    use crate::settings::{SettingsError, identities};
 
     const PASSWORD: &str = "storesecret";
 

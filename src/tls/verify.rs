@@ -18,8 +18,8 @@ use rustls::{
 };
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::chain::{self, ChainError, Purpose, Roots};
-use super::{constraints, der, name};
+use crate::chain::{self, ChainError, Purpose, Roots};
+use crate::{constraints, der, name};
 
 /// A trust store, prepared for verification.
 #[derive(Debug)]
@@ -233,6 +233,16 @@ pub fn explain(error: &Error, settings: &str) -> String {
             "its key cannot be used: RSA needs 2,048 bits".to_owned()
         }
         other => other.to_string(),
+    }
+}
+
+/// Describes a failed handshake like [`explain`], but names the `--tls` options of the command line.
+pub fn explain_to_client(error: &Error) -> String {
+    match error {
+        Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            "it requires a client certificate; give one with --tls-key".to_owned()
+        }
+        other => explain(other, "--tls "),
     }
 }
 

@@ -3,6 +3,8 @@
 //! Without `--against` a real ZooKeeper is compared with itself, which must never diverge: that is how the test is
 //! tested. The suite's own run is `differential.rs` there; this is for one seed at a time, and for long nights.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::env;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -4,6 +4,8 @@
 //! Kinds are `zookeeper395`, `zookeeper380` and `ringkeeper`, which is at the path given behind `--ringkeeper`. Without
 //! `--test` all scenarios run; `--other` is what `rolling` replaces members by. The suite runs a part of this.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::env;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -10,6 +10,8 @@
 //! Clients are pinned to a member each, in turn, and go to the next as soon as theirs is lost. Connects have 10 ms; the
 //! handshake and a write have longer limits, which matter for members that accept and then say nothing.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::env;
 use std::net::SocketAddr;
 use std::path::PathBuf;

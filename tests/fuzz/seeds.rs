@@ -3,14 +3,16 @@
 //!
 //! Seeds are made and not kept, so that they follow the formats and a change of one can't leave stale ones behind.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::borrow::Cow;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures_lite::future::block_on;
-use net::jute::{Reader, Writer, encode};
-use net::opcode::OpCode;
-use net::record::{
+use proto::jute::{Reader, Writer, encode};
+use proto::opcode::OpCode;
+use proto::record::{
     Acl, AddWatchRequest, AuthPacket, CheckVersionRequest, ConnectRequest, ConnectResponse, CreateRequest,
     CreateTtlRequest, DeleteRequest, GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, MultiOp, MultiReadOp,
     MultiReadRequest, MultiRequest, MultiResponse, MultiResult, PASSWORD_LEN, ReconfigRequest, Request, SaslRequest,
@@ -30,25 +32,25 @@ fn main() {
     write("fuzz_quorum", &quorum());
     write("fuzz_election", &elections());
     write("fuzz_config_text", &ensemble_configs());
-    write("fuzz_peer_packet", &captures("net/testdata/"));
+    write("fuzz_peer_packet", &captures("proto/testdata/"));
     write("fuzz_txn", &txns());
     write("fuzz_snapshot", &snapshots());
     write("fuzz_zoo_cfg", &zoo_cfgs());
     write("fuzz_quota_text", &quotas());
     write("fuzz_x500_name", &[br#"CN="x,y" ,O="a\"b""#.to_vec(), b"1.2.840.113549.1.9.1=#160161+C=D\\20E".to_vec()]);
     text_seeds();
-    let names = include_str!("../src/tls/testdata/names.tsv").lines().filter_map(|line| line.split('\t').next());
+    let names = include_str!("../../src/tls/testdata/names.tsv").lines().filter_map(|line| line.split('\t').next());
     let byte = |hex: &[u8]| u8::from_str_radix(std::str::from_utf8(hex).expect("ASCII"), 16).expect("hex");
     let bytes = |hex: &str| hex.as_bytes().chunks(2).map(byte).collect();
     write("fuzz_x509_name", &names.map(bytes).collect::<Vec<_>>());
-    let stores = fs::read_dir(home().join("../src/tls/testdata")).expect("the stores are there");
+    let stores = fs::read_dir(home().join("../../src/tls/testdata")).expect("the stores are there");
     let stores = stores.filter(|entry| entry.as_ref().is_ok_and(|entry| entry.path().is_file()));
     let read = |entry: std::io::Result<fs::DirEntry>| fs::read(entry.expect("listed").path()).expect("a file");
     write("fuzz_key_store", &stores.map(read).collect::<Vec<_>>());
-    let revoked = fs::read_dir(home().join("../src/tls/testdata/revoked")).expect("the files are there");
+    let revoked = fs::read_dir(home().join("../../src/tls/testdata/revoked")).expect("the files are there");
     write("fuzz_revocation", &revoked.map(read).collect::<Vec<_>>());
     write("fuzz_tls_records", &fuzz_support::tls_records::seeds());
-    write("fuzz_jks", &[include_bytes!("../src/tls/testdata/both.jks")[4..].to_vec()]);
+    write("fuzz_jks", &[include_bytes!("../../src/tls/testdata/both.jks")[4..].to_vec()]);
     let exported = br#"{"path":"/a","data":"x","acl":["world:anyone:cdrwa"],"kind":"container"}"#;
     write("fuzz_exported", &[exported.to_vec(), br#"{"path":"","base64":"AP8=","ttl_ms":7}"#.to_vec()]);
     let member = br#"{"serviceEndpoint":{"host":"h","port":1},"status":"ALIVE"}"#;
@@ -72,12 +74,12 @@ fn main() {
     write("fuzz_record", &[records()]);
     write("fuzz_register", &[register()]);
     write("fuzz_snapshot_file", &[snapshot_file(b"some state"), snapshot_file(&[])]);
-    fs::write(home().join("corpus/zoo_cfg.dict"), dictionary()).expect("fuzz/corpus is writable");
+    fs::write(home().join("corpus/zoo_cfg.dict"), dictionary()).expect("tests/fuzz/corpus is writable");
 }
 
 /// Writes the seeds that are short texts.
 fn text_seeds() {
-    write("fuzz_certificate", &[include_bytes!("../src/tls/testdata/constrained.der").to_vec()]);
+    write("fuzz_certificate", &[include_bytes!("../../src/tls/testdata/constrained.der").to_vec()]);
     write("fuzz_manifest", &[br#"{"20261221T142233Z":{"last_zxid":9,"complete_until_ms":1,"snapshots":{"snapshot.5":{"len":1,"crc32":2,"taken_ms":3}},"logs":{"log.5":{"len":100,"last_zxid":9}}}}"#.to_vec()]);
     write("fuzz_krb5_conf", &[b"[libdefaults]\ndefault_realm = A\nb = {\n}\n".to_vec()]);
     write("fuzz_auth_to_local", &[b"RULE:[1:$1@$0](.*@A)s/(.*)@A/$1_x/g DEFAULT\nalice@A\nzk/host@B".to_vec()]);
@@ -90,9 +92,9 @@ fn home() -> &'static Path {
 
 fn write(target: &str, seeds: &[Vec<u8>]) {
     let folder = home().join("corpus").join(target);
-    fs::create_dir_all(&folder).expect("fuzz/corpus is writable");
+    fs::create_dir_all(&folder).expect("tests/fuzz/corpus is writable");
     for (number, seed) in seeds.iter().enumerate() {
-        fs::write(folder.join(format!("seed-{number:02}")), seed).expect("fuzz/corpus is writable");
+        fs::write(folder.join(format!("seed-{number:02}")), seed).expect("tests/fuzz/corpus is writable");
     }
     println!("{target}: {} seeds", seeds.len());
 }
@@ -223,20 +225,20 @@ fn captured(path: &Path) -> Vec<u8> {
 
 /// The captures of the codec's tests whose names contain `part`, in their names' order.
 fn captures(part: &str) -> Vec<Vec<u8>> {
-    captures_in(&["../src/server/codec/testdata", "../net/testdata"], part)
+    captures_in(&["../../src/codec/testdata", "../../net/proto/testdata"], part)
 }
 
 /// Connections from their start, and single notifications without their length; one of them as servers of ours send it.
 fn elections() -> Vec<Vec<u8>> {
-    let notifications = captures_in(&["../net/testdata"], "_notification_");
-    let connections = captures_in(&["../net/testdata"], "_initial_").into_iter().map(|initial| {
+    let notifications = captures_in(&["../../net/proto/testdata"], "_notification_");
+    let connections = captures_in(&["../../net/proto/testdata"], "_initial_").into_iter().map(|initial| {
         let frames = notifications.iter().flatten().copied();
         initial.into_iter().chain(frames).collect::<Vec<u8>>()
     });
     let mut ours = Vec::new();
-    let mut notification = net::election::decode_notification(&notifications[0][4..]).expect("a capture");
+    let mut notification = proto::election::decode_notification(&notifications[0][4..]).expect("a capture");
     notification.capabilities = Some(0);
-    net::election::encode_notification(&notification, &mut ours);
+    proto::election::encode_notification(&notification, &mut ours);
     let bodies = notifications.iter().chain([&ours]).map(|frame| frame[4..].to_vec());
     connections.chain(bodies).collect()
 }
@@ -244,9 +246,9 @@ fn elections() -> Vec<Vec<u8>> {
 /// What the captured notifications carry, and a configuration with every kind of line.
 fn ensemble_configs() -> Vec<Vec<u8>> {
     let every = "server.1=a:1:2|b:3:4:observer;2181\nserver.2=[::1]:5:6;[::]:7\ngroup.1=1:2\nweight.2=3\nversion=1f";
-    let frames = captures_in(&["../net/testdata"], "_notification_");
+    let frames = captures_in(&["../../net/proto/testdata"], "_notification_");
     let config = |frame: &Vec<u8>| {
-        let notification = net::election::decode_notification(&frame[4..]).expect("a capture");
+        let notification = proto::election::decode_notification(&frame[4..]).expect("a capture");
         notification.config.map(|text| text.into_owned().into_bytes())
     };
     frames.iter().filter_map(config).chain([every.as_bytes().to_vec()]).collect()
@@ -263,7 +265,7 @@ fn captures_in(folders: &[&str], part: &str) -> Vec<Vec<u8>> {
 
 /// Packets of the quorum port: each alone, and all in a row.
 fn quorum() -> Vec<Vec<u8>> {
-    let mut packets = captures_in(&["../net/testdata"], "");
+    let mut packets = captures_in(&["../../net/proto/testdata"], "");
     packets.push(packets.concat());
     packets
 }
@@ -303,7 +305,7 @@ fn quotas() -> Vec<Vec<u8>> {
 
 /// Names of settings, from the list of the effective ones that the configuration's tests keep.
 fn dictionary() -> String {
-    let listed = home().join("../src/config/load/effective.golden");
+    let listed = home().join("../../src/config/load/effective.golden");
     let listed = fs::read_to_string(listed).expect("the list is there");
     let names = listed.lines().filter_map(|line| Some(line.split_once('=')?.0));
     let words = ["ringkeeper.", "zookeeper.", "server.1=", ":observer", "auto", "true", "false", "dynamicConfigFile="];

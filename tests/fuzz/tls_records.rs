@@ -6,11 +6,11 @@
 use std::sync::{Arc, LazyLock};
 
 use net::tls::{Opened, Session};
-use ringkeeper::tls::store::{self, Store};
-use ringkeeper::tls::verify::{Clients, Servers};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, ServerConfig};
+use tls::store::{self, Store};
+use tls::verify::{Clients, Servers};
 
 use crate::null_cipher::{TAG, TLS12, TLS13};
 
@@ -40,7 +40,7 @@ const ROUND_TRIP: [u8; 4] = [CLIENT | RECEIVE_ALL, 0, SERVER | RECEIVE_ALL, 0];
 
 /// Both sides show this certificate and trust it.
 static STORE: LazyLock<Store> =
-    LazyLock::new(|| store::open(include_bytes!("../src/tls/testdata/self.pem"), "").expect("it is PEM"));
+    LazyLock::new(|| store::open(include_bytes!("../../src/tls/testdata/self.pem"), "").expect("it is PEM"));
 
 /// Plays `bytes` as a script.
 pub fn fuzz_tls_records(bytes: &[u8]) {

@@ -21,8 +21,8 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 
-use super::network::NodeId;
-use super::schedule::Micros;
+use crate::network::NodeId;
+use crate::schedule::Micros;
 use history::History;
 use leadership::Leadership;
 use promises::{Memory, Promises};

@@ -19,9 +19,9 @@ use std::time::Duration;
 use storage::MemDisk;
 use storage::disk::{Disk, DiskFile, Entry, Open, Strategy, Wait};
 use storage::mem::MemFile;
+use support::random::Random;
 
-use super::schedule::Micros;
-use crate::random::Random;
+use crate::schedule::Micros;
 
 /// What an operation that makes something durable takes on a good day, in microseconds: least and spread.
 const SYNC_US: (Micros, Micros) = (60, 240);

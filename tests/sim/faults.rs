@@ -11,8 +11,8 @@ mod wipes;
 
 use std::fmt;
 
-use super::network::{NodeId, NodeSet, contains};
-use super::schedule::{MILLI, Micros};
+use crate::network::{NodeId, NodeSet, contains};
+use crate::schedule::{MILLI, Micros};
 
 pub use draw::Shape;
 

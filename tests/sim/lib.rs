@@ -9,6 +9,8 @@
 //! ensemble/    the real servers, under simulated clients
 //! ```
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 pub mod check;
 pub mod disk;
 pub mod ensemble;

@@ -12,19 +12,21 @@
 //!
 //! Profiles: calm, crashes, partitions, disks, clocks, elections, members, wipes, chaos (the default).
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 use std::env;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use ringkeeper::client::flaw::Flaw;
-use support::sim::ensemble::trial::EnsembleTrial;
-use support::sim::ensemble::users::trial::RecipeTrial;
-use support::sim::ensemble::users::{Mistake, Recipe};
-use support::sim::faults::Profile;
-use support::sim::paxos::Bug;
-use support::sim::paxos::trial::PaxosTrial;
-use support::sim::run::{Failure, Range, Trial, hunt};
-use support::sim::story::Detail;
+use client::flaw::Flaw;
+use sim::ensemble::trial::EnsembleTrial;
+use sim::ensemble::users::trial::RecipeTrial;
+use sim::ensemble::users::{Mistake, Recipe};
+use sim::faults::Profile;
+use sim::paxos::Bug;
+use sim::paxos::trial::PaxosTrial;
+use sim::run::{Failure, Range, Trial, hunt};
+use sim::story::Detail;
 
 /// Lines of a failing seed's story that are printed: its end is where it fails.
 const TAIL_LINES: usize = 120;

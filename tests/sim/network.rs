@@ -4,8 +4,9 @@
 //! Invariant  a direction is open when nobody cuts it: cuts are counted, since partitions overlap.
 //! Absent     connections, which `stream.rs` lays over these wires.
 
-use super::schedule::{MILLI, Micros};
-use crate::random::Random;
+use support::random::Random;
+
+use crate::schedule::{MILLI, Micros};
 
 /// Number of a node: its place in the world.
 pub type NodeId = usize;

@@ -8,8 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use super::faults::Plan;
-use super::story::{Detail, Story};
+use crate::faults::Plan;
+use crate::story::{Detail, Story};
 
 /// Plays while a plan is made smaller, at most.
 const SHRINK_PLAYS_MAX: usize = 200;

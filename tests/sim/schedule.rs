@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::random::Random;
+use support::random::Random;
 
 /// Microseconds of virtual time, from the start of the run.
 pub type Micros = u64;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use super::schedule::{MILLI, Micros};
+use crate::schedule::{MILLI, Micros};
 
 /// How much of a story is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

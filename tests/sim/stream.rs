@@ -17,9 +17,10 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use super::network::{Network, NodeId};
-use super::schedule::{MILLI, Micros, SECOND};
-use crate::random::Random;
+use support::random::Random;
+
+use crate::network::{Network, NodeId};
+use crate::schedule::{MILLI, Micros, SECOND};
 use flow::Flow;
 
 /// Number of a connection; both sides use it, and it is never used again.

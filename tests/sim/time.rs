@@ -3,7 +3,7 @@
 //! Invariant  the steady clock never goes back and never jumps; it counts from the boot, so no value of it means
 //!            anything to another node or after a restart of the machine.
 
-use super::schedule::Micros;
+use crate::schedule::Micros;
 
 /// The calendar at the start of every run, in milliseconds since 1970: a day in 2023, so that numbers have real
 /// lengths.

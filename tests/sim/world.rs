@@ -16,15 +16,15 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 use storage::MemDisk;
+use support::random::Random;
 
-use super::disk::SimDisk;
-use super::faults::{Crash, Plan};
-use super::network::{Network, NodeId, Quality};
-use super::schedule::{MILLI, Micros, SECOND, Schedule};
-use super::story::{Detail, Story};
-use super::stream::{Close, Host, StreamEvent, StreamId, Streams, Told};
-use super::time::Clock;
-use crate::random::Random;
+use crate::disk::SimDisk;
+use crate::faults::{Crash, Plan};
+use crate::network::{Network, NodeId, Quality};
+use crate::schedule::{MILLI, Micros, SECOND, Schedule};
+use crate::story::{Detail, Story};
+use crate::stream::{Close, Host, StreamEvent, StreamId, Streams, Told};
+use crate::time::Clock;
 
 pub use context::Context;
 use context::Output;

@@ -9,10 +9,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::tls::settings::{self as tls, Contents};
+use Level::{Data, Public, Root, Status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ringkeeper::config::{self, Define};
-use ringkeeper::tls::settings::{self as tls, Contents};
+use config::Define;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use support::certificates::Authority;
 use support::command::run;
@@ -23,8 +24,6 @@ use crate::commands::ringkeeper;
 use crate::reaping::until;
 use crate::tls::authority;
 use crate::{start, under_test};
-
-use Level::{Data, Public, Root, Status};
 
 /// The levels of docs/security.md.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -172,7 +171,7 @@ fn cli(server: &Server, words: &[&str]) {
 
 #[test]
 fn every_route_of_the_server_has_a_level_here() {
-    assert_eq!(ringkeeper::server::http::routes("/commands"), routes().into_keys().collect::<Vec<_>>());
+    assert_eq!(server::admin::routes("/commands"), routes().into_keys().collect::<Vec<_>>());
 }
 
 #[test]

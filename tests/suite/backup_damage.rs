@@ -232,7 +232,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     fixture.assert_restores(copy.path(), "pruned");
 
     // As for a following backup, which checked the files before they were damaged.
-    let store = ringkeeper::backup::store::Store::open(&fixture.backups).expect("no backup runs");
+    let store = backup::store::Store::open(&fixture.backups).expect("no backup runs");
     let before = paths_below(&fixture.backups);
     Damage::FlippedBit.apply(&named(&fixture.backups, "snapshot.").pop().expect("there is one"));
     assert!(store.prune(std::time::SystemTime::now()).is_err());
@@ -292,7 +292,7 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup");
     let restored = restore_elsewhere(&fixture.backups, "newest", "").expect_success("restore");
     assert!(restored.stderr.contains("an older one reaches"), "{}", restored.stderr);
-    let store = ringkeeper::backup::store::Store::open(&fixture.backups).expect("no backup runs");
+    let store = backup::store::Store::open(&fixture.backups).expect("no backup runs");
     store.prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).expect("nothing is damaged");
     fixture.assert_restores(&named(&fixture.backups, "20")[1], "pruned");
 }
@@ -303,7 +303,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     let (mut server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
     let prune = || {
-        let store = ringkeeper::backup::store::Store::open(&backups).expect("no backup runs");
+        let store = backup::store::Store::open(&backups).expect("no backup runs");
         store.prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).expect("nothing is damaged");
     };
     let warns =

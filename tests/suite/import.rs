@@ -36,7 +36,7 @@ fn stopped_zookeeper(starts: usize, has_digests: bool) -> Stopped {
 
 /// Lists the files of one kind, oldest first.
 fn files(dir: &Path, kind: &str) -> Vec<PathBuf> {
-    let files = ringkeeper::server::log::recovery::java_dir::files(&dir.join("version-2"), kind);
+    let files = codec::java_dir::files(&dir.join("version-2"), kind);
     files.expect("ZooKeeper has made it").into_iter().map(|(_, path)| path).collect()
 }
 

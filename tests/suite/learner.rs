@@ -5,9 +5,9 @@ use std::io::{Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use codec::quorum::{PeerPacket, encode};
 use ids::{Epoch, Sid, Zxid};
-use net::quorum::kind;
-use ringkeeper::server::codec::quorum::{PeerPacket, encode};
+use proto::quorum::kind;
 use support::ensemble::{Ensemble, Settings};
 use support::wire::{Writer, opcode};
 use zab::message::{Hello, Packet};

@@ -10,17 +10,17 @@ use std::sync::{Arc, Barrier, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use net::jute::encode;
-use net::record::{ConnectResponse, GetChildrenResponse, PASSWORD_LEN, ReplyHeader};
-use ringkeeper::load::generator::{Phase, Progress};
-use ringkeeper::load::outcome::Outcome;
-use ringkeeper::load::workload::{Operation, Pace};
+use load::generator::{Phase, Progress};
+use load::outcome::Outcome;
+use load::plan::{Load, LoadError};
+use load::workload::{Operation, Pace};
+use proto::jute::encode;
+use proto::record::{ConnectResponse, GetChildrenResponse, PASSWORD_LEN, ReplyHeader};
 use support::client::Session;
 use support::command::run;
 use support::server::Settings;
 
 use crate::start;
-use ringkeeper::load::plan::{Load, LoadError};
 
 /// How long a load may take. Only a hang gets near it.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -63,12 +63,12 @@ impl Stub {
                         let int = |at: usize| i32::from_be_bytes(request[at..at + 4].try_into().expect("four bytes"));
                         let (xid, op) = (int(0), int(4));
                         let turn = turn.lock().expect("nobody panics with it");
-                        if op == net::opcode::OpCode::GetData.to_wire() {
+                        if op == proto::opcode::OpCode::GetData.to_wire() {
                             thread::sleep(delay(counted.fetch_add(1, Ordering::Relaxed)));
                         }
                         drop(turn);
                         let mut reply = encode(&ReplyHeader { xid, zxid: 1, err: 0 });
-                        if op == net::opcode::OpCode::GetChildren.to_wire() {
+                        if op == proto::opcode::OpCode::GetChildren.to_wire() {
                             reply.extend_from_slice(&encode(&GetChildrenResponse { children: Vec::new() }));
                         }
                         if send(&mut stream, &reply).is_err() {

@@ -7,9 +7,9 @@ use std::io::{Read, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use codec::quorum::{Direction, ForwardedRequest, PeerPacket, encode, from_raw};
 use ids::{Epoch, SessionId, Sid, Xid, Zxid};
-use net::quorum::{Decoder, Limits};
-use ringkeeper::server::codec::quorum::{Direction, ForwardedRequest, PeerPacket, encode, from_raw};
+use proto::quorum::{Decoder, Limits};
 use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter;

@@ -4,15 +4,15 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use ringkeeper::load::host::Host;
-use ringkeeper::load::page::page;
-use ringkeeper::load::report::{Measurement, Report};
+use load::host::Host;
+use load::page::page;
+use load::plan::Load;
+use load::report::{Measurement, Report};
 use support::command::run;
 use support::peers;
 use support::server::Settings;
 
 use crate::start;
-use ringkeeper::load::plan::Load;
 
 const LIMIT: Duration = Duration::from_secs(120);
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use ringkeeper::sasl::principal::Names;
+use config::kerberos::principal::Names;
 use support::client::Session;
 use support::ensemble::{self, Ensemble};
 use support::kerberos::{REALM, Realm};

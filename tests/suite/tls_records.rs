@@ -6,8 +6,8 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkeeper::tls::settings::{ClientAuth, Contents, Rules, client};
-use ringkeeper::tls::store;
+use ::tls::settings::{ClientAuth, Contents, Rules, client};
+use ::tls::store;
 use rustls::ContentType::{self, Alert, ApplicationData, Handshake};
 use rustls::crypto::cipher::{InboundOpaqueMessage, OutboundPlainMessage};
 use rustls::{ClientConfig, ClientConnection, ConnectionTrafficSecrets, ProtocolVersion};

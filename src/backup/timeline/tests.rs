@@ -1,8 +1,9 @@
 //! A timeline on disk: what is torn, damaged, or comes twice.
 
+use codec::java_file::{log_header, push_log_entry};
+use codec::testdata;
+
 use super::*;
-use crate::server::codec::java_file::{log_header, push_log_entry};
-use crate::server::codec::testdata;
 
 /// A part as a server gives it, with the captured transactions of these places.
 fn part(places: std::ops::Range<usize>) -> Vec<u8> {

@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use recipe::barrier::{self, DoubleBarrier};
 
 use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::barrier::{self, DoubleBarrier};
 
 /// Makes processes wait: until somebody opens a barrier, or until a group is complete.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ Examples:
   ringkeeper barrier pass /load-test --members 8 -- ./load.sh
       eight hosts begin together, and go on when all are done"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -67,7 +67,7 @@ struct Place {
     path: String,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Close(Place { path }) => client.run(async |session| {

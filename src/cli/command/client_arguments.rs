@@ -4,33 +4,33 @@ use std::pin::pin;
 use std::process::ExitCode;
 
 use clap::Args;
+use client::connect_string::ConnectString;
+use client::core::Wishes;
+use client::error::ClientError;
+use client::handle::Client;
+use client::members::follow;
+use client::{secure, sockets};
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
-use net::record::Acl;
+use output::answer::is_reader_gone;
+use output::errln;
+use proto::record::Acl;
+use sasl::gssapi::Service;
 use signal_hook::consts::SIGTERM;
 
 use super::credentials::Credentials;
 use super::exit::Exit;
 use super::recipe_arguments::warn_if_unprotected;
 use super::signals::{SIGNALLED, signals};
-use crate::answer::is_reader_gone;
-use crate::client::connect_string::ConnectString;
-use crate::client::core::Wishes;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::members::follow;
-use crate::client::secure;
-use crate::client::sockets;
-use crate::sasl::gssapi::Service;
 
 /// What the ensemble may take until it is complained of.
-pub(super) const ANSWER_MS: i64 = 5_000;
+pub const ANSWER_MS: i64 = 5_000;
 /// In place of a scheme: who asks shows a ticket. What follows is who the servers are, if they are not [`SERVICE`].
 const KERBEROS: &str = "kerberos";
 const SERVICE: &str = "zookeeper/_HOST";
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ClientArguments {
+pub struct ClientArguments {
     /// The ensemble: one or more members, as host:port of their clients, and the node below which everything is meant.
     #[arg(
         long,
@@ -60,7 +60,7 @@ pub(super) fn scheme_and_proof(text: &str) -> Result<(String, String), &'static 
 
 /// Why a command has failed, and its exit code where it is not the usual one.
 #[derive(Debug)]
-pub(super) struct Problem {
+pub struct Problem {
     pub code: Option<u8>,
     pub text: String,
 }
@@ -189,7 +189,7 @@ impl ClientArguments {
     /// Says once that nobody answers.
     pub async fn complain(&self, client: &Client) {
         client.unserved_for(ANSWER_MS).await;
-        eprintln!("{}; trying on", self.no_answer(client).text);
+        errln!("{}; trying on", self.no_answer(client).text);
     }
 
     /// That nobody answers, and why.
@@ -205,9 +205,9 @@ async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCod
 }
 
 /// Says what was wrong, and gives the exit code.
-pub(super) fn end(ended: Result<ExitCode, Problem>) -> ExitCode {
+pub fn end(ended: Result<ExitCode, Problem>) -> ExitCode {
     ended.unwrap_or_else(|Problem { code, text }| {
-        eprintln!("error: {text}");
+        errln!("error: {text}");
         code.map_or(Exit::Unexpected.into(), ExitCode::from)
     })
 }

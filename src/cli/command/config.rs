@@ -5,13 +5,14 @@ mod render;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use client::error::ClientError;
+use client::handle::Client;
+use output::outln;
+use recipe::config::{Settings, read, write};
 
 use super::client_arguments::{ClientArguments, Problem, node_path};
 use super::job::Job;
 use super::recipe_arguments::RecipeArguments;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::recipe::config::{Settings, read, write};
 
 /// Reads and changes shared settings, and makes files of them.
 ///
@@ -25,7 +26,7 @@ Examples:
   ringkeeper config get /config/shop --defaults /config/application
   ringkeeper config render /config/shop app.conf.template --to app.conf --watch -- systemctl reload shop
       writes the file, and again when settings have changed")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -94,7 +95,7 @@ impl Place {
     }
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Get { place, key, json } => client.run(async |session| {
@@ -102,10 +103,10 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             match key {
                 Some(key) => {
                     let value = settings.get(key);
-                    println!("{}", value.ok_or_else(|| Problem::from(format!("{} has no {key}", place.path)))?);
+                    outln!("{}", value.ok_or_else(|| Problem::from(format!("{} has no {key}", place.path)))?);
                 }
-                None if *json => println!("{}", serde_json::to_string(&settings).expect("texts can be written")),
-                None => settings.iter().for_each(|(key, value)| println!("{key}={value}")),
+                None if *json => outln!("{}", serde_json::to_string(&settings).expect("texts can be written")),
+                None => settings.iter().for_each(|(key, value)| outln!("{key}={value}")),
             }
             Ok(ExitCode::SUCCESS)
         }),
@@ -129,12 +130,12 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 fn show_changes(before: &Settings, now: &Settings) {
     for (key, value) in now {
         match before.get(key) {
-            None => println!("+ {key}={value}"),
-            Some(old) if old != value => println!("~ {key}={value}"),
+            None => outln!("+ {key}={value}"),
+            Some(old) if old != value => outln!("~ {key}={value}"),
             Some(_) => {}
         }
     }
-    before.keys().filter(|key| !now.contains_key(*key)).for_each(|key| println!("- {key}"));
+    before.keys().filter(|key| !now.contains_key(*key)).for_each(|key| outln!("- {key}"));
 }
 
 #[cfg(test)]

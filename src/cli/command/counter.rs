@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
+use output::outln;
+use recipe::counter::{Counter, Form};
 
 use super::client_arguments::node_path;
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::counter::{Counter, Form};
 
 /// Reads and changes a number that many processes share.
 ///
@@ -22,7 +23,7 @@ Examples:
   ringkeeper counter add /stock/4711 -3
   ringkeeper counter get /stock/4711"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     /// How the number is kept, where that is not clear.
@@ -70,7 +71,7 @@ enum Action {
     },
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let form = arguments.form.map(|form| match form {
         FormName::Long => Form::Long,
         FormName::Int => Form::Int,
@@ -83,7 +84,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             Action::Add { path, number } => counter(path).change(|now| now.checked_add(*number)).await?,
             Action::Set { path, number } => counter(path).change(|_| Some(*number)).await?,
         };
-        println!("{number}");
+        outln!("{number}");
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -22,7 +22,7 @@ const FILE_LEN_MAX: u64 = 64 << 10;
 
 /// The scheme and the proof, from the first source that has them.
 #[derive(Clone, Debug)]
-pub(super) struct Credentials(pub Option<(String, String)>);
+pub struct Credentials(pub Option<(String, String)>);
 
 #[derive(Args)]
 struct AuthOptions {
@@ -74,7 +74,7 @@ fn parse(value: &OsStr) -> Result<(String, String), &'static str> {
 
 /// Parses the value of `--auth`. Unlike clap's own parsers, it does not repeat a rejected value in the error.
 #[derive(Clone)]
-pub(super) struct AuthParser;
+pub struct AuthParser;
 
 impl TypedValueParser for AuthParser {
     type Value = (String, String);
@@ -87,7 +87,7 @@ impl TypedValueParser for AuthParser {
 
 /// Reads the file that `--auth-file` names.
 #[derive(Clone)]
-pub(super) struct AuthFileParser;
+pub struct AuthFileParser;
 
 impl TypedValueParser for AuthFileParser {
     type Value = (String, String);
@@ -123,7 +123,7 @@ fn parse_file(bytes: &[u8]) -> Result<(String, String), &'static str> {
 }
 
 /// Removes the variables that hold credentials from the environment of a child process.
-pub(super) fn without_credentials(command: &mut Command) -> &mut Command {
+pub fn without_credentials(command: &mut Command) -> &mut Command {
     SECRET_VARIABLES.into_iter().fold(command, Command::env_remove)
 }
 

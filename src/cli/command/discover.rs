@@ -8,12 +8,13 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use output::{errln, outln};
+use recipe::instance::Instance;
+use recipe::services::{Known, look};
 
 use super::client_arguments::node_path;
 use super::job::Job;
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::instance::Instance;
-use crate::recipe::services::{Known, look};
 
 /// Registers instances of a service, and finds them.
 #[derive(Debug, Args)]
@@ -27,7 +28,7 @@ Examples:
   ringkeeper discover pick /services/web --by crc32 --key user42
       one address, always the same for a key as long as it is there"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -57,7 +58,7 @@ struct Place {
     path: String,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Register(wish) => Job::run(client, None, async |job| register::register(job, client, wish).await),
@@ -80,18 +81,18 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 
 fn show(known: &Known, as_json: bool) {
     for (name, problem) in &known.unreadable {
-        eprintln!("warning: {name} is no instance: {problem}");
+        errln!("warning: {name} is no instance: {problem}");
     }
     if as_json {
-        known.instances.values().for_each(|instance| println!("{}", String::from_utf8_lossy(&instance.to_json())));
+        known.instances.values().for_each(|instance| outln!("{}", String::from_utf8_lossy(&instance.to_json())));
         return;
     }
-    known.services.iter().for_each(|service| println!("{service}"));
+    known.services.iter().for_each(|service| outln!("{service}"));
     let mut table = Table::new();
     table.load_style(NOTHING);
     table.add_rows(known.instances.iter().map(|(name, instance)| row(name, instance)));
     if !table.is_empty() {
-        println!("{}", table.trim_fmt());
+        outln!("{}", table.trim_fmt());
     }
 }
 
@@ -102,7 +103,7 @@ fn row(name: &str, instance: &Instance) -> [String; 3] {
 
 fn show_changes(before: &Known, now: &Known) {
     let line =
-        |sign, name: &str, instance| println!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end());
+        |sign, name: &str, instance| outln!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end());
     for (name, instance) in &now.instances {
         match before.instances.get(name) {
             None => line("+", name, instance),

@@ -3,12 +3,13 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use output::outln;
+use recipe::election::candidates;
+use recipe::lock::{Lock, Mode};
 
 use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::election::candidates;
-use crate::recipe::lock::{Lock, Mode};
 
 /// Runs a command while this process leads a group, and ends with the command's exit code.
 ///
@@ -25,7 +26,7 @@ Examples:
   ringkeeper elect /services/billing/leader --show
       says who leads, and who would be next"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     /// The election's node. It is made when it is missing.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -48,11 +49,11 @@ pub(super) struct Arguments {
     command: Vec<String>,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let path = arguments.client.path(&arguments.path);
     if arguments.show {
         return arguments.client.run(async |client| {
-            candidates(client, &path).await?.iter().for_each(|candidate| println!("{candidate}"));
+            candidates(client, &path).await?.iter().for_each(|candidate| outln!("{candidate}"));
             Ok(ExitCode::SUCCESS)
         });
     }

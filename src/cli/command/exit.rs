@@ -2,11 +2,9 @@
 
 use std::process::ExitCode;
 
-use crate::server::error::RunError;
-
 /// Why the process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exit {
+pub enum Exit {
     /// It ended as it was told to.
     Success,
     /// Something that should not have happened, or that the host lacks.
@@ -15,15 +13,6 @@ pub(super) enum Exit {
     Configuration,
     /// A data directory cannot be used.
     DataDirectory,
-}
-
-impl From<&RunError> for Exit {
-    fn from(error: &RunError) -> Exit {
-        match error {
-            RunError::DataDirectory(_) => Exit::DataDirectory,
-            _ => Exit::Unexpected,
-        }
-    }
 }
 
 impl From<Exit> for ExitCode {

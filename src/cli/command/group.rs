@@ -3,12 +3,13 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use output::outln;
+use recipe::group::{Layout, Member, look, members, place, stay};
+use recipe::view::{Change, View};
 
 use super::client_arguments::{Problem, node_path};
 use super::job::{Job, owner};
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::group::{Layout, Member, look, members, place, stay};
-use crate::recipe::view::{Change, View};
 
 /// Says who is there, and joins a group for as long as a process lives.
 #[derive(Debug, Args)]
@@ -20,7 +21,7 @@ Examples:
   ringkeeper group list /workers
   ringkeeper group watch /workers
       + who comes, - who goes")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -59,7 +60,7 @@ struct Place {
     path: String,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Join { place: Place { path }, name, data, kazoo, command } => {
@@ -110,5 +111,5 @@ async fn join(
 
 fn show(sign: &str, member: &Member) {
     let data = String::from_utf8_lossy(&member.data);
-    println!("{sign}{}", [&member.name, &*data].join("\t").trim_end());
+    outln!("{sign}{}", [&member.name, &*data].join("\t").trim_end());
 }

@@ -13,7 +13,7 @@ use super::credentials::without_credentials;
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The shell's answers to `check`, one every so often: whether it ended with 0, and before the next was due.
-pub(super) fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedReceiver<bool>> {
+pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedReceiver<bool>> {
     let (sender, receiver) = mpsc::unbounded();
     let ask = move || {
         loop {

@@ -14,7 +14,7 @@ use super::client_arguments::Problem;
 const LINES_MAX: usize = 100;
 
 #[derive(Debug, Args)]
-pub(super) struct Input {
+pub struct Input {
     /// What it is, one or more. Standard input, if it is left out.
     #[arg(value_name = "TEXT", conflicts_with = "lines")]
     text: Vec<String>,
@@ -24,7 +24,7 @@ pub(super) struct Input {
 }
 
 /// All of it.
-pub(super) fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, Problem> {
+pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, Problem> {
     if !input.text.is_empty() {
         return Ok(input.text.iter().map(|text| text.clone().into_bytes()).collect());
     }
@@ -41,7 +41,7 @@ pub(super) fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, Problem> {
 }
 
 /// The lines of standard input, as something to wait for.
-pub(super) fn lines() -> io::Result<mpsc::Receiver<String>> {
+pub fn lines() -> io::Result<mpsc::Receiver<String>> {
     let (mut sender, receiver) = mpsc::channel(LINES_MAX);
     let read = move || {
         for line in io::stdin().lines().map_while(Result::ok) {

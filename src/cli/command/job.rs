@@ -17,25 +17,25 @@ use std::io;
 use std::pin::pin;
 use std::process::ExitCode;
 
+use client::core::State;
+use client::error::ClientError;
+use client::handle::Client;
+use client::members::follow;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use ids::Millis;
+use output::{errln, logging};
+use recipe::ephemerals::Ephemerals;
 use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 
 use super::client_arguments::{ANSWER_MS, ClientArguments, Problem, end};
 use super::signals::SIGNALLED;
-use crate::client::core::State;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::members::follow;
-use crate::recipe::ephemerals::Ephemerals;
-use crate::server::logging;
 use direct::Direct;
 use message::{Order, Report};
 use running::Running;
 use signals::Received;
-pub(super) use supervisor::supervise_if_asked;
+pub use supervisor::supervise_if_asked;
 
 /// Exit codes of programs that run others, as timeout(1) and env(1) have them.
 const TIMED_OUT: u8 = 124;
@@ -51,7 +51,7 @@ const DEADLINES_PER_TIMEOUT: i64 = 32;
 
 /// What a command is told.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub struct Told {
     /// On its standard input, in the place of ours.
     pub input: Option<Vec<u8>>,
     /// In its environment.
@@ -59,7 +59,7 @@ pub(super) struct Told {
 }
 
 /// A session that acquires something and runs commands under it.
-pub(super) struct Job<'a> {
+pub struct Job<'a> {
     pub client: &'a Client,
     arguments: &'a ClientArguments,
     signals: mpsc::UnboundedReceiver<Received>,
@@ -180,7 +180,7 @@ impl Job<'_> {
             danger(held, notice_ms).await;
             is_interrupted = true;
             running.order(Order::Forward(Received { number: SIGTERM, is_typed: false }));
-            eprintln!("{what} was lost or cannot be renewed: sending SIGTERM to the command");
+            errln!("{what} was lost or cannot be renewed: sending SIGTERM to the command");
             danger(held, 0).await;
         };
         let report = self.supervise(command, told, held, guard).await?;
@@ -295,7 +295,7 @@ impl Job<'_> {
 /// Waits until `held` is at risk. Nodes that cannot be checked are treated as lost.
 async fn danger(held: &Ephemerals, notice_ms: i64) {
     if let Err(error) = held.in_danger(notice_ms).await {
-        eprintln!("error: {error}");
+        errln!("error: {error}");
     }
 }
 
@@ -328,6 +328,6 @@ fn code(code: i32) -> u8 {
 }
 
 /// The host and the process, for whoever looks at the nodes.
-pub(super) fn owner() -> String {
+pub fn owner() -> String {
     format!("{} {}", rustix::system::uname().nodename().to_string_lossy(), std::process::id())
 }

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use recipe::lock::{Lock, Mode};
+use recipe::stripes::{STRIPES_MAX, stripe};
 
 use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::lock::{Lock, Mode};
-use crate::recipe::stripes::{STRIPES_MAX, stripe};
 
 /// Runs a command while it holds a lock, and ends with its exit code.
 ///
@@ -32,7 +32,7 @@ Examples:
       beside others that share the lock, and never beside one that does not
   ringkeeper lock /customers --stripes 64 --key 4711 -- ./bill.sh 4711
       one at a time for each customer, with 64 locks for all of them")]
-pub(super) struct Arguments {
+pub struct Arguments {
     /// The lock's node. It is made when it is missing.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -55,7 +55,7 @@ pub(super) struct Arguments {
     command: Vec<String>,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     Job::run(&arguments.client, arguments.timeout, async |job| {
         let mode = if arguments.shared { Mode::Shared } else { Mode::Exclusive };
         let (client, root) = (job.client, arguments.client.path(&arguments.path));

@@ -3,13 +3,14 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use output::answer::{is_answer_lost, is_reader_gone, print_item};
+use output::{errln, outln};
+use recipe::queue::{Item, PRIORITY, PRIORITY_MAX, Queue};
 
 use super::client_arguments::node_path;
 use super::input::{Input, read_input};
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
-use crate::answer::{is_answer_lost, is_reader_gone, print_item};
-use crate::recipe::queue::{Item, PRIORITY, PRIORITY_MAX, Queue};
 
 const CLAIM_LOST: &str = "the claim on the item was lost before the item was removed; it may be delivered again";
 
@@ -26,7 +27,7 @@ Examples:
   ringkeeper queue pop /mails --timeout 0
       prints an item, if there is one"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -78,7 +79,7 @@ struct Place {
     path: String,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Push { place, input, priority } => client.run(async |session| {
@@ -91,7 +92,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             let queue = Queue::new(session, &client.path(&place.path), &owner());
             for entry in queue.list(false).await? {
                 let state = if entry.is_taken { "taken" } else { "waits" };
-                println!("{:3} {:010} {state}", entry.priority, entry.number);
+                outln!("{:3} {:010} {state}", entry.priority, entry.number);
             }
             Ok(ExitCode::SUCCESS)
         }),
@@ -116,7 +117,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
                     && job.has_lost()
                     && !job.is_signalled()
                 {
-                    eprintln!("warning: {}; the item goes back into the queue", problem.text);
+                    errln!("warning: {}; the item goes back into the queue", problem.text);
                     match job.until_signalled(item.put_back()).await {
                         Ok(()) => continue,
                         Err(code) => return Ok(code),
@@ -131,7 +132,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
                     true if is_last => return ended,
                     false if is_last => return Err(CLAIM_LOST.to_owned().into()),
                     true => {}
-                    false => eprintln!("warning: {CLAIM_LOST}"),
+                    false => errln!("warning: {CLAIM_LOST}"),
                 }
             }
         }),

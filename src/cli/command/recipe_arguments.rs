@@ -6,14 +6,15 @@
 use std::ops::Deref;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use net::record::{Acl, GetAclRequest, GetAclResponse, Request};
+use client::handle::Client;
+use client::znodes::{decoded, parent};
+use output::errln;
+use proto::record::{Acl, GetAclRequest, GetAclResponse, Request};
 use tree::acl::perms;
 
 use super::client_arguments::ClientArguments;
-use crate::cli::show::parse_acl;
-use crate::cli::walk::owned;
-use crate::client::handle::Client;
-use crate::client::znodes::{decoded, parent};
+use crate::show::parse_acl;
+use crate::walk::owned;
 
 /// [`ClientArguments`] whose `acl` comes from the command line.
 #[derive(Debug)]
@@ -66,15 +67,15 @@ impl Deref for RecipeArguments {
 }
 
 /// Waits for the first node that the session creates, and warns if it is less protected than the options suggest.
-pub(super) async fn warn_if_unprotected(arguments: &ClientArguments, client: &Client) {
+pub async fn warn_if_unprotected(arguments: &ClientArguments, client: &Client) {
     let created = client.until_created().await;
     let parent = Some(parent(&created)).filter(|parent| !parent.is_empty()).unwrap_or("/");
     match &arguments.acl {
-        None if arguments.credentials.0.is_some() => eprintln!(
+        None if arguments.credentials.0.is_some() => errln!(
             "warning: the nodes created in {parent} are open to all clients; add --acl auth::cdrwa to protect them, or \
              --acl world:anyone:cdrwa to keep them open"
         ),
-        Some(acl) if !lets_anyone_delete(acl) && is_unprotected(client, parent).await => eprintln!(
+        Some(acl) if !lets_anyone_delete(acl) && is_unprotected(client, parent).await => errln!(
             "warning: any client can delete the nodes in {parent}, because --acl does not change existing nodes; restrict its \
              ACL with `ringkeeper cli setAcl`"
         ),

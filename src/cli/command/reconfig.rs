@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use client::error::ClientError;
+use client::handle::Client;
+use client::members::{self, Outlook, Verdict};
+use output::{errln, outln};
 use zab::change::Change;
 
 use super::client_arguments::{ClientArguments, Problem};
 use super::exit::Exit;
-use crate::client::error::ClientError;
-use crate::client::handle::Client;
-use crate::client::members::{self, Outlook, Verdict};
 
 /// Fewest voters that a change may leave, where one would take itself for a standalone server.
 const VOTERS_MIN: usize = 2;
@@ -23,7 +24,7 @@ const VOTERS_MIN: usize = 2;
       says what would happen, and whether server 4 is close enough to vote
   ringkeeper reconfig --server one.example:2181 --remove 2 --auth digest:super:secret
       takes a member out; if it leads, it hands over first")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
     /// A member to add, or to give another line: server.N=host:port:port[:role];[host:]port. May be repeated.
@@ -45,16 +46,16 @@ pub(super) struct Arguments {
 
 /// Exits with 0 when the members are changed, or would be as far as can be told; with 1 when that is refused, or would be;
 /// with 2 when the arguments make no change.
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let listed = match arguments.members.as_ref().map(fs::read_to_string).transpose() {
         Ok(listed) => listed,
         Err(error) => {
-            eprintln!("error: --members: {error}");
+            errln!("error: --members: {error}");
             return Exit::Configuration.into();
         }
     };
     if listed.is_none() && arguments.add.is_empty() && arguments.remove.is_empty() {
-        eprintln!("error: nothing to change; say --add, --remove or --members");
+        errln!("error: nothing to change; say --add, --remove or --members");
         return Exit::Configuration.into();
     }
     let (add, remove) = (arguments.add.join(","), arguments.remove.join(","));
@@ -73,12 +74,12 @@ async fn carry_out(arguments: &Arguments, client: &Client, change: &Change<'_>) 
         let objections = members::objections(client, change, &now, arguments.if_version).await?;
         let survey = members::survey(&arguments.client.server.servers, &now);
         let outlook = Outlook::new(now, change, VOTERS_MIN, survey, objections);
-        println!("{outlook}");
+        outln!("{outlook}");
         let is_refused = matches!(outlook.verdict(), Verdict::Refused(_));
         return Ok(if is_refused { Exit::Unexpected } else { Exit::Success }.into());
     }
     let changed = members::change(client, change, arguments.if_version).await.map_err(explain)?;
-    println!("{}", changed.to_text());
+    outln!("{}", changed.to_text());
     Ok(Exit::Success.into())
 }
 

@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use recipe::semaphore::{Layout, Semaphore};
 
 use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
-use crate::recipe::semaphore::{Layout, Semaphore};
 
 /// Runs a command while it has one of a number of leases, and ends with the command's exit code.
 ///
@@ -19,7 +19,7 @@ use crate::recipe::semaphore::{Layout, Semaphore};
 Examples:
   ringkeeper semaphore /downloads --leases 3 -- ./download.sh
       three at a time, on all hosts together")]
-pub(super) struct Arguments {
+pub struct Arguments {
     /// The semaphore's node. It is made when it is missing.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -39,7 +39,7 @@ pub(super) struct Arguments {
     command: Vec<String>,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     Job::run(&arguments.client, arguments.timeout, async |job| {
         let layout = if arguments.kazoo { Layout::Kazoo } else { Layout::Curator };
         let path = arguments.client.path(&arguments.path);

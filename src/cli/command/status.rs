@@ -3,15 +3,16 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use client::connect_string::Address;
+use client::survey::{ServerFacts, facts, survey};
+use client::{members, secure};
 use futures_lite::future;
+use output::{errln, outln};
 use serde_json::json;
 
 use super::client_arguments::ClientArguments;
 use super::exit::Exit;
-use crate::cli::top::table;
-use crate::client::connect_string::Address;
-use crate::client::survey::{ServerFacts, facts, survey};
-use crate::client::{members, secure};
+use crate::top::table;
 
 /// Says of each server whether it serves, who leads, and how far the others are behind.
 ///
@@ -25,7 +26,7 @@ Examples:
   ringkeeper status --server one.example:2181 --all
       asks all members, whom the first one knows"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
     /// Asks all members of the ensemble.
@@ -36,13 +37,13 @@ pub(super) struct Arguments {
     json: bool,
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
     if !arguments.all {
         return future::block_on(ask(arguments, named));
     }
     if secure::settings().is_some() {
-        eprintln!("error: the member list has the ports without TLS alone; name all members with --server");
+        errln!("error: the member list has the ports without TLS alone; name all members with --server");
         return Exit::Configuration.into();
     }
     arguments.client.run(async |client| {
@@ -52,7 +53,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         members.sort();
         members.dedup();
         if members.len() < config.members().len() {
-            eprintln!("warning: the list of members does not say where all serve clients; name them with --server");
+            errln!("warning: the list of members does not say where all serve clients; name them with --server");
         }
         // A server alone has no members.
         Ok(ask(arguments, if members.is_empty() { named } else { &members }).await)
@@ -66,16 +67,16 @@ async fn ask(arguments: &Arguments, servers: &[Address]) -> ExitCode {
     let mut rows = Vec::new();
     for (server, answer) in servers.iter().zip(&answers) {
         match answer {
-            Ok(told) if arguments.json => println!("{}", as_json(server, told, last)),
+            Ok(told) if arguments.json => outln!("{}", as_json(server, told, last)),
             Ok(told) => rows.push(row(server, told, last)),
             Err(error) if arguments.json => {
-                println!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));
+                outln!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));
             }
             Err(error) => rows.push(vec![server.to_string(), format!("does not answer: {error}")]),
         }
     }
     if !arguments.json {
-        println!(
+        outln!(
             "{}",
             table(&["server", "mode", "behind", "connections", "sessions", "nodes", "on disk", "version"], rows)
         );

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-
-use crate::client::secure;
-use crate::tls::settings::{ClientAuth, Contents, Rules, client, identities};
-use crate::tls::store::{self, Store};
+use client::secure;
+use tls::settings::{ClientAuth, Contents, Rules, client, identities};
+use tls::store::{self, Store};
+use tls::verify::explain_to_client;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "To reach servers by TLS")]
-pub(super) struct TlsArguments {
+pub struct TlsArguments {
     /// CA certificates for verifying servers, as PEM, PKCS12 or JKS. Connections then use TLS, so the port must be a TLS port: the
     /// secureClientPort, or an admin port with HTTPS.
     #[arg(long, global = true, env = "RINGKEEPER_TLS", value_name = "FILE")]
@@ -58,7 +58,7 @@ impl TlsArguments {
         let rules = Rules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
         let contents = Contents { identities: own, trusted: trusted_by_us };
         let settings = Arc::new(client(&contents, &rules, true).map_err(|error| error.to_string())?);
-        secure::speak(move || Arc::clone(&settings));
+        secure::enable(move || Arc::clone(&settings), explain_to_client);
         Ok(())
     }
 }

@@ -3,15 +3,16 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use client::error::ClientError;
+use output::answer::{is_answer_lost, is_reader_gone, print_item};
+use output::{errln, outln};
+use recipe::topic::{KEPT, Message, Retention, Subscription, Topic};
 use serde_json::json;
 
 use super::client_arguments::{ClientArguments, Problem, node_path};
 use super::input::{Input, read_input};
 use super::job::{Job, Told};
 use super::recipe_arguments::RecipeArguments;
-use crate::answer::{is_answer_lost, is_reader_gone, print_item};
-use crate::client::error::ClientError;
-use crate::recipe::topic::{KEPT, Message, Retention, Subscription, Topic};
 
 /// Messages that are confirmed together, where nothing is run for each.
 const CONFIRMED_TOGETHER: i64 = 100;
@@ -26,7 +27,7 @@ const CONFIRMED_TOGETHER: i64 = 100;
       prints messages as they come
   ringkeeper topic subscribe /news --as mailer -- ./mail.sh
       runs the script for each message, with the message on its standard input, and goes on there next time")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
@@ -103,15 +104,15 @@ fn reader_name(text: &str) -> Result<String, &'static str> {
     is_name.then(|| text.to_owned()).ok_or("expected a name without a slash")
 }
 
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.action {
         Action::Publish { place, input, keep, keep_for } => arguments.client.run(async |client| {
             let retention = Retention { count: *keep, age_ms: keep_for.map(|seconds| i64::from(seconds) * 1000) };
             let mut topic = Topic::new(client, &arguments.client.path(&place.path), retention);
             for message in read_input(input)? {
                 match topic.publish(&message).await? {
-                    Some(offset) => println!("{offset}"),
-                    None => eprintln!("published, but its number was lost with the connection"),
+                    Some(offset) => outln!("{offset}"),
+                    None => errln!("published, but its number was lost with the connection"),
                 }
             }
             Ok(ExitCode::SUCCESS)
@@ -214,5 +215,5 @@ fn show(message: &Message, as_json: bool) {
         return print_item(&message.data);
     }
     let text = String::from_utf8_lossy(&message.data);
-    println!("{}", json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text }));
+    outln!("{}", json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text }));
 }

@@ -5,16 +5,15 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::sync::mpsc as threads;
 use std::time::Duration;
-use std::{env, thread};
+use std::{env, fs, io, thread};
 
 use anstream::AutoStream;
 use futures_channel::mpsc;
 use futures_lite::StreamExt;
+use output::{errln, outln};
 use rustyline::completion::{Completer, Pair};
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -23,8 +22,8 @@ use rustyline::history::DefaultHistory;
 use rustyline::validate::Validator;
 use rustyline::{Context, ExternalPrinter, Helper};
 
-use super::super::commands::COMMANDS;
-use super::super::words::quoted;
+use crate::commands::COMMANDS;
+use crate::words::quoted;
 
 /// What a completion may take, ms.
 pub const COMPLETION_MS: i64 = 250;
@@ -69,7 +68,7 @@ impl Editor {
         thread::Builder::new().name("editor".to_owned()).spawn(move || {
             let end = sender.clone();
             if let Err(problem) = edit(&wanted, sender, give) {
-                eprintln!("error: the terminal cannot be used: {problem}");
+                errln!("error: the terminal cannot be used: {problem}");
             }
             // Whoever waits has ended, too, if nobody hears it.
             let _ = end.unbounded_send(Typed::End);
@@ -94,7 +93,7 @@ impl Editor {
         match &mut *self.printer.borrow_mut() {
             // What cannot be shown there is in the log of nobody.
             Some(printer) => drop(printer.print(text + "\n")),
-            None => println!("{text}"),
+            None => outln!("{text}"),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Requests as frames, and what they do to the watches.
 
-use net::frame::HEADER_LEN;
-use net::jute::{Record, Writer};
-use net::record::{AuthPacket, Request, RequestHeader, SaslRequest, xid};
+use proto::frame::HEADER_LEN;
+use proto::jute::{Record, Writer};
+use proto::record::{AuthPacket, Request, RequestHeader, SaslRequest, xid};
 
-use crate::client::watches::Kind;
+use crate::watches::Kind;
 
 /// Something with its length in front.
 fn with_len(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {

@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 
 use ids::Millis;
-use net::record::Request;
+use proto::record::Request;
 
 use super::{Action, Core, Phase};
 

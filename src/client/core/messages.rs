@@ -1,8 +1,9 @@
 //! What goes into a session's core and comes out of it.
 
-use crate::client::connect_string::Address;
-use crate::client::watches::Change;
-use crate::sasl::gssapi::Service;
+use sasl::gssapi::Service;
+
+use crate::connect_string::Address;
+use crate::watches::Change;
 
 /// What a client wants of its session.
 #[derive(Clone, Debug)]

@@ -1,15 +1,14 @@
 //! A client that shows that it knows a password, or a ticket of Kerberos (SASL), before it asks for anything.
 
 use ids::Millis;
-use net::jute::decode;
-use net::record::{ReplyHeader, SaslResponse};
+use proto::jute::decode;
+use proto::record::{ReplyHeader, SaslResponse};
+use sasl::digest_md5::{self, CLIENTS};
+use sasl::gssapi::{Introduction, Service};
 
 use super::frames::login;
 use super::messages::{Action, State};
 use super::{Core, HEADER_LEN, Phase, SASL};
-use crate::random;
-use crate::sasl::digest_md5::{self, CLIENTS};
-use crate::sasl::gssapi::{Introduction, Service};
 
 impl Core {
     /// For drivers: for whom they have to get a ticket before they connect.

@@ -1,12 +1,12 @@
 //! The session machine against a server that the test plays.
 
-use net::jute::{Record, Writer, encode};
-use net::opcode::OpCode;
-use net::record::{GetDataRequest, RequestHeader, SaslRequest, SaslResponse, SetWatches, SyncRequest};
+use proto::jute::{Record, Writer, encode};
+use proto::opcode::OpCode;
+use proto::record::{GetDataRequest, RequestHeader, SaslRequest, SaslResponse, SetWatches, SyncRequest};
+use sasl::digest_md5::{CLIENTS, Exchange};
 
 use super::*;
-use crate::client::watches::Change;
-use crate::sasl::digest_md5::{CLIENTS, Exchange};
+use crate::watches::Change;
 
 const TIMEOUT_MS: i64 = 9_000;
 

@@ -10,9 +10,9 @@ use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
 use super::{BUFFER_BYTES, Found, Unreadable, unreadable};
-use crate::server::codec::java_file::{FileError, LogFile, Noted, log_header};
-use crate::server::codec::txn;
-use crate::server::log::recovery::progress::Watched;
+use crate::java_file::{FileError, LogFile, Noted, log_header};
+use crate::progress::Watched;
+use crate::txn;
 
 /// An entry begins with a checksum of 8 bytes and a length of 4, and ends with this byte.
 const ENTRY_HEAD_LEN: usize = 12;

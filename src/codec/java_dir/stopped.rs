@@ -13,9 +13,8 @@ use tree::tree::{Tree, TreeOptions};
 
 use super::replay::{Replay, open_log};
 use super::{CURRENT_EPOCH, Found, LOG, SNAPSHOT, Unreadable, epochs, files, newest_state, unreadable, version_dir};
-use crate::random;
-use crate::server::codec::java_file::{FileError, LogFile};
-use crate::server::codec::txn;
+use crate::java_file::{FileError, LogFile};
+use crate::txn;
 
 /// Where ZooKeeper's log is expected.
 #[derive(Clone, Copy, Debug)]

@@ -1,10 +1,10 @@
 //! Captured packets in both directions, and packets that make no sense.
 
-use net::quorum::{Decoder, Limits};
+use proto::quorum::{Decoder, Limits};
 
 use super::Direction::{FromLeader, FromLearner};
 use super::*;
-use crate::server::codec::testdata;
+use crate::testdata;
 
 fn raw(bytes: &[u8]) -> RawPacket {
     let decoded = Decoder::new(Limits::from_settings(0xf_ffff, None)).decode(bytes);

@@ -1,7 +1,7 @@
 //! Captured snapshots, and damage.
 
 use super::*;
-use crate::server::codec::testdata;
+use crate::testdata;
 
 /// Magic, version and database id in front of a file's body.
 const FILE_HEADER_LEN: usize = 16;

@@ -1,7 +1,7 @@
 //! Captured transactions, old formats, and damage.
 
 use super::*;
-use crate::server::codec::testdata;
+use crate::testdata;
 
 fn encoded(txn: &Txn) -> Vec<u8> {
     let mut out = Vec::new();

@@ -11,20 +11,20 @@ use std::sync::Arc;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
+use cli::command::exit::Exit;
 use indicatif::{ProgressBar, ProgressStyle};
+use load::generator::Progress;
+use load::hdr::HdrLog;
+use load::host::Host;
+use load::page::page;
+use load::plan::Load;
+use load::report::{Comparison, Measurement, Report};
+use output::answer::print;
+use output::cause::with_cause;
+use output::{errln, logging};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use super::exit::Exit;
-use crate::answer::print;
-use crate::cause::with_cause;
-use crate::load::generator::Progress;
-use crate::load::hdr::HdrLog;
-use crate::load::host::Host;
-use crate::load::page::page;
-use crate::load::plan::Load;
-use crate::load::report::{Comparison, Measurement, Report};
-use crate::server::logging;
 use options::{Options, PRESETS};
 
 /// A file's name that stands for standard output.
@@ -97,7 +97,7 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
     };
     done.map_or_else(
         |(exit, problem)| {
-            eprintln!("error: {problem}");
+            errln!("error: {problem}");
             exit.into()
         },
         |()| Exit::Success.into(),
@@ -163,7 +163,7 @@ fn measure(arguments: Arguments) -> Result<(), Problem> {
     let told = if is_told_as_json { as_json() } else { report.to_string() };
     let printed = print(format!("{told}\n")).map_err(|problem| (Exit::Unexpected, problem));
     for doubt in report.measurements.iter().filter_map(|one| one.generator.doubt.as_ref()) {
-        eprintln!("WARNING: {doubt}");
+        errln!("WARNING: {doubt}");
     }
     if let Some((mut file, path)) = json {
         file.write_all(as_json().as_bytes()).map_err(at(&path))?;
@@ -203,13 +203,13 @@ impl Line {
 
     fn listener(&self) -> impl Fn(Progress<'_>) + '_ {
         |progress| match progress {
-            Progress::Phase(phase) if self.0.is_hidden() => eprintln!("{phase}"),
+            Progress::Phase(phase) if self.0.is_hidden() => errln!("{phase}"),
             Progress::Phase(phase) => self.0.set_message(phase.to_string()),
             Progress::Second(second) => self.0.set_message(format!("measuring: {second}")),
             Progress::Tried(rate, p99) => {
                 let text = format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3);
                 self.0.suspend(|| {
-                    eprintln!("{text}");
+                    errln!("{text}");
                     // The moving line comes back right behind it.
                     logging::flush();
                 });

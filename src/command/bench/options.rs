@@ -11,12 +11,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clap::Args;
+use client::secure;
+use load::fault::Fault;
+use load::plan::Load;
+use load::workload::{Keys, Lengths, Mixes, Pace};
 use serde::{Deserialize, Deserializer, de};
-
-use crate::client::secure;
-use crate::load::fault::Fault;
-use crate::load::plan::Load;
-use crate::load::workload::{Keys, Lengths, Mixes, Pace};
 
 /// By name.
 pub(super) const PRESETS: [(&str, &str); 5] = [

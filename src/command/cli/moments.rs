@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use crate::backup::moment::Moment;
-use crate::client::connect_string::{Address, ConnectString};
+use backup::moment::Moment;
+use client::connect_string::{Address, ConnectString};
 
 /// Opens the moments that stand behind a command. Says which server to ask, and what.
 ///

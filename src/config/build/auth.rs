@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::comma_list;
 use super::sasl::{self, Logins};
-use crate::config::auth::{Auth, DigestAlgorithm, Secret};
-use crate::config::settings::Settings;
+use crate::auth::{Auth, DigestAlgorithm, Secret};
+use crate::settings::Settings;
 
 /// Settings of authentication; what cannot be had is a problem, what has no effect a warning.
 pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Auth {

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::path::Path;
 
-use crate::config::members::Listed;
-use crate::config::origin::{Origin, Remark};
-use crate::config::settings::Settings;
+use crate::members::Listed;
+use crate::origin::{Origin, Remark};
+use crate::settings::Settings;
 
 /// Where a server without a zoo.cfg listens.
 const DEFAULT: u16 = 2181;

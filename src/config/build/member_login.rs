@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use sasl::gssapi::{self, Client, Service, Source};
+
 use super::sasl::{
     FIPS_ADVICE, KRB5_CONF, KRB5_CONF_PROPERTY, LOGIN_FILES, Logins, MEMBERS_LOG_IN, Section, is_forbidden, keytab,
     users,
 };
-use crate::config::auth::{MemberJudge, MemberLogin, MemberProof, MemberTicket, Secret, TicketReader};
-use crate::config::settings::Settings;
-use crate::sasl::gssapi::{self, Client, Service, Source};
+use crate::auth::{MemberJudge, MemberLogin, MemberProof, MemberTicket, Secret, TicketReader};
+use crate::settings::Settings;
 
 const OWN: &str = "quorum.auth.learner.saslLoginContext";
 const OTHERS: &str = "quorum.auth.server.saslLoginContext";

@@ -11,13 +11,12 @@ use std::path::{Path, PathBuf};
 
 use ids::Sid;
 
-use super::member_login;
 use super::sasl::Logins;
-use super::tls;
-use crate::config::members::{Groups, Listed};
-use crate::config::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
-use crate::config::origin::{Origin, Remark};
-use crate::config::settings::Settings;
+use super::{member_login, tls};
+use crate::members::{Groups, Listed};
+use crate::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
+use crate::origin::{Origin, Remark};
+use crate::settings::Settings;
 
 /// Ids above this have no byte of their own in session ids.
 const ID_OF_A_BYTE_MAX: u64 = 255;
@@ -259,7 +258,7 @@ fn local_sessions(settings: &mut Settings) -> LocalSessions {
 /// As [`net::quorum::Limits`] has it.
 fn packet_data_max(settings: &Settings) -> usize {
     let extra = settings.is_set("jute.maxbuffer.extrasize").then(|| settings.u32("jute.maxbuffer.extrasize") as usize);
-    net::quorum::Limits::from_settings(settings.u32("jute.maxbuffer") as usize, extra).data_len_max
+    proto::quorum::Limits::from_settings(settings.u32("jute.maxbuffer") as usize, extra).data_len_max
 }
 
 fn suspect_after(settings: &mut Settings) -> u32 {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::config::settings::Settings;
+use crate::settings::Settings;
 
 const KEY: &str = "ringkeeper.connectionMemoryMb";
 

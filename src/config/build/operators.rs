@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::{comma_list, tls};
-use crate::config::operators::Operators;
-use crate::config::settings::Settings;
+use crate::operators::Operators;
+use crate::settings::Settings;
 
 /// ZooKeeper's name for Prometheus's text over HTTP.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";

@@ -5,11 +5,13 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use crate::config::auth::{Sasl, Secret};
-use crate::config::settings::Settings;
-use crate::sasl::login_file::{self, Sections};
-use crate::sasl::principal::Names;
-use crate::sasl::{gssapi, realm};
+use sasl::gssapi;
+use sasl::login_file::{self, Sections};
+
+use crate::auth::{Sasl, Secret};
+use crate::kerberos::principal::Names;
+use crate::kerberos::realm;
+use crate::settings::Settings;
 
 type Users = BTreeMap<Box<str>, Secret>;
 
@@ -219,7 +221,7 @@ fn user_name() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Define, Loaded, load};
+    use crate::{Define, Loaded, load};
 
     const SECTION: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::fs::statvfs;
 
-use crate::config::settings::Settings;
+use crate::settings::Settings;
 
 /// As ZooKeeper's preAllocSize.
 const DEFAULT_KIB: u64 = 64 * 1024;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::CertificateDer;
+use tls::name;
+use tls::settings::{ClientAuth, Contents, Rules, SettingsError, server};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 use super::{absolute, client_port, comma_list};
-use crate::config::auth::Secret;
-use crate::config::operators::OperatorsTls;
-use crate::config::settings::Settings;
-use crate::config::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, Stores, read};
-use crate::tls::name;
-use crate::tls::settings::{ClientAuth, Contents, Rules, SettingsError, server};
+use crate::auth::Secret;
+use crate::operators::OperatorsTls;
+use crate::settings::Settings;
+use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, Stores, read};
 
 /// How long before its end a certificate is told of, s.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
@@ -237,13 +237,13 @@ fn objections(certificate: &CertificateDer<'_>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Define, Loaded, load};
+    use crate::{Define, Loaded, load};
 
     /// What a start with these lines leads to; `@` stands for the folder of the stores.
     fn loaded(lines: &str) -> Result<Loaded, Vec<String>> {
         let folder = tempfile::TempDir::new().unwrap();
         let file = folder.path().join("zoo.cfg");
-        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/testdata/");
+        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
         std::fs::write(folder.path().join("password"), "storesecret\n").unwrap();
         let text = format!("dataDir=/d\n{}", lines.replace('@', stores).replace('~', folder.path().to_str().unwrap()));
         std::fs::write(&file, text).unwrap();

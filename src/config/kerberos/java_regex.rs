@@ -13,7 +13,7 @@ const POSIX_CLASSES: [&str; 13] = [
 
 /// A part of a template.
 #[derive(Clone, Debug)]
-pub(super) enum Piece {
+pub(crate) enum Piece {
     Literal(String),
     Group(usize),
 }
@@ -30,7 +30,7 @@ impl Piece {
 
 /// Java's `replaceFirst` or `replaceAll`.
 #[derive(Clone, Debug)]
-pub(super) struct Replacement {
+pub(crate) struct Replacement {
     pattern: Regex,
     /// `None` if Java would throw an exception at the first match.
     template: Option<Vec<Piece>>,
@@ -65,7 +65,7 @@ impl Replacement {
 }
 
 /// Compiles a pattern that must match a whole text, as for Java's `matches`.
-pub(super) fn compile_anchored(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex, String> {
     let pattern = translate(pattern)?;
     // Unbalanced parentheses must not pair up with the ones added here.
     compile(&pattern)?;

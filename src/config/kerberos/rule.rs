@@ -15,14 +15,14 @@ const SYNTAX: &str = "allowed: DEFAULT, and RULE:[n:format](regex)s/from/to/g";
 
 /// A parsed rule.
 #[derive(Clone, Debug)]
-pub(super) enum Rule {
+pub(crate) enum Rule {
     Default,
     Custom(Box<Custom>),
 }
 
 /// A rule that begins with `RULE:`.
 #[derive(Clone, Debug)]
-pub(super) struct Custom {
+pub(crate) struct Custom {
     components: usize,
     /// `None` if it names a component that does not exist.
     format: Option<Vec<Piece>>,
@@ -32,7 +32,7 @@ pub(super) struct Custom {
 }
 
 /// The result of a rule that applies. Later rules are not tried in either case.
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Mapped(String),
     /// The rule is defective, or its result is empty or contains `/` or `@`.
     Failed,

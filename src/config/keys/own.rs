@@ -4,7 +4,7 @@ use super::Scope::Own;
 use super::{Key, Kind, int, key, unset};
 
 /// What every one of our names begins with; an unknown name that does is an error.
-pub(in crate::config) const PREFIX: &str = "ringkeeper.";
+pub(crate) const PREFIX: &str = "ringkeeper.";
 
 pub(super) const KEYS: &[Key] = &[
     key("ringkeeper.layout", Own, Kind::Layout, "auto"),

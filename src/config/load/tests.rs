@@ -6,9 +6,8 @@ use std::path::PathBuf;
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::Purge;
-use crate::config::settings::COMPARED_MAX;
-use crate::config::{DigestAlgorithm, LogStrategy, Whitelist};
+use crate::settings::COMPARED_MAX;
+use crate::{DigestAlgorithm, LogStrategy, Purge, Whitelist};
 
 #[path = "tests/fallback.rs"]
 mod fallback;
@@ -485,7 +484,7 @@ fn effective_settings_are_as_in_the_golden_file() {
     );
     let loaded = folder.load(&["zookeeper.snapCount=0x10", "jute.maxbuffer=4194304"]).unwrap();
     let shown: String = loaded.effective.iter().map(|setting| folder.strip(setting) + "\n").collect();
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/config/load/effective.golden");
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("load/effective.golden");
     if std::env::var("RINGKEEPER_GOLDEN").is_ok_and(|word| word == "write") {
         fs::write(&golden, &shown).unwrap();
     }

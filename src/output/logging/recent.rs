@@ -7,13 +7,11 @@ use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use jiff::Timestamp;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
-
-use crate::server::audit;
-use crate::server::clock::Now;
 
 /// Events that are kept.
 const EVENTS_MAX: usize = 100;
@@ -60,13 +58,13 @@ impl<S: Subscriber> Layer<S> for Keeper {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
         // The grave ones are the smaller ones.
-        if level > Level::WARN || event.metadata().target() == audit::LOGGER {
+        if level > Level::WARN || event.metadata().target() == super::AUDIT_TARGET {
             return;
         }
         let mut text = Text::default();
         event.record(&mut text);
         let warning = Warning {
-            at_ms: Now::read().wall.to_i64(),
+            at_ms: Timestamp::now().as_millisecond(),
             is_error: level == Level::ERROR,
             text: cut(text.message + &text.fields),
         };

@@ -7,8 +7,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use config::{Config, Local};
 use hyper::header::HOST;
 use hyper::{HeaderMap, StatusCode};
+use tls::settings::ClientAuth;
 use tokio::time::sleep;
 use tree::acl::{Acl, AclList, Identity, perms};
 use tree::scheme::Schemes;
@@ -16,11 +18,9 @@ use tree::scheme::Schemes;
 use super::caller::{Caller, Header};
 use super::secure::{Certificate, Peer};
 use super::{Office, PAUSE, ask, host_name};
-use crate::config::{Config, Local};
-use crate::server::messages::Mode;
-use crate::server::serve::settings::schemes;
-use crate::server::serve::words::word::Word;
-use crate::tls::settings::ClientAuth;
+use crate::mailbox::messages::Mode;
+use crate::serve::four_letter::word::Word;
+use crate::serve::settings::schemes;
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use std::{fs, time};
 
 use ids::{SessionId, Sid, Zxid};
+use proto::VERSION_TEXT;
 use serde_json::{Map, Value, json};
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 
 use super::Office;
-use crate::server::log::recovery::data_paths::DataPaths;
-use crate::server::messages::Mode;
-use crate::server::metrics::{RequestLatency, Sizes};
-use crate::server::serve::words::facts::{MemberFacts, MemberState};
-use crate::server::serve::words::host::directory_bytes;
-use crate::server::serve::words::known::Report;
-use crate::server::serve::words::mntr;
-use crate::server::serve::words::report::{ConnFacts, Summary, VERSION_TEXT};
-use crate::server::serve::words::{environment as host_environment, watch_totals};
+use crate::log::recovery::data_paths::DataPaths;
+use crate::mailbox::messages::Mode;
+use crate::metrics::{RequestLatency, Sizes};
+use crate::serve::four_letter::facts::{MemberFacts, MemberState};
+use crate::serve::four_letter::host::directory_bytes;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::report::{ConnFacts, Summary};
+use crate::serve::four_letter::{environment as host_environment, mntr, watch_totals};
 
 const DIGEST_VERSION: i32 = 2;
 

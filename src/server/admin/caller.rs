@@ -14,15 +14,14 @@ use std::net::{AddrParseError, IpAddr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use config::Auth;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use sha2::{Digest as _, Sha256};
 use tree::acl::Identity;
 
 use super::secure::{Certificate, Peer};
-use crate::config::Auth;
-use crate::server::serve::auth::{Verdict, authenticate, java_address};
-use crate::server::serve::login;
+use crate::serve::auth::{Verdict, authenticate, java_address, login};
 
 /// What the `Authorization` header of a request proves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

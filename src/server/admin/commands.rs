@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::access::Access::{self, Change, Data, Status};
 use super::answers::{self as answer, Fields};
 use super::{Answer, JSON, Office, ask};
-use crate::server::messages::Mode;
-use crate::server::serve::words::known::Report;
-use crate::server::serve::words::word::Word;
+use crate::mailbox::messages::Mode;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::word::Word;
 
 /// One command.
 pub(super) struct Command {

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 
@@ -12,9 +13,8 @@ use super::restore::{self, PendingReply};
 use super::route::{self, Route};
 use super::secure::Peer;
 use super::{Answer, HTML, Office, PROMETHEUS, Port, ask, commands, log, page, prometheus, silent, snapshot};
-use crate::config::Config;
-use crate::server::messages::Mode;
-use crate::server::serve::words::word::Word;
+use crate::mailbox::messages::Mode;
+use crate::serve::four_letter::word::Word;
 
 /// One HTTP connection, as its requests see it.
 pub(super) struct Connection {

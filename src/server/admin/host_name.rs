@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::config::Config;
+use config::Config;
 
 /// Whether a `Host` header is an IP address or a name of this server.
 pub(super) fn is_known(host: &str, config: &Config) -> bool {
@@ -46,7 +46,7 @@ fn matches(pattern: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{self, Define};
+    use config::Define;
 
     #[test]
     fn only_addresses_and_configured_names_are_known() {

@@ -14,17 +14,17 @@
 
 use std::time::Duration;
 
+use codec::java_file::{log_header, push_log_entry};
 use hyper::StatusCode;
 use ids::Zxid;
 use tokio::time::timeout;
 
 use super::{Answer, BYTES, Office, ask, silent};
-use crate::server::clock::Now;
-use crate::server::codec::java_file::{log_header, push_log_entry};
-use crate::server::copies::Part;
-use crate::server::copies::retention::Position;
-use crate::server::messages::Mode;
-use crate::server::serve::words::word::Word;
+use crate::backup_source::Part;
+use crate::backup_source::retention::Position;
+use crate::mailbox::messages::Mode;
+use crate::serve::four_letter::word::Word;
+use crate::task::clock::Now;
 
 /// Timeout of a sync, unless a tick is longer: a leader hears from an idle Java follower only twice a tick.
 const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(5);

@@ -16,10 +16,12 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use config::{Config, Effective, Origin};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, StatusCode};
+use output::logging::recent::{self, Warning};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -27,9 +29,7 @@ use tokio::time::timeout;
 
 use super::caller::{self, Caller};
 use super::{Answer, HTML, JSON, Office, PATIENCE, ask, host_name, silent};
-use crate::config::{self, Config, Effective, Origin};
-use crate::server::logging::recent::{self, Warning};
-use crate::server::serve::words::word::Word;
+use crate::serve::four_letter::word::Word;
 
 /// Longest question, bytes: data of the length that a node may have by default, with an escape for every other byte.
 const QUESTION_LEN_MAX: usize = 2 << 20;

@@ -8,8 +8,8 @@
 
 use std::fmt::Write as _;
 
-use crate::server::serve::words::known::Report;
-use crate::server::serve::words::samples::{Decimal, Group, groups, labels};
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::samples::{Decimal, Group, groups, labels};
 
 /// Everything.
 pub fn text(report: &Report) -> String {

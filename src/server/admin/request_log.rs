@@ -2,13 +2,14 @@
 
 use std::sync::{LazyLock, Mutex, PoisonError};
 
+use config::{Audit, Config};
+
 use super::access::Denied;
 use super::caller::Caller;
-use crate::config::{Audit, Config};
-use crate::server::audit::{Batch, Event, Outcome};
-use crate::server::clock::Now;
-use crate::server::serve::auth::java_address;
-use crate::server::troubles::Troubles;
+use crate::security::audit::{Batch, Event, Outcome};
+use crate::serve::auth::java_address;
+use crate::task::clock::Now;
+use crate::task::log_throttle::Troubles;
 
 /// Limits the warnings per address, so that a caller that retries cannot flood the server's log.
 static THROTTLE: LazyLock<Mutex<Troubles>> = LazyLock::new(|| Mutex::new(Troubles::of_clients()));

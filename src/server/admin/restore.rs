@@ -13,24 +13,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use codec::java_dir::{read_one, version_dir};
+use config::Config;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use ids::Zxid;
+use output::cause::with_cause;
+use runtime::blocking::ThreadPool;
 use serde_json::json;
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 use tokio::time::timeout;
 
 use super::request_log::Entry;
 use super::{Answer, Office, PATIENCE, ask, commands};
-use crate::cause::with_cause;
-use crate::config::Config;
-use crate::runtime;
-use crate::server::log::recovery::java_dir::{read_one, version_dir};
-use crate::server::log::recovery::restored;
-use crate::server::metrics::Counter;
-use crate::server::serve::words::word::Word;
-use crate::server::signals::Reason;
+use crate::log::recovery::restored;
+use crate::metrics::Counter;
+use crate::process::signals::Reason;
+use crate::serve::four_letter::word::Word;
 
 const COMMAND: &str = "restore";
 const UPLOAD_NAME: &str = "received";
@@ -128,8 +128,7 @@ async fn restore(office: &Office, entry: &Entry, body: Incoming) -> Result<Zxid,
         drop(upload);
         drop(sender.send(saved));
     };
-    let started = thread::Builder::new().name("restore".to_owned()).spawn(work);
-    started.map_err(|error| RestoreError::Failed(format!("cannot start a thread: {error}")))?;
+    ThreadPool::serial("restore").spawn(work).map_err(|error| RestoreError::Failed(error.to_string()))?;
     result.await.unwrap_or_else(|_| Err("the restore thread failed".to_owned())).map_err(RestoreError::Failed)
 }
 

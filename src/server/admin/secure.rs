@@ -4,15 +4,15 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use config::OperatorsTls;
 use net::tls::FIRST_BYTE;
+use tls::name;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::config::OperatorsTls;
-use crate::server::certificates::Certificates;
-use crate::tls::name;
+use crate::security::certificates::Certificates;
 
 /// How long a handshake may take.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -4,21 +4,21 @@ use std::path::Path;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
+use codec::java_file::{LAST_ZXID_SECTION_LEN, Noted, SnapshotFile, snapshot_file_len};
 use futures_lite::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::StatusCode;
 use hyper::body::{Bytes, Frame};
 use ids::Zxid;
+use output::cause::with_cause;
 use serde_json::json;
 use storage::{OsDisk, SnapshotError, SnapshotReader};
 
 use super::{Answer, BYTES, Office, ask, commands};
-use crate::cause::with_cause;
-use crate::server::codec::java_file::{LAST_ZXID_SECTION_LEN, Noted, SnapshotFile, snapshot_file_len};
-use crate::server::messages::Mode;
-use crate::server::metrics::Counter;
-use crate::server::replica::snapshots::parse_metadata;
-use crate::server::serve::words::word::Word;
+use crate::mailbox::messages::Mode;
+use crate::metrics::Counter;
+use crate::replica::snapshots::parse_metadata;
+use crate::serve::four_letter::word::Word;
 
 const COMMAND: &str = "snapshot";
 

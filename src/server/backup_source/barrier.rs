@@ -12,9 +12,9 @@ use glommio::timer::sleep;
 use ids::Zxid;
 
 use super::POLL_INTERVAL;
-use crate::server::clock::Now;
-use crate::server::desk::Desk;
-use crate::server::turn::Roles;
+use crate::executor::turn::Roles;
+use crate::task::clock::Now;
+use crate::task::request_channel::Desk;
 
 /// Answers requests on the replica's executor, until that ends.
 pub async fn serve(roles: Rc<Roles>, desk: Desk<(), Zxid>) {

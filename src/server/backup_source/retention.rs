@@ -13,10 +13,10 @@ use glommio::timer::sleep;
 use ids::Zxid;
 use storage::{Disk as _, OsDisk};
 
-use crate::server::clock::Now;
-use crate::server::desk::Desk;
-use crate::server::log::server_log::{Holds, ServerLog};
-use crate::server::shared::Room;
+use crate::executor::shared::Room;
+use crate::log::server_log::{Holds, ServerLog};
+use crate::task::clock::Now;
+use crate::task::request_channel::Desk;
 
 /// Backups that are tracked. The one with the oldest request is dropped first.
 const BACKUPS_MAX: usize = 16;

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use super::Life;
-use crate::server::clock::Now;
-use crate::server::start::dump::DumpEntry;
+use crate::start::dump::DumpEntry;
+use crate::task::clock::Now;
 
 impl Life {
     /// Answers for the roles that live here, as long as they do.

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use glommio::timer::{sleep, timeout};
 
 use super::{Life, LogLife};
-use crate::server::clock::Now;
-use crate::server::error::RunError;
-use crate::server::link::links::{FINISH_MAX, Links};
-use crate::server::notify::Notify;
-use crate::server::signals::Reason;
-use crate::server::turn::Roles;
+use crate::error::RunError;
+use crate::executor::turn::Roles;
+use crate::link::links::{FINISH_MAX, Links};
+use crate::process::signals::Reason;
+use crate::task::clock::Now;
+use crate::task::notify::Notify;
 
 /// How much longer than the replica's own limit the other executors wait to hear that it has ended.
 const END_MARGIN: Duration = Duration::from_secs(2);

@@ -5,14 +5,14 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
+use config::Config;
+use output::cause::with_cause;
 use storage::OsDisk;
 use zab::origin::Origin;
 use zab::outbox::Epochs;
 
-use crate::cause::with_cause;
-use crate::config::Config;
-use crate::server::error::RunError;
-use crate::server::log::keeper::Keeper;
+use crate::error::RunError;
+use crate::log::member_store::Keeper;
 
 /// The file's name. ZooKeeper looks in dataLogDir, its script and documentation say dataDir.
 const MARKER: &str = "initialize";

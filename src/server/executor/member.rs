@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use config::{Config, Membership};
 use ids::SessionId;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
@@ -9,12 +10,10 @@ use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 use zab::settings::Limits;
 
-use crate::config::{Config, Membership};
-use crate::random;
-use crate::server::link::messages::ToLink;
-use crate::server::mailbox::Outlet;
-use crate::server::replica::member::MemberParts;
-use crate::server::signals::Stop;
+use crate::link::messages::ToLink;
+use crate::mailbox::Outlet;
+use crate::process::signals::Stop;
+use crate::replica::member::MemberParts;
 
 /// A member that finds no leader waits so long before it serves read-only, or a tick if that is longer, as in ZooKeeper.
 const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
@@ -59,7 +58,7 @@ pub fn parts(
             ..Limits::default()
         },
         epochs,
-        packet_limits: net::quorum::Limits { data_len_max: membership.packet_data_max_bytes },
+        packet_limits: proto::quorum::Limits { data_len_max: membership.packet_data_max_bytes },
         dial_timeout_ms: membership.election.connect_timeout_ms,
         local_sessions: membership.local_sessions,
         read_only_after_ms: serves_read_only.then(|| i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS)),

@@ -9,31 +9,33 @@ use std::sync::Arc;
 use glommio::timer::sleep;
 use ids::SessionId;
 use net::buffer::Pool;
+use output::outln;
+use runtime::blocking::ThreadPool;
 use tree::session::SessionTracker;
 use tree::tree::Tree;
 use zab::outbox::Epochs;
 
 use super::end::DRAIN_PAUSE;
 use super::{Common, Life, member};
-use crate::server::clock::Now;
-use crate::server::copies::barrier;
-use crate::server::error::RunError;
-use crate::server::link::messages::ToLink;
-use crate::server::log::recovery::generation::Cost;
-use crate::server::mailbox::{Inlet, Outlet};
-use crate::server::metrics::{Metrics, Summary};
-use crate::server::notify::Notify;
-use crate::server::replica::housekeeping::Housekeeping;
-use crate::server::replica::log_port::LogPort;
-use crate::server::replica::member::MemberParts;
-use crate::server::replica::{Replica, ReplicaParts};
-use crate::server::serve::Frontend;
-use crate::server::serve::arrival::Arrival;
-use crate::server::serve::connections::{self, Connections};
-use crate::server::serve::secure::Greeter;
-use crate::server::serve::settings::ServeSettings;
-use crate::server::turn::Roles;
-use crate::server::wiring::{Loaded, ReplicaEnds, ServeEnds};
+use crate::backup_source::barrier;
+use crate::error::RunError;
+use crate::executor::turn::Roles;
+use crate::executor::wiring::{Loaded, ReplicaEnds, ServeEnds};
+use crate::link::messages::ToLink;
+use crate::log::recovery::generation::Cost;
+use crate::mailbox::{Inlet, Outlet};
+use crate::metrics::{Metrics, Summary};
+use crate::replica::housekeeping::Housekeeping;
+use crate::replica::log_port::LogPort;
+use crate::replica::member::MemberParts;
+use crate::replica::{Replica, ReplicaParts};
+use crate::serve::Frontend;
+use crate::serve::connection::arrival::Arrival;
+use crate::serve::connection::tasks::{self, Connections};
+use crate::serve::connection::tls::Greeter;
+use crate::serve::settings::ServeSettings;
+use crate::task::clock::Now;
+use crate::task::notify::Notify;
 
 /// The id that a standalone server puts into its sessions' top byte, as ZooKeeper's does.
 const STANDALONE_SID: u8 = 1;
@@ -125,14 +127,13 @@ impl Life {
         take_over: Option<Inlet<Arrival>>,
     ) -> Result<(), RunError> {
         let pool = Pool::new();
-        let listener =
-            if take_over.is_none() { Some(connections::listen(&self.common.config, &pool).await?) } else { None };
-        glommio::spawn_local(connections::step_long_answers(Rc::clone(roles))).detach();
-        glommio::spawn_local(connections::flush_rest(Rc::clone(roles))).detach();
-        glommio::spawn_local(connections::look_after(Rc::clone(roles))).detach();
-        glommio::spawn_local(connections::watch_surveys(Rc::clone(roles))).detach();
-        glommio::spawn_local(connections::hear_tickets(Rc::clone(roles))).detach();
-        glommio::spawn_local(connections::hear_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
+        let listener = if take_over.is_none() { Some(tasks::listen(&self.common.config, &pool).await?) } else { None };
+        glommio::spawn_local(tasks::step_long_answers(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::flush_rest(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::look_after(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::watch_surveys(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::hear_tickets(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::hear_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
         let tls = self.common.config.local.tls.clone().zip(self.common.certificates.clone());
         let greeter = tls.map(|(tls, certificates)| Greeter::new(tls, certificates));
         let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.common.shared), number, pool, greeter);
@@ -143,13 +144,13 @@ impl Life {
             glommio::spawn_local(Rc::clone(&connections).take_over(inlet)).detach();
         }
         if let Some(listener) = listener {
-            glommio::spawn_local(connections::answer_desk(Rc::clone(roles), self.common.desk.clone())).detach();
-            glommio::spawn_local(connections::show_nodes(Rc::clone(roles), self.common.views.clone())).detach();
+            glommio::spawn_local(tasks::answer_desk(Rc::clone(roles), self.common.desk.clone())).detach();
+            glommio::spawn_local(tasks::show_nodes(Rc::clone(roles), self.common.views.clone())).detach();
             roles.frontend().open();
             self.accepting = Some(glommio::spawn_local(connections.accept(listener, hand_over)).detach());
             if let Some(greeting) = self.common.greeting.take() {
                 // Nobody waits for whoever reads it.
-                drop(std::thread::Builder::new().name("greeting".into()).spawn(move || println!("{greeting}")));
+                drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::metrics::{Counter, Metrics};
+use crate::metrics::{Counter, Metrics};
 
 /// What the log does with the next write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use glommio::timer::sleep;
 
-use super::clock::{self, Now};
-use super::link::links::Links;
-use super::link::messages::FromLink;
-use super::mailbox::Inlet;
-use super::messages::{FromLog, ToReplica, ToServe};
-use super::metrics::{Latency, Summary};
-use super::notify::Notify;
-use super::replica::Replica;
-use super::serve::Frontend;
 use super::wiring::ReplicaInlets;
+use crate::link::links::Links;
+use crate::link::messages::FromLink;
+use crate::mailbox::Inlet;
+use crate::mailbox::messages::{FromLog, ToReplica, ToServe};
+use crate::metrics::{Latency, Summary};
+use crate::replica::Replica;
+use crate::serve::Frontend;
+use crate::task::clock::{self, Now};
+use crate::task::notify::Notify;
 
 /// What lives on one executor, besides the log.
 pub struct Roles {

@@ -9,17 +9,17 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::server::serve::arrival::Arrival;
 use futures_channel::oneshot;
 use tree::tree::Tree;
 use tuning::{Plan, Role};
 use zab::outbox::Epochs;
 
-use super::link::messages::{FromLink, ToLink};
-use super::log::recovery::generation::Cost;
-use super::mailbox::{Ends, Inlet, Outlet, Weigh};
-use super::messages::{FromLog, ToLog, ToReplica, ToServe};
-use super::notify::Notify;
+use crate::link::messages::{FromLink, ToLink};
+use crate::log::recovery::generation::Cost;
+use crate::mailbox::messages::{FromLog, ToLog, ToReplica, ToServe};
+use crate::mailbox::{Ends, Inlet, Outlet, Weigh};
+use crate::serve::connection::arrival::Arrival;
+use crate::task::notify::Notify;
 
 /// What an executor takes along to its thread: its ends of all mailboxes, and how it gets its tree.
 #[derive(Default)]

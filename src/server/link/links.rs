@@ -19,18 +19,18 @@ use glommio::timer::sleep;
 use net::buffer::{Blocks, Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
 use net::listener::Accepted;
+use runtime::blocking::ThreadPool;
 
 use super::LinkSettings;
-use super::blocking::Blocking;
 use super::dial::{Call, dial, in_time};
 use super::messages::{FromLink, MemberPort, SocketId, ToLink};
-use super::names::Names;
+use super::names::{BLOCKING_CALLS_MAX, Names};
 use super::socket::{BROKEN_PATIENCE, Heard, Socket};
-use crate::server::mailbox::{Inlet, Outlet};
-use crate::server::notify::Notify;
-use crate::server::signals::Stop;
-use crate::server::troubles::Troubles;
-use crate::server::wiring::LinkEnds;
+use crate::executor::wiring::LinkEnds;
+use crate::mailbox::{Inlet, Outlet};
+use crate::process::signals::Stop;
+use crate::task::log_throttle::Troubles;
+use crate::task::notify::Notify;
 
 /// How long what waits to be sent may take when the replica closes a connection.
 pub const FINISH_MAX: Duration = Duration::from_secs(1);
@@ -60,9 +60,9 @@ pub struct Links {
     /// Where members live.
     pub(super) hosts: RefCell<Box<[Box<str>]>>,
     /// For tickets of ours. A KDC that hangs keeps nobody from being judged.
-    pub(super) tickets_asked: Blocking,
+    pub(super) tickets_asked: ThreadPool,
     /// For those of others.
-    pub(super) tickets_judged: Blocking,
+    pub(super) tickets_judged: ThreadPool,
     /// Whose logins have failed.
     pub(super) refused: RefCell<Troubles>,
     /// Connections that still have a descriptor.
@@ -116,8 +116,8 @@ impl Links {
             is_crowded: Cell::new(false),
             handshakes: Handshakes::default(),
             hosts: RefCell::default(),
-            tickets_asked: Blocking::default(),
-            tickets_judged: Blocking::default(),
+            tickets_asked: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
+            tickets_judged: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
             refused: RefCell::new(Troubles::of_members()),
             alive: Cell::new(0),
             listening: RefCell::default(),

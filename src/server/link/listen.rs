@@ -19,10 +19,10 @@ use net::listener::{ListenAddress, ListenOptions, Listener};
 use super::Endpoint;
 use super::links::Links;
 use super::messages::MemberPort;
-use crate::server::clock;
-use crate::server::notify::Notify;
-use crate::server::signals::Reason;
-use crate::server::start::port;
+use crate::process::signals::Reason;
+use crate::start::port;
+use crate::task::clock;
+use crate::task::notify::Notify;
 
 /// Pause before the first further try, and the longest, to which it doubles.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);

@@ -13,21 +13,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use config::{MemberJudge, MemberLogin, MemberProof, Secret};
 use futures_lite::future;
 use glommio::timer::sleep;
 use net::conn::Connection;
-use net::election::{Initial, split_initial};
+use proto::election::{Initial, split_initial};
+use sasl::digest_md5::{self, Exchange, MEMBERS};
+use sasl::gssapi::Introduction;
+use sasl::packet::{self, Split, Status};
 
 use super::dial::in_time;
 use super::links::{Dialling, Links};
 use super::messages::{FromLink, MemberPort, SocketId};
 use super::reason;
-use crate::config::{MemberJudge, MemberLogin, MemberProof, Secret};
-use crate::random;
-use crate::sasl::digest_md5::{self, Exchange, MEMBERS};
-use crate::sasl::gssapi::Introduction;
-use crate::sasl::packet::{self, Split, Status};
-use crate::server::clock;
+use crate::task::clock;
 
 /// How long somebody may be silent who then counts as one that does not log in.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

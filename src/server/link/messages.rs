@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 
-use crate::server::mailbox::Weigh;
+use crate::mailbox::Weigh;
 
 /// Bytes of one connection that may be under way to the replica.
 pub const UNREAD_MAX_BYTES: usize = 1 << 20;

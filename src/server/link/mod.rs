@@ -10,7 +10,6 @@
 //! messages   what the replica and this role say to each other
 //! ```
 
-mod blocking;
 mod dial;
 pub mod links;
 mod listen;
@@ -26,7 +25,7 @@ use std::fmt;
 
 pub use secure::LinkTls;
 
-use crate::config::MemberLogin;
+use config::MemberLogin;
 
 /// Connections that others may have opened to this member at once: some ten per member of the largest ensembles, and
 /// few enough for the descriptors of a process that has clients.

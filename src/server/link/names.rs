@@ -5,12 +5,22 @@
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use super::blocking::Blocking;
+use runtime::blocking::ThreadPool;
+
 use super::reason;
 
+/// Concurrent calls to the resolver, or to Kerberos. A call can hang long after its caller has timed out.
+pub(super) const BLOCKING_CALLS_MAX: usize = 32;
+
 /// The look-ups of one executor.
-#[derive(Debug, Default)]
-pub(super) struct Names(Blocking);
+#[derive(Debug)]
+pub(super) struct Names(ThreadPool);
+
+impl Default for Names {
+    fn default() -> Names {
+        Names(ThreadPool::parallel("names", BLOCKING_CALLS_MAX))
+    }
+}
 
 impl Names {
     /// Addresses of `host`, which may be one itself, in brackets or not. There is at least one.
@@ -26,7 +36,7 @@ impl Names {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let host = host.to_owned();
-        let found = self.0.call("names", move || look_up(&host, port)).await;
+        let found = self.0.run(move || look_up(&host, port)).await;
         found.map_err(|error| format!("its name was not looked up: {error}"))?
     }
 
@@ -34,7 +44,7 @@ impl Names {
     ///
     /// The owner of an address controls its reverse record, so the record alone proves nothing.
     pub(super) async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
-        let name = self.0.call("names", move || dns_lookup::lookup_addr(&address)).await.ok()?.ok()?;
+        let name = self.0.run(move || dns_lookup::lookup_addr(&address)).await.ok()?.ok()?;
         // The resolver parses a name that looks like an address, instead of confirming it.
         (name.parse::<IpAddr>().is_err() && self.has_address(&name, address).await).then_some(name)
     }

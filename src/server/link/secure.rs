@@ -4,17 +4,17 @@
 //! Bound      that of a login: both are one wait for whoever has connected.
 
 use bytes::Bytes;
+use config::{MemberTls, ReverseDns};
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
 use net::tls::{FIRST_BYTE, Session};
 use rustls::pki_types::ServerName;
+use tls::chain::Purpose;
+use tls::{name, verify};
 
 use super::links::Links;
 use super::reason;
-use crate::config::{MemberTls, ReverseDns};
-use crate::server::certificates::Certificates;
-use crate::tls::chain::Purpose;
-use crate::tls::{name, verify};
+use crate::security::certificates::Certificates;
 
 /// How members speak TLS.
 #[derive(Clone, Debug)]

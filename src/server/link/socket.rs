@@ -19,7 +19,7 @@ use net::conn::{Connection, Flushed};
 
 use super::messages::{SocketId, UNREAD_MAX_BYTES};
 use super::reason;
-use crate::server::notify::Notify;
+use crate::task::notify::Notify;
 
 /// How long a connection that can't be sent to is read on.
 pub(super) const BROKEN_PATIENCE: Duration = Duration::from_secs(1);

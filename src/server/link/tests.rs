@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use config::{MemberJudge, MemberLogin};
 use futures_lite::future;
 use glommio::timer::sleep;
 use glommio::{LocalExecutorBuilder, Placement};
@@ -19,11 +20,10 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 use super::links::{FINISH_MAX, Links};
 use super::messages::{FromLink, MemberPort, SocketId, ToLink, UNREAD_MAX_BYTES};
 use super::{Endpoint, LinkSettings};
-use crate::config::{MemberJudge, MemberLogin};
-use crate::server::mailbox::{Ends, Inlet, near};
-use crate::server::notify::Notify;
-use crate::server::signals::{Reason, Stop};
-use crate::server::wiring::LinkEnds;
+use crate::executor::wiring::LinkEnds;
+use crate::mailbox::{Ends, Inlet, near};
+use crate::process::signals::{Reason, Stop};
+use crate::task::notify::Notify;
 
 /// Longer than anything takes here on a busy host.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -13,16 +13,16 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::{MemberProof, MemberTicket, TicketReader};
 use glommio::timer::sleep;
+use sasl::gssapi::{Answer, Exchange, Introduction, canonical};
+use sasl::packet::Status;
 
 use super::dial::in_time;
 use super::links::Links;
 use super::login::{Next, Talk};
 use super::reason::TIMED_OUT;
-use crate::config::{MemberProof, MemberTicket, TicketReader};
-use crate::sasl::gssapi::{Answer, Exchange, Introduction, canonical};
-use crate::sasl::packet::Status;
-use crate::server::clock;
+use crate::task::clock;
 
 /// Between two looks at our tickets. They cost less than a millisecond, unless one is to be renewed.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ impl Links {
     /// Why there is none.
     pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<Introduction, Box<str>> {
         let (ticket, host) = (ticket.clone(), host.to_owned());
-        let begun = self.tickets_asked.call("tickets", move || {
+        let begun = self.tickets_asked.run(move || {
             let begun = Introduction::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())
         });
@@ -95,7 +95,7 @@ impl Talk<'_> {
                 };
                 (exchange, answer)
             };
-            let (next, answer) = self.links.tickets_judged.call("tickets", judge).await?;
+            let (next, answer) = self.links.tickets_judged.run(judge).await.map_err(|error| error.to_string())?;
             exchange = next;
             match answer? {
                 Answer::Known(_) => return Ok(()),

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use output::cause::with_cause;
 use storage::{Disk, Log, Register, RegisterError, SyncError, remove_generation};
 use tree::tree::Tree;
 use zab::outbox::Epochs;
@@ -27,9 +28,8 @@ use super::recovery::data_paths::DataPaths;
 use super::recovery::epochs::{EpochRecord, remember};
 use super::recovery::generation::{self, Cost, Recipe};
 use super::server_log::ServerLog;
-use crate::cause::with_cause;
-use crate::server::error::RunError;
-use crate::server::mutex::{Mutex, MutexGuard};
+use crate::error::RunError;
+use crate::task::mutex::{Mutex, MutexGuard};
 use reading::Readers;
 use stage::Staged;
 

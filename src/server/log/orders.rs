@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use storage::{Disk, Wait};
 
-use super::keeper::KeeperError;
+use super::member_store::KeeperError;
 use super::{Pipeline, Runtime};
-use crate::server::messages::{FromLog, ToLog};
+use crate::mailbox::messages::{FromLog, ToLog};
 
 impl<D: Disk + 'static, R: Runtime> Pipeline<D, R>
 where

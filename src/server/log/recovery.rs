@@ -18,9 +18,7 @@ mod foreign;
 pub mod generation;
 mod identity;
 pub mod import;
-pub mod java_dir;
 pub mod load;
-mod progress;
 pub mod repair;
 pub mod replay;
 pub mod restored;
@@ -39,12 +37,11 @@ use fit::Misfit;
 pub use foreign::refuse_foreign_data;
 use identity::{Identity, Kept};
 
-use super::keeper::Keeper;
-use crate::config::{Config, LogStrategy};
-use crate::server::codec;
-use crate::server::error::RunError;
-use crate::server::log::recovery::data_paths::DataPaths;
-use crate::server::log::recovery::generation::{Cost, Recipe};
+use super::member_store::Keeper;
+use crate::error::RunError;
+use config::{Config, LogStrategy};
+use data_paths::DataPaths;
+use generation::{Cost, Recipe};
 
 /// Keeps other servers away from the directories, for as long as the locks are held.
 ///

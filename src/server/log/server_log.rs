@@ -7,12 +7,12 @@ use std::rc::Rc;
 
 use futures_lite::future;
 use ids::Zxid;
+use output::cause::with_cause;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 
-use crate::cause::with_cause;
-use crate::server::mutex::{Mutex, MutexGuard};
-use crate::server::notify::Notify;
-use crate::server::shared::Room;
+use crate::executor::shared::Room;
+use crate::task::mutex::{Mutex, MutexGuard};
+use crate::task::notify::Notify;
 
 /// The log, with what its syncs are measured by. When the server takes over another state, that one's log takes the place.
 ///

@@ -1,5 +1,6 @@
 //! The log role on a real disk, asked by mail as a member's replica asks it.
 
+use codec::snapshot::Encoder;
 use glommio::LocalExecutor;
 use ids::{Epoch, SessionId, Xid};
 use storage::LogOptions;
@@ -12,10 +13,8 @@ use super::recovery::ahead::Threads;
 use super::recovery::data_paths::DataPaths;
 use super::recovery::generation::Recipe;
 use super::*;
-use crate::server::codec;
-use crate::server::codec::snapshot::Encoder;
-use crate::server::mailbox::near;
-use crate::server::replica::snapshots;
+use crate::mailbox::near;
+use crate::replica::snapshots;
 
 struct Role {
     orders: Outlet<ToLog>,

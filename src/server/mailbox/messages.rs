@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use storage::Wait;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -22,9 +22,9 @@ use zab::message::LinkId;
 use zab::outbox::Epochs;
 use zab::sync::Located;
 
-use super::mailbox::Weigh;
-use super::serve::words::facts::{Facts, SurveyId};
-use super::serve::words::word::Word;
+use super::Weigh;
+use crate::serve::four_letter::facts::{Facts, SurveyId};
+use crate::serve::four_letter::word::Word;
 
 /// A connection, by the slot it has on its core. The generation tells it from earlier tenants of the slot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

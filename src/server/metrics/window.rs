@@ -74,7 +74,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::metrics::{Figures, Summary};
+    use crate::metrics::{Figures, Summary};
 
     #[test]
     fn what_is_old_does_not_count() {

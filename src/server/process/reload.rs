@@ -7,8 +7,9 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use super::audit;
-use crate::config::{Config, Effective, LoadError, Loaded};
+use config::{Config, Effective, LoadError, Loaded};
+
+use crate::security::audit;
 
 /// What a running server takes over: [`take_over`] has their fields.
 const RELOADED: [&str; 24] = [
@@ -188,7 +189,7 @@ fn changes(old: &[Effective], new: &[Effective]) -> (Vec<String>, Vec<String>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{Define, load};
+    use config::{Define, load};
 
     use super::*;
 

@@ -21,7 +21,7 @@ use signal_hook::iterator::Signals;
 use signal_hook::low_level::signal_name;
 
 use super::reload::Reloader;
-use super::start::dump::ThreadDump;
+use crate::start::dump::ThreadDump;
 
 /// Why the server stops.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,21 +5,19 @@
 //!            that has no leader for [`LEADER_PATIENCE`] is ready as well.
 //! Absent     a watchdog: a disk that stands still for a minute is no reason to kill a server.
 
-use std::env;
 use std::ffi::OsStr;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, io, thread};
 
 use futures_lite::future;
 
-use super::desk::Desk;
-use super::messages::Mode;
-use super::serve::words::known::Report;
-use super::serve::words::word::Word;
+use crate::mailbox::messages::Mode;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::word::Word;
+use crate::task::request_channel::Desk;
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
 /// How long a member may look for a leader before it counts as started.

@@ -13,11 +13,11 @@ use tree::txn::TxnOp;
 
 use super::Replica;
 use super::syncs::Sync;
-use crate::server::clock::Now;
-use crate::server::link::messages::ToLink;
-use crate::server::mailbox::Outlet;
-use crate::server::messages::{Committed, FromLog, Stages, ToLog, ToServe};
-use crate::server::metrics::{Counter, Latency, Summary};
+use crate::link::messages::ToLink;
+use crate::mailbox::Outlet;
+use crate::mailbox::messages::{Committed, FromLog, Stages, ToLog, ToServe};
+use crate::metrics::{Counter, Latency, Summary};
+use crate::task::clock::Now;
 
 /// Transactions announced before other tasks get their turn.
 const ANNOUNCE_TURN_MAX: usize = 128;

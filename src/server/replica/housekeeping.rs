@@ -7,8 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use config::{Config, Purge};
 use futures_channel::oneshot;
 use glommio::timer::sleep;
+use output::cause::with_cause;
+use runtime::blocking::ThreadPool;
 use storage::OsDisk;
 use tree::reaper::Sweep;
 use tree::tree::Tree;
@@ -16,15 +19,12 @@ use tree::tree::Tree;
 use super::log_port::LogPort;
 use super::member::Member;
 use super::snapshots::{self, SnapshotControl};
-use crate::cause::with_cause;
-use crate::config::{self, Config, Purge};
-use crate::random;
-use crate::server::clock::{self, Now};
-use crate::server::desk::Desk;
-use crate::server::metrics::Summary;
-use crate::server::reload::Reloads;
-use crate::server::serve::settings::ServeSettings;
-use crate::server::turn::Roles;
+use crate::executor::turn::Roles;
+use crate::metrics::Summary;
+use crate::process::reload::Reloads;
+use crate::serve::settings::ServeSettings;
+use crate::task::clock::{self, Now};
+use crate::task::request_channel::Desk;
 
 /// Pause after a snapshot that failed: the disk may be full, and trying again at once would not empty it.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
@@ -102,12 +102,13 @@ impl Housekeeping {
     async fn keep_members(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else { return };
         let changed = Rc::clone(&self.roles.replica().members_changed);
+        let pool = ThreadPool::serial("members");
         loop {
             changed.wait().await;
             let Some((text, names_client)) = self.roles.replica().member().map(Member::written_members) else { return };
             let path = file.clone();
-            let written = glommio::executor().spawn_blocking(move || config::rewrite(&path, &text, names_client));
-            match written.await {
+            let written = pool.run(move || config::rewrite(&path, &text, names_client)).await;
+            match written.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
                 Ok(list) => tracing::info!(list = %list.display(), "the members were written down"),
                 Err(error) => {
                     tracing::error!(file = %file.display(), "the members could not be written down: {error}");

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tree::txn::{Txn, TxnOp};
 
-use crate::server::codec;
-use crate::server::log::server_log::ServerLog;
-use crate::server::mailbox::Outlet;
-use crate::server::messages::{Entries, ToLog};
-use crate::server::shared::{Room, Shared};
+use crate::executor::shared::{Room, Shared};
+use crate::log::server_log::ServerLog;
+use crate::mailbox::Outlet;
+use crate::mailbox::messages::{Entries, ToLog};
 
 /// See the head of the file.
 pub struct LogPort {

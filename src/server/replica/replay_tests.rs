@@ -1,13 +1,13 @@
 //! Captured transactions and snapshots against the tree: ZooKeeper's digests are the judge.
 
+use codec::snapshot::{self, Decoder, Item, check_signature};
+use codec::{testdata, txn};
 use tree::effects::Effects;
 use tree::loader::{Source, TreeLoader};
 use tree::snapshot::SnapshotItem;
 use tree::tree::{Tree, TreeOptions};
 
-use super::snapshot::{self, Decoder, Item, check_signature};
-use super::{testdata, txn};
-use crate::server::replica::snapshots;
+use crate::replica::snapshots;
 
 /// Of a tree with nothing but the built-in nodes.
 const EMPTY_DIGEST: u64 = 0x51c6_d660;

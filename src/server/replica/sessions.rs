@@ -8,9 +8,9 @@ use tree::request::Request;
 use tree::session::SessionState;
 
 use super::{Holder, Order, Replica};
-use crate::server::clock::Now;
-use crate::server::messages::{Asked, Origin, ToServe};
-use crate::server::metrics::Counter;
+use crate::mailbox::messages::{Asked, Origin, ToServe};
+use crate::metrics::Counter;
+use crate::task::clock::Now;
 
 impl Replica {
     /// Starts a session. It exists when its transaction is committed.

@@ -10,16 +10,16 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use codec::snapshot::Encoder;
 use ids::Zxid;
+use output::cause::with_cause;
 use storage::{Disk, SnapshotError, SnapshotWriter, Snapshots};
 use tree::snapshot::{SnapshotHead, SnapshotItem};
 use tree::tree::Tree;
 
 use super::log_port::LogPort;
-use crate::cause::with_cause;
-use crate::server::codec::snapshot::Encoder;
-use crate::server::messages::ToLog;
-use crate::server::notify::Notify;
+use crate::mailbox::messages::ToLog;
+use crate::task::notify::Notify;
 
 /// Nodes encoded before other tasks get their turn: some 50 us.
 const SLICE_NODES: usize = 128;

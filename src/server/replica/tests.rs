@@ -7,9 +7,9 @@ use storage::{Log, LogOptions, OsDisk};
 use tree::tree::TreeOptions;
 
 use super::*;
-use crate::server::log::server_log::ServerLog;
-use crate::server::mailbox::near;
-use crate::server::messages::ConnId;
+use crate::log::server_log::ServerLog;
+use crate::mailbox::messages::ConnId;
+use crate::mailbox::near;
 
 const RECORD_LEN_MAX: usize = 64 << 10;
 

@@ -12,16 +12,15 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
+use config::Audit;
 use ids::{Millis, SessionId};
 use jiff::Timestamp;
+use output::dates;
+use output::logging::AUDIT_TARGET;
 
-use crate::config::Audit;
-use crate::dates;
-use crate::server::clock::Now;
-use crate::server::serve::words::host;
+use crate::serve::four_letter::host;
+use crate::task::clock::Now;
 
-/// What ZooKeeper calls its logger, by which people tell these lines from others.
-pub const LOGGER: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 /// The same in the pattern of ZooKeeper's logback.xml.
 const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
 
@@ -137,8 +136,8 @@ impl Batch {
         }
         let line = if settings.is_json { event.json(Now::read().wall) } else { event.text() };
         match event.outcome {
-            Outcome::Failure => tracing::error!(target: LOGGER, "{line}"),
-            Outcome::Success | Outcome::Invoked => tracing::info!(target: LOGGER, "{line}"),
+            Outcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
+            Outcome::Success | Outcome::Invoked => tracing::info!(target: AUDIT_TARGET, "{line}"),
         }
     }
 

@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, thread};
 
+use config::Stores;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{ClientConfig, ServerConfig};
+use tls::chain::Purpose;
+use tls::expiry;
+use tls::settings::{self, Contents, SettingsError};
+use tls::verify::{self, Clients};
 
-use crate::config::Stores;
-use crate::server::revocations::Revocations;
-use crate::tls::chain::Purpose;
-use crate::tls::expiry;
-use crate::tls::settings::{self, Contents, SettingsError};
-use crate::tls::verify::{self, Clients};
+use crate::security::revocations::Revocations;
 
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -100,7 +100,7 @@ impl Certificates {
     }
 
     /// As [`Self::check`], for a peer in either role.
-    pub(super) async fn check_for(
+    pub(crate) async fn check_for(
         &self,
         chain: Option<Vec<CertificateDer<'static>>>,
         purpose: Purpose,

@@ -13,17 +13,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use config::Revocation;
 use futures_channel::oneshot;
 use futures_lite::future;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use tls::chain::Purpose;
+use tls::revocation::{List, Question, is_revoked, questions_for, request};
+use tls::settings::Contents;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex as Turn, Semaphore};
 use tokio::time::timeout;
-
-use crate::config::Revocation;
-use crate::tls::chain::Purpose;
-use crate::tls::revocation::{List, Question, is_revoked, questions_for, request};
-use crate::tls::settings::Contents;
 
 /// How long a list counts without a look for a newer one.
 const FRESH: Duration = Duration::from_secs(60);
@@ -77,7 +76,7 @@ impl Revocations {
     }
 
     /// As [`Self::check`], for a peer in either role.
-    pub(super) async fn check_for(
+    pub(crate) async fn check_for(
         &self,
         chain: Vec<CertificateDer<'static>>,
         purpose: Purpose,

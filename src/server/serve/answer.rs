@@ -7,19 +7,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use net::buffer::ReplyFrame;
-use net::jute::{Record as _, Writer};
-use net::opcode::OpCode;
-use net::record::{ErrorResponse, GetDataResponse, MultiHeader, ReplyHeader, encode_multi_end};
+use proto::jute::{Record as _, Writer};
+use proto::opcode::OpCode;
+use proto::record::{ErrorResponse, GetDataResponse, MultiHeader, ReplyHeader, encode_multi_end};
 use tree::apply::OpResult;
 use tree::code::Code;
 use tree::request::CreateKind;
 
 use super::Frontend;
 use super::connection::{Phase, Question, op_letters};
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::messages::ConnId;
-use crate::server::metrics::{Counter, Latency};
+use crate::mailbox::messages::ConnId;
+use crate::metrics::{Counter, Latency};
+use crate::task::clock::Now;
 
 impl Frontend {
     /// Answers with whatever `build` adds behind the header, or with the code it fails with.

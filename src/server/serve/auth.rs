@@ -3,12 +3,17 @@
 //! Identities are added, never replaced, and belong to the connection. Who may do what with them is `tree::acl`'s
 //! business. Absent: x509, which comes with the connection, and SASL, which has packets of its own; a scheme that is not served is refused as ZooKeeper refuses an unknown one.
 
+pub(crate) mod audit;
+pub mod login;
+pub(crate) mod sasl;
+pub mod tickets;
+
+use std::net::IpAddr;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use std::net::IpAddr;
+use config::{Auth, DigestAlgorithm};
 use tree::acl::Identity;
-
-use crate::config::{Auth, DigestAlgorithm};
 
 fn hash_base64(algorithm: DigestAlgorithm, bytes: &[u8]) -> String {
     use sha2::Digest as _;
@@ -99,7 +104,7 @@ pub fn java_address(address: IpAddr) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sasl, Secret};
+    use config::{Sasl, Secret};
 
     fn settings() -> Auth {
         Auth {

@@ -3,22 +3,30 @@
 //! Invariant  answers leave in the order of the requests: a request waits in `queue` as long as one stands before it.
 //! Absent     bytes: the socket and what is received or answered belong to `net`.
 
+pub mod arrival;
+pub mod client_link;
+pub(crate) mod handshake;
+pub(crate) mod lifecycle;
+pub mod tasks;
+pub mod tls;
+pub(crate) mod wrong_protocol;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use ids::{Millis, SessionId};
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use tree::acl::Identity;
 
-use super::client_link::ClientLink;
-use super::line::{Cause, Place};
-use super::login::Login;
+use super::auth::login::Login;
+use super::limits::backpressure::{Cause, Place};
 use super::queue::{Queue, Wait};
-use crate::server::messages::ConnId;
-use crate::server::metrics::RequestLatency;
-use crate::server::notify::Notify;
+use crate::mailbox::messages::ConnId;
+use crate::metrics::RequestLatency;
+use crate::task::notify::Notify;
+use client_link::ClientLink;
 
 /// Bytes of identities of one connection. Each auth packet may add one, and every list with an `auth` entry copies them.
 const IDENTITIES_MAX_BYTES: usize = 16 * 1024;

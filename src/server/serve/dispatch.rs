@@ -8,20 +8,19 @@ use std::time::Duration;
 
 use ids::{SessionId, Xid};
 use net::buffer::{Frame, ReceiveBuffer};
-use net::jute::decode;
-use net::opcode::OpCode;
-use net::record::{AuthPacket, ReplyHeader, RequestHeader, xid};
+use proto::jute::decode;
+use proto::opcode::OpCode;
+use proto::record::{AuthPacket, ReplyHeader, RequestHeader, xid};
 use tree::code::Code;
 
 use super::auth::{Verdict, authenticate, is_ensemble_unnamed};
 use super::connection::{Phase, Question};
-use super::heavy::Client;
+use super::inspect::top::Client;
 use super::queue::{Entry, Wait};
 use super::{Frontend, Next};
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::messages::{ConnId, Mode, ToReplica, Write};
-use crate::server::metrics::{Counter, Latency};
+use crate::mailbox::messages::{ConnId, Mode, ToReplica, Write};
+use crate::metrics::{Counter, Latency};
+use crate::task::clock::Now;
 
 /// Bytes of a request header.
 const HEADER_LEN: usize = 8;

@@ -1,5 +1,6 @@
 //! Four-letter words: what this core knows by itself is answered at once, the rest from a survey of all cores.
 
+pub(crate) mod conf;
 pub mod facts;
 pub mod host;
 pub mod known;
@@ -14,22 +15,23 @@ use std::mem;
 
 use ids::{Millis, SessionId};
 use net::buffer::ReceiveBuffer;
+use output::dates::java_date;
+use output::logging;
+use proto::VERSION_TEXT;
 use tree::acl::AclList;
 use tree::tree::{CONFIG, Tree};
 use tree::watch::WatchTotals;
 
 use super::connection::{Conn, Phase};
-use super::survey::Survey;
+use super::inspect::survey::Survey;
 use super::{Frontend, Next};
-use crate::dates::java_date;
-use crate::server::clock::Now;
-use crate::server::logging;
-use crate::server::messages::{ConnId, Mode};
-use crate::server::metrics::families::line;
-use crate::server::metrics::{Counter, decimal_text};
+use crate::mailbox::messages::{ConnId, Mode};
+use crate::metrics::families::line;
+use crate::metrics::{Counter, decimal_text};
+use crate::task::clock::Now;
 use facts::{Expiries, ServeFacts};
 use known::Report;
-use report::{Bucket, ConnFacts, GlobalSessions, SessionFacts, Sessions, Summary, VERSION_TEXT};
+use report::{Bucket, ConnFacts, GlobalSessions, SessionFacts, Sessions, Summary};
 use word::Word;
 
 /// ZooKeeper's default trace mask.

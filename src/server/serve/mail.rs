@@ -6,15 +6,15 @@
 use std::time::Instant;
 
 use ids::Zxid;
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use tree::code::Code;
 
 use super::Frontend;
 use super::connection::Phase;
 use super::queue::{Backlog, Wait};
-use crate::server::clock::Now;
-use crate::server::messages::{ConnId, ToServe};
-use crate::server::metrics::{Counter, Latency, Summary};
+use crate::mailbox::messages::{ConnId, ToServe};
+use crate::metrics::{Counter, Latency, Summary};
+use crate::task::clock::Now;
 
 impl Frontend {
     /// Handles messages. Returns the last transaction applied, if one was.

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use tree::acl::Identity;
 use tree::code::Code;
 
-use super::pending::{PendingListing, PendingMultiRead};
+use super::read::pending::{PendingListing, PendingMultiRead};
 
 /// One request that cannot be answered yet.
 #[derive(Debug)]

@@ -3,13 +3,19 @@
 //! Invariant  a watch is registered in the same turn as its read, so that any later change fires it.
 //! Absent     long answers, which take several turns: see `listing` and `multi_read`.
 
+pub mod listing;
+pub mod multi_read;
+pub(crate) mod pending;
+pub mod pieces;
+
 use std::borrow::Cow;
 use std::rc::Rc;
 
+use codec::request::decoded;
 use net::buffer::ReplyFrame;
-use net::jute::Record;
-use net::opcode::OpCode;
-use net::record::{
+use proto::jute::Record;
+use proto::opcode::OpCode;
+use proto::record::{
     ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest, GetAllChildrenNumberRequest, GetAllChildrenNumberResponse,
     GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, GetEphemeralsResponse, SyncRequest, WhoAmIResponse,
 };
@@ -21,11 +27,9 @@ use tree::watch::Watch;
 
 use super::Frontend;
 use super::connection::Question;
-use super::pieces::Sink;
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::codec::request::decoded;
-use crate::server::messages::ConnId;
+use crate::mailbox::messages::ConnId;
+use crate::task::clock::Now;
+use pieces::Sink;
 
 impl Frontend {
     /// Answers one read, unless it becomes a listing, which is then at the head of the queue.

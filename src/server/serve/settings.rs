@@ -2,15 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use config::{Audit, Auth, Config, Ensemble, Whitelist};
 use ids::Millis;
 use tree::owner::OwnerRules;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
 use tree::tree::TreeOptions;
 
-use crate::config::{Audit, Auth, Config, Ensemble, Whitelist};
-use crate::random;
-use crate::server::messages::Mode;
+use crate::mailbox::messages::Mode;
 
 /// Settings and fixed facts of a serving core.
 pub struct ServeSettings {

@@ -5,10 +5,11 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use config::Define;
 use ids::{Millis, Xid};
 use net::buffer::{Pool, ReplyBuffer};
-use net::jute::{Reader, Record, Writer};
-use net::record::{
+use proto::jute::{Reader, Record, Writer};
+use proto::record::{
     Acl, ConnectRequest, CreateRequest, ExistsRequest, GetDataRequest, GetDataResponse, ReplyHeader, Request,
     RequestHeader, xid,
 };
@@ -18,11 +19,10 @@ use tree::request::CreateKind;
 use tree::tree::TreeOptions;
 use tree::txn::{CreateTxn, Txn, TxnOp};
 
-use super::client_link::ClientLink;
+use super::connection::client_link::ClientLink;
 use super::*;
-use crate::config::{self, Define};
-use crate::server::mailbox::{Inlet, near};
-use crate::server::messages::{Committed, Stages, ToServe};
+use crate::mailbox::messages::{Committed, Stages, ToServe};
+use crate::mailbox::{Inlet, near};
 
 /// A client's end of a connection. It takes whatever it is sent.
 struct Ear {
@@ -245,7 +245,7 @@ fn a_read_behind_a_write_waits_for_it_and_sees_it() {
     core.commit_create(&writer, asked, "/a");
     let replies = writer.hear();
     let (header, record) = replies.last().expect("two answers");
-    let found: GetDataResponse<'_> = net::jute::decode(record).expect("a znode");
+    let found: GetDataResponse<'_> = proto::jute::decode(record).expect("a znode");
     assert_eq!((header.xid, header.err, found.data), (2, 0, Some(&b"new"[..])));
 }
 

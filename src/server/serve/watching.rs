@@ -6,11 +6,12 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
+use codec::request::decoded;
 use ids::Zxid;
 use net::buffer::ReplyBuffer;
-use net::jute::Record as _;
-use net::opcode::OpCode;
-use net::record::{
+use proto::jute::Record as _;
+use proto::opcode::OpCode;
+use proto::record::{
     AddWatchRequest, CheckWatchesRequest, RemoveWatchesRequest, ReplyHeader, SetWatches, SetWatches2, WatchList,
     WatcherEvent, xid,
 };
@@ -21,10 +22,9 @@ use tree::watch_fire::{EventKind, Notification, Rewatch};
 
 use super::connection::Question;
 use super::{Frontend, NOTIFIED_MAX_BYTES, Slot};
-use crate::server::clock::Now;
-use crate::server::codec::request::decoded;
-use crate::server::messages::ConnId;
-use crate::server::metrics::{Counter, Summary};
+use crate::mailbox::messages::ConnId;
+use crate::metrics::{Counter, Summary};
+use crate::task::clock::Now;
 
 /// The watcher of a connection: its slot, which is free for another only after its watches are gone.
 pub(super) fn watcher(id: ConnId) -> WatcherId {
@@ -222,11 +222,12 @@ fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &str) -
 
 /// The same as bytes with their length in front.
 fn put_event_bytes(out: &mut Vec<u8>, zxid: i64, kind: EventKind, path: &str) {
-    let mut writer = net::jute::Writer::new(out);
+    let mut writer = proto::jute::Writer::new(out);
     writer.i32(0);
     ReplyHeader { xid: xid::NOTIFICATION, zxid, err: 0 }.encode(&mut writer);
     WatcherEvent::new(kind.to_wire(), path).encode(&mut writer);
-    let len = i32::try_from(writer.position() - net::frame::HEADER_LEN).expect("a path is shorter than its frame was");
+    let len =
+        i32::try_from(writer.position() - proto::frame::HEADER_LEN).expect("a path is shorter than its frame was");
     writer.patch_i32(0, len);
 }
 

@@ -1,17 +1,17 @@
 //! Commit: a transaction is applied to this core's tree, its watchers are told, and whoever asked is answered.
 
 use ids::SessionId;
-use net::jute::Writer;
-use net::opcode::OpCode;
+use proto::jute::Writer;
+use proto::opcode::OpCode;
 use tree::apply::OpResult;
 use tree::txn::TxnOp;
 
 use super::Frontend;
 use super::answer::encode_result;
 use super::queue::Wait;
-use crate::server::clock::Now;
-use crate::server::messages::{Asked, Committed, Mode};
-use crate::server::metrics::Counter;
+use crate::mailbox::messages::{Asked, Committed, Mode};
+use crate::metrics::Counter;
+use crate::task::clock::Now;
 
 /// Zxids between two digests that are remembered, and how many are, as in ZooKeeper.
 const DIGEST_EVERY: u64 = 128;

@@ -12,7 +12,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::{fs, io};
 
-use crate::server::logging;
+use output::logging;
 
 /// How long an executor may take to answer. None should ever need a hundredth of it.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use tuning::{Machine, Wishes};
 
 use super::*;
-use crate::config;
-use crate::server::link::{ACCEPTED_MAX, Endpoint, LinkSettings};
+use crate::link::{ACCEPTED_MAX, Endpoint, LinkSettings};
 
 /// Longer than a start takes on a busy host.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -1,9 +1,12 @@
 //! What a client says to prove that it knows a password.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::sasl::digest_md5::fuzz_digest_md5;
+use sasl::digest_md5::fuzz_digest_md5;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_digest_md5));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,9 +1,12 @@
 //! A line of a file from which nodes are imported.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
+use cli::records::fuzz_exported;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::cli::records::fuzz_exported;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, fuzz_exported));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

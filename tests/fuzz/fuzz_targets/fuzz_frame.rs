@@ -1,8 +1,11 @@
 //! Lengths and frames, as a connection splits them.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, net::frame::fuzz_frame));
+fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, proto::frame::fuzz_frame));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

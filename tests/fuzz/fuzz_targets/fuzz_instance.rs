@@ -1,9 +1,12 @@
 //! What the node of a service's instance may hold.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::recipe::instance::fuzz_instance;
+use recipe::instance::fuzz_instance;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, fuzz_instance));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

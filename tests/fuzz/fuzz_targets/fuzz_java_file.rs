@@ -1,9 +1,12 @@
 //! A file of ZooKeeper's: a snapshot, or a log.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
+use codec::java_file::fuzz_java_file;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::server::codec::java_file::fuzz_java_file;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_java_file));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,9 +1,12 @@
 //! Java's own key stores.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::tls::jks::fuzz_jks;
+use tls::jks::fuzz_jks;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_jks));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,9 +1,12 @@
 //! A backup's manifest.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
+use backup::manifest::fuzz_manifest;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::backup::manifest::fuzz_manifest;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_manifest));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,8 +1,11 @@
 //! Both kinds of multi and their response.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, net::record::fuzz_multi));
+fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, proto::record::fuzz_multi));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,9 +1,12 @@
 //! What a browser asks of the operators' page.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::server::http::fuzz_page;
+use server::admin::fuzz_page;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_page));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

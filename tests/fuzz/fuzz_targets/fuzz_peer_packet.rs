@@ -1,8 +1,11 @@
 //! A packet of the quorum port, understood.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, ringkeeper::server::codec::quorum::fuzz_peer_packet));
+fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, codec::quorum::fuzz_peer_packet));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

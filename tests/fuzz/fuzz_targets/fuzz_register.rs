@@ -1,8 +1,11 @@
 //! A register: two slots with a checksum each.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::STORED, bytes, storage::register::fuzz_register));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

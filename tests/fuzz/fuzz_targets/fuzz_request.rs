@@ -1,8 +1,11 @@
 //! The record of any client request; the first byte picks the opcode.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, net::record::fuzz_request));
+fuzz_target!(|bytes: &[u8]| budget::run(budget::WIRE, bytes, proto::record::fuzz_request));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,9 +1,12 @@
 //! Lists of revoked certificates, and answers about one.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::tls::revocation::fuzz_revocation;
+use tls::revocation::fuzz_revocation;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_revocation));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,8 +1,11 @@
 //! A segment of the log: header, batches, and the search for proof of loss.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::STORED, bytes, storage::segment::fuzz_segment));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,6 +1,6 @@
 //! A snapshot file. Its function is `storage::snapshot::fuzz_snapshot`; the codec has one of the same name.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::{budget, mend};
 use libfuzzer_sys::{fuzz_mutator, fuzz_target, fuzzer_mutate};
@@ -14,3 +14,6 @@ fuzz_mutator!(|bytes: &mut [u8], len: usize, len_max: usize, seed: u32| {
     }
     len
 });
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

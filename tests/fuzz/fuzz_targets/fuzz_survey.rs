@@ -1,9 +1,12 @@
 //! What a server answers to four-letter words, as its clients read it.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
+use client::survey::fuzz_survey;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use ringkeeper::client::survey::fuzz_survey;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_survey));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

@@ -1,8 +1,11 @@
 //! TLS records, forged and cut at any point of a connection.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::{budget, tls_records};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TLS, bytes, tls_records::fuzz_tls_records));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

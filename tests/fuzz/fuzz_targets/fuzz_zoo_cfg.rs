@@ -1,8 +1,11 @@
 //! A zoo.cfg.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, ringkeeper::config::fuzz_zoo_cfg));
+fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, config::fuzz_zoo_cfg));
+
+#[cfg(not(fuzzing))]
+use fuzz_support::main;

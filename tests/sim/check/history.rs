@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Session, Txn, Write, Xid, Zxid};
-use crate::sim::network::NodeId;
+use crate::network::NodeId;
 
 /// What was applied.
 #[derive(Debug, Default)]

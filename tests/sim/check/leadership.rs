@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::sim::network::NodeId;
-use crate::sim::schedule::{MILLI, Micros};
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros};
 
 /// Epochs and who led them.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::Zxid;
 use super::history::History;
-use crate::sim::network::NodeId;
+use crate::network::NodeId;
 
 /// What a member's disk holds when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::History;
 use super::{Change, Path, Session, Write, Zxid};
-use crate::sim::network::NodeId;
+use crate::network::NodeId;
 
 /// Values and lives.
 #[derive(Debug, Default)]

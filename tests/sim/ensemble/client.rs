@@ -8,17 +8,17 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ids::SessionId;
-use net::jute::{Record as _, decode};
-use net::record::{ConnectRequest, ConnectResponse, ReplyHeader, WatcherEvent, xid};
+use proto::jute::{Record as _, decode};
+use proto::record::{ConnectRequest, ConnectResponse, ReplyHeader, WatcherEvent, xid};
 use tree::session::password;
 
 use super::speech::{self, Wish};
 use super::{CLIENT_PORT, Process, Report, Setup};
-use crate::sim::check::{Answer, Call, Path, Seen, Session, Write, Xid, Zxid};
-use crate::sim::network::NodeId;
-use crate::sim::schedule::{MILLI, Micros, SECOND};
-use crate::sim::stream::StreamId;
-use crate::sim::world::{Context, Event};
+use crate::check::{Answer, Call, Path, Seen, Session, Write, Xid, Zxid};
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::stream::StreamId;
+use crate::world::{Context, Event};
 
 /// Requests that wait for an answer, at most; and of one that asks for more than a server can do at once.
 const OUTSTANDING_MAX: (usize, usize) = (6, 40);

@@ -11,12 +11,12 @@ use std::rc::Rc;
 
 use net::buffer::{Pool, ReplyBuffer};
 use net::conn::Flushed;
-use ringkeeper::server::notify::Notify;
-use ringkeeper::server::serve::client_link::ClientLink;
+use server::serve::connection::client_link::ClientLink;
+use server::task::notify::Notify;
 
 use super::Process;
-use crate::sim::stream::{StreamId, WINDOW};
-use crate::sim::world::Context;
+use crate::stream::{StreamId, WINDOW};
+use crate::world::Context;
 
 /// Slices of the outbox that are taken at once.
 const SLICES: usize = 4;

@@ -14,18 +14,18 @@ use std::sync::Arc;
 
 use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer};
-use ringkeeper::server::clock::Now;
-use ringkeeper::server::messages::ConnId;
-use ringkeeper::server::notify::Notify;
-use ringkeeper::server::serve::client_link::ClientLink as _;
-use ringkeeper::server::serve::{Frontend, Next};
-use ringkeeper::server::shared::Shared;
+use server::executor::shared::Shared;
+use server::mailbox::messages::ConnId;
+use server::serve::connection::client_link::ClientLink as _;
+use server::serve::{Frontend, Next};
+use server::task::clock::Now;
+use server::task::notify::Notify;
 
 use super::Process;
 use super::client_link::{StreamLink, Word, Words};
-use crate::sim::network::NodeId;
-use crate::sim::stream::StreamId;
-use crate::sim::world::Context;
+use crate::network::NodeId;
+use crate::stream::StreamId;
+use crate::world::Context;
 
 /// How long a client may take for its ConnectRequest.
 const HANDSHAKE_MAX_MS: i64 = 1000;

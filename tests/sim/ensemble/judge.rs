@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Process, Report};
-use crate::sim::check::{Change, Checks, Seen, Session, Txn, Zxid};
-use crate::sim::faults::Crash;
-use crate::sim::network::NodeId;
-use crate::sim::schedule::{MILLI, Micros, SECOND};
-use crate::sim::world::Judge;
+use crate::check::{Change, Checks, Seen, Session, Txn, Zxid};
+use crate::faults::Crash;
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::world::Judge;
 
 /// What may be missing of a session's time: a leader's clock may run fast, and what a member has heard of its clients since
 /// its last word to the leader is lost with it.

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Process, Report};
-use crate::sim::check::{Answer, Seen, Txn, Write, Zxid};
-use crate::sim::faults::Crash;
-use crate::sim::network::NodeId;
-use crate::sim::schedule::Micros;
-use crate::sim::world::Judge;
+use crate::check::{Answer, Seen, Txn, Write, Zxid};
+use crate::faults::Crash;
+use crate::network::NodeId;
+use crate::schedule::Micros;
+use crate::world::Judge;
 
 /// A place in the tree of histories; `None` is where all begin.
 type Place = Option<usize>;

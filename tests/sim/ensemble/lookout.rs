@@ -8,15 +8,15 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringkeeper::server::mailbox::Inlet;
-use ringkeeper::server::messages::{Asked, Committed, ConnId, Mode, ToReplica, ToServe};
-use ringkeeper::server::replica::Replica;
+use server::mailbox::Inlet;
+use server::mailbox::messages::{Asked, Committed, ConnId, Mode, ToReplica, ToServe};
+use server::replica::Replica;
 use tree::tree::Tree;
 use zab::outbox::Standing;
 
 use super::connections::Connections;
 use super::{Process, Report, naming};
-use crate::sim::world::Context;
+use crate::world::Context;
 
 /// What is known of a server from its messages.
 pub struct Lookout {

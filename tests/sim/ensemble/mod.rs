@@ -47,10 +47,10 @@ use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
 use zab::settings::Limits;
 
-use super::check::{Seen, Session, Txn, Zxid};
-use super::network::NodeId;
-use super::schedule::Micros;
-use super::world::{Context, Event, Node};
+use crate::check::{Seen, Session, Txn, Zxid};
+use crate::network::NodeId;
+use crate::schedule::Micros;
+use crate::world::{Context, Event, Node};
 use client::Client;
 use operator::SharedOperator;
 use server::Server;

@@ -2,13 +2,12 @@
 
 use std::hash::Hasher;
 
-use ringkeeper::server::codec;
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 
 use super::speech;
 use super::users::ROOT;
-use crate::sim::check::{self, Change, Path, Write};
-use crate::sim::story::Fingerprint;
+use crate::check::{self, Change, Path, Write};
+use crate::story::Fingerprint;
 
 /// What a transaction is to the checks. `tree` is the digest of the tree behind it.
 ///

@@ -13,16 +13,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ids::Sid;
-use ringkeeper::server::replica::Replica;
-use ringkeeper::server::replica::member::Member;
+use server::replica::Replica;
+use server::replica::member::Member;
 use storage::disk::{Disk, DiskFile, Open, Strategy, write_padded};
+use support::random::Random;
 use zab::change::Change;
 use zab::config::EnsembleConfig;
 
 use super::line;
-use crate::random::Random;
-use crate::sim::disk::SimDisk;
-use crate::sim::network::NodeId;
+use crate::disk::SimDisk;
+use crate::network::NodeId;
 
 /// Where a server's list is.
 const DIR: &str = "/conf";

@@ -1,10 +1,10 @@
 //! What a learner says to its leader, as far as it is a promise: taken from the bytes themselves, so that nothing has to be
 //! believed of who says it.
 
-use net::quorum::{Decoder, Limits, RawPacket, kind};
+use proto::quorum::{Decoder, Limits, RawPacket, kind};
 
-use crate::sim::check::Seen;
-use crate::sim::network::NodeId;
+use crate::check::Seen;
+use crate::network::NodeId;
 
 const LIMITS: Limits = Limits { data_len_max: 1 << 20 };
 

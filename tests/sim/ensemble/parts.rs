@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use config::{Config, Define, LocalSessions};
 use ids::Sid;
-use ringkeeper::config::{self, Config, Define, LocalSessions};
-use ringkeeper::server::clock::Now;
-use ringkeeper::server::link::messages::ToLink;
-use ringkeeper::server::mailbox::Outlet;
-use ringkeeper::server::messages::Mode;
-use ringkeeper::server::replica::member::MemberParts;
-use ringkeeper::server::serve::settings::ServeSettings;
-use ringkeeper::server::signals::Stop;
+use server::link::messages::ToLink;
+use server::mailbox::Outlet;
+use server::mailbox::messages::Mode;
+use server::process::signals::Stop;
+use server::replica::member::MemberParts;
+use server::serve::settings::ServeSettings;
+use server::task::clock::Now;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
 use zab::origin::EnsembleId;
@@ -70,7 +70,7 @@ pub fn member_parts(
         election: setup.election,
         limits: setup.limits,
         epochs,
-        packet_limits: net::quorum::Limits { data_len_max: 1 << 20 },
+        packet_limits: proto::quorum::Limits { data_len_max: 1 << 20 },
         dial_timeout_ms: 500,
         local_sessions: LocalSessions::Never,
         read_only_after_ms: None,

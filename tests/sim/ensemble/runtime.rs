@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use ringkeeper::server::log::Runtime;
+use server::log::Runtime;
 
-use crate::sim::schedule::Micros;
+use crate::schedule::Micros;
 
 /// A task.
 pub type Task = Pin<Box<dyn Future<Output = ()>>>;

@@ -4,15 +4,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringkeeper::server::log::Runtime as _;
-use ringkeeper::server::replica::Replica;
-use ringkeeper::server::replica::log_port::LogPort;
-use ringkeeper::server::replica::snapshots;
+use server::log::Runtime as _;
+use server::replica::log_port::LogPort;
+use server::replica::{Replica, snapshots};
+use support::random::Random;
 use tree::tree::Tree;
 
 use super::runtime::Wants;
-use crate::random::Random;
-use crate::sim::disk::SimDisk;
+use crate::disk::SimDisk;
 
 /// Snapshots that are kept.
 const SNAPSHOTS_KEPT: usize = 2;

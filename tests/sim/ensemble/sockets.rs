@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
-use ringkeeper::server::link::messages::{FromLink, MemberPort, SocketId, ToLink};
+use server::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 
 use super::overheard::Overheard;
 use super::{ELECTION_PORT, Process, QUORUM_PORT, Report, node_of};
-use crate::sim::network::NodeId;
-use crate::sim::schedule::MILLI;
-use crate::sim::stream::{StreamId, WINDOW};
-use crate::sim::world::Context;
+use crate::network::NodeId;
+use crate::schedule::MILLI;
+use crate::stream::{StreamId, WINDOW};
+use crate::world::Context;
 
 struct Socket {
     stream: StreamId,

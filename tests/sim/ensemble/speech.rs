@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use net::jute::{Reader, Record, Writer, decode};
-use net::opcode::OpCode;
-use net::record::{
+use proto::jute::{Reader, Record, Writer, decode};
+use proto::opcode::OpCode;
+use proto::record::{
     Acl, Create2Response, CreateRequest, CreateResponse, DeleteRequest, ExistsRequest, ExistsResponse, GetDataRequest,
     GetDataResponse, MultiOp, MultiRequest, MultiResponse, MultiResult, ReconfigRequest, Request, RequestHeader,
     SetDataRequest, SetDataResponse, SyncRequest,
@@ -12,8 +12,8 @@ use net::record::{
 use tree::code::Code;
 
 use super::line;
-use crate::sim::check::{Answer, Path, Write};
-use crate::sim::network::NodeId;
+use crate::check::{Answer, Path, Write};
+use crate::network::NodeId;
 
 /// Znodes whose number a sequence gave are numbered from here.
 const SEQUENTIAL: Path = 1000;
@@ -127,7 +127,7 @@ pub fn ask(write: Write, wish: Wish) -> Vec<u8> {
         Wish::Ping => Request::Ping,
     };
     let op = request.op();
-    let xid = if op == OpCode::Ping { net::record::xid::PING } else { write.xid as i32 };
+    let xid = if op == OpCode::Ping { proto::record::xid::PING } else { write.xid as i32 };
     frame(|writer| {
         RequestHeader { xid, op: op.to_wire() }.encode(writer);
         request.encode(writer);

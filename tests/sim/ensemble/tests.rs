@@ -1,9 +1,9 @@
 //! Some seeds of every profile; `bin/sim.rs` plays as many as one likes.
 
 use super::trial::EnsembleTrial;
-use crate::sim::faults::Profile;
-use crate::sim::run::{Range, Trial, hunt};
-use crate::sim::story::Detail;
+use crate::faults::Profile;
+use crate::run::{Range, Trial, hunt};
+use crate::story::Detail;
 
 /// Of each profile: together a minute of two CPUs at most, built for tests.
 const SEEDS: u64 = 50;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringkeeper::server::replica::member::ROLL_OVER_AT;
+use server::replica::member::ROLL_OVER_AT;
+use support::random::Random;
 use tree::tree::Tree;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
@@ -15,14 +16,13 @@ use super::judge::Chronicle;
 use super::lineage::Lineage;
 use super::operator::Operator;
 use super::{Process, Setup, line, lines, speech};
-use crate::random::Random;
-use crate::sim::check::{Path, Seen, Session};
-use crate::sim::faults::{Crash, Fault, Plan, Planned, Profile, Shape, When};
-use crate::sim::network::{NodeId, Quality};
-use crate::sim::run::{Outcome, Trial};
-use crate::sim::schedule::{MILLI, Micros, SECOND};
-use crate::sim::story::Detail;
-use crate::sim::world::{Frame, World};
+use crate::check::{Path, Seen, Session};
+use crate::faults::{Crash, Fault, Plan, Planned, Profile, Shape, When};
+use crate::network::{NodeId, Quality};
+use crate::run::{Outcome, Trial};
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::story::Detail;
+use crate::world::{Frame, World};
 
 /// How long things go wrong at least, and how much longer at most.
 const SPAN: (Micros, Micros) = (1500 * MILLI, 4500 * MILLI);

@@ -14,7 +14,7 @@ mod tests;
 pub mod trial;
 pub mod user;
 
-use ringkeeper::client::flaw::Flaw;
+use client::flaw::Flaw;
 
 /// Where recipes have their nodes.
 pub const ROOT: &str = "/r";

@@ -1,9 +1,10 @@
 //! Draws a plan: which faults a profile has, how often, and for how long.
 
+use support::random::Random;
+
 use super::{Crash, Fault, Plan, Planned, Profile, When, relay, wipes};
-use crate::random::Random;
-use crate::sim::network::{NodeId, NodeSet};
-use crate::sim::schedule::{MILLI, Micros};
+use crate::network::{NodeId, NodeSet};
+use crate::schedule::{MILLI, Micros};
 
 /// What a plan has to fit.
 #[derive(Clone, Copy, Debug)]
@@ -201,7 +202,7 @@ fn sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::schedule::SECOND;
+    use crate::schedule::SECOND;
 
     const SHAPE: Shape = Shape { servers: 5, nodes: 8, span: 10 * SECOND, faults_max: 12, wipes_max: 1 };
 

@@ -4,10 +4,11 @@
 //! Aimed crashes strike within the few disk operations by which an epoch is promised, a history taken over or cut, a state
 //! adopted: a crash at any time would hit them once in some thousand runs.
 
+use support::random::Random;
+
 use super::{Crash, Fault, Planned, Shape, When};
-use crate::random::Random;
-use crate::sim::network::{NodeId, NodeSet};
-use crate::sim::schedule::{MILLI, Micros};
+use crate::network::{NodeId, NodeSet};
+use crate::schedule::{MILLI, Micros};
 
 /// How long a round takes: least and spread. An election alone takes some 100 ms.
 const ROUND: (Micros, Micros) = (150 * MILLI, 700 * MILLI);

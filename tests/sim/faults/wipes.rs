@@ -1,10 +1,11 @@
 //! A majority forgets: the power fails for everybody, most come back with empty disks, and in any order. Some are away for so
 //! long that the others have settled, some do not come at all.
 
+use support::random::Random;
+
 use super::{Crash, Fault, Planned, Shape, When};
-use crate::random::Random;
-use crate::sim::network::NodeId;
-use crate::sim::schedule::{MILLI, Micros};
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros};
 
 /// Within which those start who start together.
 const TOGETHER: Micros = 150 * MILLI;

@@ -13,10 +13,10 @@ use storage::disk::{BLOCK, Disk, DiskFile, Open, Strategy, Wait};
 
 use super::quorum::Rule;
 use super::{Action, Bug, Member, Message, Paxos, Record, Value, register};
-use crate::sim::disk::SimFile;
-use crate::sim::schedule::{MILLI, Micros, SECOND};
-use crate::sim::tasks::Tasks;
-use crate::sim::world::{Context, Event, Node};
+use crate::disk::SimFile;
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::tasks::Tasks;
+use crate::world::{Context, Event, Node};
 
 /// What all members know.
 #[derive(Clone, Debug)]

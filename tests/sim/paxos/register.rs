@@ -9,8 +9,8 @@ use std::path::Path;
 use storage::disk::{BLOCK, Disk};
 
 use super::{Ballot, Record};
-use crate::sim::disk::SimDisk;
-use crate::sim::story::Fingerprint;
+use crate::disk::SimDisk;
+use crate::story::Fingerprint;
 
 /// The directory of the register.
 pub const DIR: &str = "/paxos";

@@ -2,9 +2,9 @@
 
 use super::trial::PaxosTrial;
 use super::*;
-use crate::sim::faults::Profile;
-use crate::sim::run::{Range, Trial, hunt};
-use crate::sim::story::Detail;
+use crate::faults::Profile;
+use crate::run::{Range, Trial, hunt};
+use crate::story::Detail;
 
 #[test]
 fn members_agree_whatever_goes_wrong() {

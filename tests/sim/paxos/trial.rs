@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use support::random::Random;
+
 use super::member::{Process, Report, Setup};
 use super::quorum::Rule;
 use super::{Bug, Member, Value};
-use crate::random::Random;
-use crate::sim::faults::{Crash, Fault, Plan, Planned, Profile, Shape, When};
-use crate::sim::network::{NodeId, Quality};
-use crate::sim::run::{Outcome, Trial};
-use crate::sim::schedule::{MILLI, Micros, SECOND};
-use crate::sim::story::Detail;
-use crate::sim::world::{Frame, Judge, World};
+use crate::faults::{Crash, Fault, Plan, Planned, Profile, Shape, When};
+use crate::network::{NodeId, Quality};
+use crate::run::{Outcome, Trial};
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::story::Detail;
+use crate::world::{Frame, Judge, World};
 
 /// How long things go wrong at least. A decision takes some ten milliseconds, and what matters happens around it.
 const SPAN_MIN: Micros = 30 * MILLI;

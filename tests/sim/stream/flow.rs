@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 
+use support::random::Random;
+
 use super::{BANDWIDTH, WINDOW};
-use crate::random::Random;
-use crate::sim::schedule::Micros;
+use crate::schedule::Micros;
 
 /// See the module's head.
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! Connections: what arrives, and how they end.
 
 use super::*;
-use crate::sim::network::Quality;
-use crate::sim::schedule::Schedule;
+use crate::network::Quality;
+use crate::schedule::Schedule;
 
 /// Two machines and the connections between them.
 struct Pair {

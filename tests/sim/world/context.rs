@@ -1,10 +1,11 @@
 //! What a node sees of the world during its turn, and how it acts on it.
 
+use support::random::Random;
+
 use super::{Node, NodeId};
-use crate::random::Random;
-use crate::sim::disk::SimDisk;
-use crate::sim::schedule::Micros;
-use crate::sim::stream::{StreamId, Streams};
+use crate::disk::SimDisk;
+use crate::schedule::Micros;
+use crate::stream::{StreamId, Streams};
 
 /// One word of a node.
 pub(super) enum Output<N: Node> {

@@ -5,8 +5,8 @@ use std::path::Path;
 use storage::disk::{BLOCK, Disk, DiskFile, Open, Strategy, Wait};
 
 use super::*;
-use crate::sim::faults::{Fault, Planned, Profile, Shape, When};
-use crate::sim::tasks::Tasks;
+use crate::faults::{Fault, Planned, Profile, Shape, When};
+use crate::tasks::Tasks;
 
 const FILE: &str = "/disk/count";
 const PORT: u16 = 7;

@@ -4,13 +4,13 @@ use std::io;
 
 use storage::MemDisk;
 use storage::mem::Call;
+use support::random::Random;
 
 use super::{Node, NodeId, Word, World};
-use crate::random::Random;
-use crate::sim::disk::SimDisk;
-use crate::sim::faults::{Crash, Fault, When};
-use crate::sim::schedule::SECOND;
-use crate::sim::story::Detail;
+use crate::disk::SimDisk;
+use crate::faults::{Crash, Fault, When};
+use crate::schedule::SECOND;
+use crate::story::Detail;
 
 impl<N: Node> World<N> {
     pub(super) fn fault_begins(&mut self, index: usize) {

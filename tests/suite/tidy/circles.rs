@@ -6,19 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::crates::product_folders;
 use super::{code, none, rust, without_tests};
-
-/// The source of the server's package.
-const SOURCE: &str = "src/";
-/// Its folders whose files must not form a circle.
-const FOLDERS: [&str; 3] = ["src/server", "src/config", "src/load"];
 
 /// A module's path from the crate's root.
 type Module = Vec<String>;
 
-fn module_of(path: &str) -> Module {
-    let path = path.trim_start_matches(SOURCE).trim_end_matches(".rs");
-    path.split('/').filter(|part| *part != "mod").map(str::to_owned).collect()
+fn module_of(path: &str, folder: &str) -> Module {
+    let path = path[folder.len() + 1..].trim_end_matches(".rs");
+    path.split('/').filter(|part| !["mod", "lib"].contains(part)).map(str::to_owned).collect()
 }
 
 /// The paths of a tree of imports, `a::{b, c::D}` as `a::b` and `a::c::D`. Returns what stands behind it.
@@ -75,13 +71,18 @@ fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec
 }
 
 /// Which files a file's code leads to.
-fn arrows() -> BTreeMap<String, BTreeSet<String>> {
-    let is_meant = |path: &str| path.starts_with(SOURCE) && !path.ends_with("/tests.rs") && !path.contains("/tests/");
-    let files: BTreeMap<String, String> = rust().into_iter().filter(|(path, _)| is_meant(path)).collect();
-    let modules: BTreeMap<Module, String> = files.keys().map(|path| (module_of(path), path.clone())).collect();
+fn arrows(folder: &str, sources: &BTreeMap<String, String>) -> BTreeMap<String, BTreeSet<String>> {
+    let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
+    let inner: Vec<String> =
+        product_folders().filter(|other| other.len() > folder.len()).map(|other| format!("{other}/")).collect();
+    let is_inside =
+        |path: &str| path.starts_with(&format!("{folder}/")) && !inner.iter().any(|other| path.starts_with(other));
+    let files = sources.iter().filter(|(path, _)| is_inside(path) && !is_test(path));
+    let modules: BTreeMap<Module, String> =
+        files.clone().map(|(path, _)| (module_of(path, folder), path.clone())).collect();
     let mut arrows = BTreeMap::new();
-    for (path, text) in files.iter().filter(|(path, _)| FOLDERS.iter().any(|folder| path.starts_with(folder))) {
-        let module = module_of(path);
+    for (path, text) in files {
+        let module = module_of(path, folder);
         let owner = |found: &Module| {
             (1..=found.len()).rev().find(|len| modules.contains_key(&found[..*len])).map(|len| found[..len].to_vec())
         };
@@ -89,18 +90,14 @@ fn arrows() -> BTreeMap<String, BTreeSet<String>> {
         let others = found.iter().filter_map(owner).filter(|other| !module.starts_with(other));
         arrows.insert(path.clone(), others.map(|other| modules[&other].clone()).collect::<BTreeSet<_>>());
     }
-    assert!(arrows.values().map(BTreeSet::len).sum::<usize>() > 300, "imports are read wrongly");
     arrows
 }
 
 #[test]
 fn no_files_form_a_circle() {
-    let mut arrows = arrows();
-    if std::env::var("RK_DBG").is_ok() {
-        for (a, b) in &arrows {
-            eprintln!("D {a} -> {b:?}");
-        }
-    }
+    let sources = rust();
+    let mut arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| arrows(folder, &sources)).collect();
+    assert!(arrows.values().map(BTreeSet::len).sum::<usize>() > 600, "imports are parsed incorrectly");
     loop {
         let left: BTreeSet<String> = arrows.keys().cloned().collect();
         let aims: BTreeSet<String> = arrows.values().flatten().cloned().collect();

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{PURE, code, none, rust, without_tests};
+use super::crates::PURE;
+use super::{code, none, rust, without_tests};
 
 /// Where the configuration is made, and everything behind it that looks at it.
 const CONFIG: &str = "src/config";

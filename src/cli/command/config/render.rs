@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, ErrorKind, UndefinedBehavior, Value, escape_formatter};
+use output::cause::with_cause;
+use output::{errln, outln};
+use recipe::config::Settings;
 use tempfile::NamedTempFile;
 
 use super::super::client_arguments::{ClientArguments, Problem};
 use super::super::job::{Job, Told};
 use super::Place;
-use crate::cause::with_cause;
-use crate::recipe::config::Settings;
 
 /// Rights of a new file: settings may be secrets.
 const NEW_MODE: u32 = 0o600;
@@ -41,7 +42,7 @@ pub(super) struct Render {
     command: Vec<String>,
 }
 
-pub(super) async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Render) -> Result<u8, Problem> {
+pub async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Render) -> Result<u8, Problem> {
     loop {
         let happened = job.client.happened();
         let (session, read) = (job.client, String::new);
@@ -55,9 +56,9 @@ pub(super) async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Rend
         }
         match ended {
             // Somebody mends the settings, and it goes on.
-            Err(problem) => eprintln!("error: {}; the file stays as it is until settings change", problem.text),
+            Err(problem) => errln!("error: {}; the file stays as it is until settings change", problem.text),
             Ok(0) => {}
-            Ok(code) => eprintln!("warning: {:?} ended with {code}", wish.command[0]),
+            Ok(code) => errln!("warning: {:?} ended with {code}", wish.command[0]),
         }
         if let Err(code) = job.until_signalled(session.happened_since(happened)).await {
             return Ok(code);
@@ -67,7 +68,7 @@ pub(super) async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Rend
 
 async fn put(job: &mut Job<'_>, wish: &Render, text: &str) -> Result<u8, Problem> {
     let Some(to) = &wish.to else {
-        println!("{}", text.strip_suffix('\n').unwrap_or(text));
+        outln!("{}", text.strip_suffix('\n').unwrap_or(text));
         return Ok(0);
     };
     let is_changed = replace(to, text).map_err(|error| Problem::from(format!("{}: {error}", to.display())))?;

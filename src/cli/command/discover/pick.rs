@@ -3,16 +3,17 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use client::balance::{Balancer, Policy};
+use client::handle::Client;
 use futures_lite::{StreamExt, future};
+use output::outln;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use recipe::services::{Known, look};
 
 use super::super::client_arguments::{ClientArguments, Problem, node_path};
 use super::super::exit::Exit;
 use super::super::input::lines;
-use crate::balance::{Balancer, Policy};
-use crate::client::handle::Client;
-use crate::recipe::services::{Known, look};
 
 /// Prints the address of an instance.
 #[derive(Debug, Args)]
@@ -35,7 +36,7 @@ pub(super) struct Pick {
     uri: bool,
 }
 
-pub(super) fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
+pub fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
     let path = client.path(&wish.path);
     if wish.each {
         return client.stay(async |session| pick_each(session, &path, wish).await);
@@ -44,7 +45,7 @@ pub(super) fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
         let mut choice = Choice::new(session, wish);
         choice.follow(look(session, &path, false).await?);
         let picked = choice.pick(session, wish.key.as_bytes()).ok_or_else(|| nobody(wish))?;
-        println!("{picked}");
+        outln!("{picked}");
         Ok(Exit::Success.into())
     })
 }
@@ -97,7 +98,7 @@ async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode
         match future::or(key, change).await {
             Some(None) => return Ok(Exit::Success.into()),
             Some(Some(key)) => match choice.pick(session, key.as_bytes()) {
-                Some(picked) => println!("{picked}"),
+                Some(picked) => outln!("{picked}"),
                 None => return Err(nobody(wish)),
             },
             None => {

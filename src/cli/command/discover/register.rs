@@ -4,17 +4,17 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use client::connect_string::Address;
+use client::handle::Client;
 use futures_lite::{StreamExt, future};
+use recipe::ephemerals::uuid;
+use recipe::group::stay;
+use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 use serde_json::{Value, json};
 
 use super::super::client_arguments::{ClientArguments, Problem, node_path};
 use super::super::health::checks;
 use super::super::job::Job;
-use crate::client::connect_string::Address;
-use crate::client::handle::Client;
-use crate::recipe::ephemerals::uuid;
-use crate::recipe::group::stay;
-use crate::recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 
 /// Registers an instance, until it is ended or its command has.
 #[derive(Debug, Args)]
@@ -54,7 +54,7 @@ pub(super) struct Register {
     command: Vec<String>,
 }
 
-pub(super) async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Register) -> Result<u8, Problem> {
+pub async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Register) -> Result<u8, Problem> {
     let (name, session) = (wish.path.rsplit_once('/').map_or("", |(_, name)| name), job.client);
     let id = wish.id.clone().unwrap_or_else(|| uuid([session.random(), session.random()]));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

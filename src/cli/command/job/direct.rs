@@ -14,7 +14,7 @@ use super::signals::Received;
 use super::{FAILED, SIGNALLED, Told, sys};
 
 /// A command that has been started.
-pub(super) struct Direct {
+pub struct Direct {
     pid: Pid,
     /// Whether it leads a process group. On a terminal it stays in ours, so that it can read from there.
     has_group: bool,

@@ -10,7 +10,7 @@ use super::signals::Received;
 
 /// From the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub enum Order {
     /// Kill the job at this time of the boot clock, unless another deadline arrives first.
     Deadline(Millis),
     Forward(Received),
@@ -18,7 +18,7 @@ pub(super) enum Order {
 
 /// From the supervisor, once, when the job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Report {
+pub enum Report {
     /// With the command's exit code.
     Ended(i32),
     /// The deadline passed before the whole job had ended. With the command's exit code.

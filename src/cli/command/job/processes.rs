@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process
 
 /// One entry of /proc.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Process {
+pub struct Process {
     pub pid: Pid,
     name: String,
     parent: Option<Pid>,
@@ -48,7 +48,7 @@ impl fmt::Display for Process {
 }
 
 /// Fails unless /proc describes the PID namespace of this process. The numbers of another would name unrelated processes.
-pub(super) fn check_proc() -> io::Result<()> {
+pub fn check_proc() -> io::Result<()> {
     let is_ours = fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == &*getpid().to_string());
     if is_ours {
         Ok(())
@@ -58,12 +58,12 @@ pub(super) fn check_proc() -> io::Result<()> {
 }
 
 /// Makes this process the parent of every descendant whose own parent ends.
-pub(super) fn adopt_orphans() -> io::Result<()> {
+pub fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
 /// All descendants, parents first, except for the `spared` processes and their descendants.
-pub(super) fn descendants(spared: &[Pid]) -> Vec<Process> {
+pub fn descendants(spared: &[Pid]) -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
     let mut children: HashMap<Option<Pid>, Vec<Process>> = HashMap::new();
@@ -80,7 +80,7 @@ pub(super) fn descendants(spared: &[Pid]) -> Vec<Process> {
 }
 
 /// Reaps every child that has ended, without waiting. Returns whether any child is left.
-pub(super) fn reap(mut on_ended: impl FnMut(Pid, WaitStatus)) -> bool {
+pub fn reap(mut on_ended: impl FnMut(Pid, WaitStatus)) -> bool {
     loop {
         match wait(WaitOptions::NOHANG) {
             Ok(Some((pid, status))) => on_ended(pid, status),

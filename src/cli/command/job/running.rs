@@ -22,7 +22,7 @@ use super::{FAILED, SIGNALLED, Told, sys};
 use crate::command::credentials::without_credentials;
 
 /// A job that has been started.
-pub(super) struct Running {
+pub struct Running {
     socket: UnixStream,
 }
 
@@ -49,7 +49,7 @@ impl Running {
 }
 
 /// Starts `command` with its input and variables, and calls `wait` on another thread.
-pub(super) fn spawn(
+pub fn spawn(
     mut command: Command,
     told: Told,
     wait: impl FnOnce(Child) -> Report + Send + 'static,

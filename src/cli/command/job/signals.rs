@@ -16,14 +16,14 @@ const SI_KERNEL: i32 = 0x80;
 
 /// A signal that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Received {
+pub struct Received {
     pub number: i32,
     /// It was typed on the terminal, so the whole foreground process group has received it.
     pub is_typed: bool,
 }
 
 /// Calls `deliver` on a new thread for each forwarded signal and each of `others`, until it returns false.
-pub(super) fn listen(others: &[i32], mut deliver: impl FnMut(Received) -> bool + Send + 'static) -> io::Result<()> {
+pub fn listen(others: &[i32], mut deliver: impl FnMut(Received) -> bool + Send + 'static) -> io::Result<()> {
     let ignored = ignored_mask();
     let is_caught = |signal: &&i32| NEVER_IGNORED.contains(signal) || ignored >> (**signal - 1) & 1 == 0;
     let mut signals = SignalsInfo::<WithRawSiginfo>::new(FORWARDED.iter().chain(others).filter(is_caught))?;

@@ -13,7 +13,9 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{env, io, thread};
 
+use client::sockets::now;
 use ids::Millis;
+use output::{errln, logging};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, setsid};
 use signal_hook::consts::{SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU};
@@ -22,13 +24,11 @@ use super::message::{Order, Report};
 use super::processes::{self, Process, descendants};
 use super::signals::{self, Received};
 use super::{FAILED, SIGNALLED, sys};
-use crate::client::sockets::now;
-use crate::server::logging;
 
 /// The first argument of a supervisor. The number of its socket and the command follow.
-pub(super) const ARGUMENT: &str = "--supervise";
+pub const ARGUMENT: &str = "--supervise";
 /// Between two attempts to kill what is left.
-pub(super) const KILL_PAUSE: Duration = Duration::from_millis(20);
+pub const KILL_PAUSE: Duration = Duration::from_millis(20);
 /// Caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session, nothing would continue it.
 const WAKE_ONLY: [i32; 4] = [SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU];
 /// The longest sleep, because timeouts do not count the time in which the host is suspended.
@@ -148,12 +148,12 @@ impl Supervisor {
 
     /// Kills the job, and returns when it has ended.
     fn kill(&mut self) {
-        eprintln!("sending SIGKILL to the command and its processes: their lock or claim is no longer held");
+        errln!("sending SIGKILL to the command and its processes: their lock or claim is no longer held");
         loop {
             let survivors: Vec<Process> = descendants(&[]).into_iter().filter(|process| !process.kill()).collect();
             if let Some(process) = survivors.first().filter(|_| !self.has_reported_survivor) {
                 self.has_reported_survivor = true;
-                eprintln!("error: not permitted to kill process {process} of the job; end it as its user or as root");
+                errln!("error: not permitted to kill process {process} of the job; end it as its user or as root");
             }
             thread::sleep(if survivors.is_empty() { KILL_PAUSE } else { KILL_PAUSE * 25 });
             self.orders.try_iter().for_each(drop);
@@ -167,7 +167,7 @@ impl Supervisor {
         if !self.has_reported_wait && self.exit.is_some_and(|(_, ended)| now() >= ended.plus(QUIET_MS)) {
             self.has_reported_wait = true;
             if let Some(process) = descendants(&[]).first() {
-                eprintln!(
+                errln!(
                     "the command has ended; waiting for the processes that it started, such as {process}. To end them all, \
                      run: kill {}",
                     getpid()

@@ -10,7 +10,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// Makes the kernel kill the command when the thread that starts it ends. A change of user cancels this.
-pub(super) fn end_with_us(command: &mut Command) {
+pub fn end_with_us(command: &mut Command) {
     let arrange = || set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from);
     // SAFETY:
     // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a number;
@@ -19,7 +19,7 @@ pub(super) fn end_with_us(command: &mut Command) {
 }
 
 /// Lets this command, and no other, inherit `descriptor` under its present number.
-pub(super) fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
+pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
     let arrange = move || fcntl_setfd(&descriptor, FdFlags::empty()).map_err(io::Error::from);
     // SAFETY:
     // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a number;
@@ -28,7 +28,7 @@ pub(super) fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
 }
 
 /// Takes a descriptor from [`pass_descriptor`], and hides it from child processes. Call it once, before opening anything.
-pub(super) fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
+pub fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
     if number <= 2 {
         return Err(io::ErrorKind::InvalidInput.into());
     }

@@ -2,7 +2,7 @@
 //! was seen on a running one.
 
 use super::*;
-use crate::config::keys::{Key, Kind, Scope, State};
+use crate::keys::{Key, Kind, Scope, State};
 
 /// The only warning of these lines, without its place; nothing is wrong with them.
 fn warning(lines: &str) -> String {
@@ -230,7 +230,7 @@ fn files_are_read_as_people_save_them() {
         let loaded = folder.load(&[]).unwrap();
         assert_eq!(
             Config {
-                local: crate::config::Local { file: expected.local.file.clone(), ..loaded.config.local },
+                local: crate::Local { file: expected.local.file.clone(), ..loaded.config.local },
                 ..loaded.config
             },
             expected

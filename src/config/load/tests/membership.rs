@@ -3,7 +3,7 @@
 use ids::Sid;
 
 use super::*;
-use crate::config::{LocalSessions, Member, MemberJudge, MemberProof, Membership, Quorum, Secret};
+use crate::{LocalSessions, Member, MemberJudge, MemberProof, Membership, Quorum, Secret};
 
 /// A list as most have it, with what an ensemble needs.
 const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888;2181\n\
@@ -98,7 +98,7 @@ fn the_text_of_the_list_is_zookeepers() {
     let line = |id: u32, role: &str| format!("server.{id}=127.0.0.1:3202{id}:3203{id}:{role}\n");
     let captured: String = (1..=6).map(|id| line(id, if id == 5 { "observer" } else { "participant" })).collect();
     let ensemble = membership(&member(&format!("initLimit=10\nsyncLimit=5\n{captured}"), "4"));
-    let hex = include_str!("../../../../net/testdata/q06_NEWLEADER.hex");
+    let hex = include_str!("../../../../net/proto/testdata/q06_NEWLEADER.hex");
     let data: Vec<u8> = hex
         .trim()
         .as_bytes()

@@ -4,21 +4,27 @@
 //! Invariant  a change has the rights of one digest user at most. The server's own address and certificate give it none.
 //! Bound      [`PATIENCE_MS`] for all of it.
 
+use std::sync::LazyLock;
+
+use client::connect_string::Address;
+use client::core::{Failure, Wishes};
+use client::error::meaning;
+use client::handle::Client;
+use client::sockets;
+use client::znodes::Life;
 use futures_lite::future;
-use net::record::{DeleteRequest, Request};
+use proto::record::{DeleteRequest, Request};
+use runtime::blocking::ThreadPool;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tree::code::Code;
 
-use crate::client::connect_string::Address;
-use crate::client::core::{Failure, Wishes};
-use crate::client::error::meaning;
-use crate::client::handle::Client;
-use crate::client::sockets;
-use crate::client::znodes::Life;
-use crate::server::http::caller::Caller;
-use crate::server::http::{Office, own_address};
-use crate::server::serve::auth::NOBODY;
+use crate::admin::caller::Caller;
+use crate::admin::{Office, own_address};
+use crate::serve::auth::NOBODY;
+
+/// Runs changes through the blocking client. Each admin connection submits at most one at a time.
+static CHANGES: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("page", 512));
 
 /// How long a change may take, ms.
 const PATIENCE_MS: i64 = 5_000;
@@ -53,7 +59,7 @@ pub(super) async fn make(office: &Office, caller: &Caller, mut change: Change) -
     }
     let address = own_address(&office.config.local);
     let (path, user) = (change.path.clone(), change.user.split(':').next().unwrap_or_default().to_owned());
-    let made = tokio::task::spawn_blocking(move || run(address, &change)).await;
+    let made = CHANGES.run(move || run(address, &change)).await;
     let problem = made.unwrap_or_else(|error| Some(error.to_string()));
     let caller = caller.names(true);
     match &problem {

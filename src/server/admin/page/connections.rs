@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
-use crate::server::serve::words::known::Report;
-use crate::server::serve::words::report::ConnFacts;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::report::ConnFacts;
 
 /// Connections that are listed.
 const LINES: usize = 500;

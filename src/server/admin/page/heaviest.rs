@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ids::SessionId;
 use serde_json::{Value, json};
 
-use crate::server::serve::heavy::{BYTES_OF_A_REQUEST, ONE_IN, Seen, Sketch, parent};
+use crate::serve::inspect::top::{BYTES_OF_A_REQUEST, ONE_IN, Seen, Sketch, parent};
 
 /// What is summed up.
 const WINDOW: Duration = Duration::from_secs(60);

@@ -8,24 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
+use client::connect_string::Address;
+use client::members::client_address;
+use client::secure;
+use client::survey::ServerFacts;
+use config::Config;
 use ids::{Sid, Zxid};
+use proto::VERSION_TEXT;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 use zab::config::{EnsembleConfig, MemberSpec};
 
-use crate::client::connect_string::Address;
-use crate::client::members::client_address;
-use crate::client::secure;
-use crate::client::survey::ServerFacts;
-use crate::config::Config;
-use crate::server::clock::Now;
-use crate::server::http::own_address;
-use crate::server::messages::Mode;
-use crate::server::serve::words::facts::MemberFacts;
-use crate::server::serve::words::known::Report;
-use crate::server::serve::words::report::VERSION_TEXT;
+use crate::admin::own_address;
+use crate::mailbox::messages::Mode;
+use crate::serve::four_letter::facts::MemberFacts;
+use crate::serve::four_letter::known::Report;
+use crate::task::clock::Now;
 
 /// How long a member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -125,10 +126,8 @@ fn in_words(error: &io::Error) -> String {
 
 async fn srvr(address: &Address) -> io::Result<ServerFacts> {
     let stream = TcpStream::connect((&*address.host, address.port)).await?;
-    match secure::connector(&address.host)? {
-        Some((connector, name)) => say_srvr(connector.connect(name, stream).await?).await,
-        None => say_srvr(stream).await,
-    }
+    let Some(settings) = secure::settings() else { return say_srvr(stream).await };
+    say_srvr(TlsConnector::from(settings).connect(secure::name(&address.host)?, stream).await?).await
 }
 
 async fn say_srvr(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<ServerFacts> {

@@ -11,10 +11,10 @@ use tree::acl::{Acl, letters};
 use tree::code::Code;
 use tree::stat::Stat;
 
-use crate::server::http::caller::Caller;
-use crate::server::http::{Office, PATIENCE};
-use crate::server::serve::auth::{Verdict, authenticate};
-use crate::server::serve::browse::{Shown, Wish};
+use crate::admin::caller::Caller;
+use crate::admin::{Office, PATIENCE};
+use crate::serve::auth::{Verdict, authenticate};
+use crate::serve::inspect::browse::{Shown, Wish};
 
 /// Bytes that are shown of data that is no text.
 const BINARY_LEN_MAX: usize = 1024;

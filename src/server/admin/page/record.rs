@@ -10,24 +10,24 @@ use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use config::Config;
+use output::logging::recent;
+use proto::VERSION_TEXT;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::heaviest::Minute;
 use super::members::{self, Heard};
-use crate::config::Config;
-use crate::server::clock::Now;
-use crate::server::http::{Office, ask};
-use crate::server::logging::recent;
-use crate::server::messages::Mode;
-use crate::server::metrics::interval::Interval;
-use crate::server::metrics::{Counter, Latency, Metrics, Summary};
-use crate::server::serve::heavy::Seen;
-use crate::server::serve::words::facts::ServeFacts;
-use crate::server::serve::words::known::Report;
-use crate::server::serve::words::report::VERSION_TEXT;
-use crate::server::serve::words::word::Word;
+use crate::admin::{Office, ask};
+use crate::mailbox::messages::Mode;
+use crate::metrics::interval::Interval;
+use crate::metrics::{Counter, Latency, Metrics, Summary};
+use crate::serve::four_letter::facts::ServeFacts;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::word::Word;
+use crate::serve::inspect::top::Seen;
+use crate::task::clock::Now;
 
 /// Between two looks while nobody has the page open.
 const QUIET: Duration = Duration::from_secs(5);

@@ -10,13 +10,13 @@ use std::path::PathBuf;
 use std::{fmt, io};
 
 use ids::Zxid;
+use output::cause::with_cause;
 use storage::{Disk, LoadError, Log, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
 
 use super::{Keeper, KeeperError, REST};
-use crate::cause::with_cause;
-use crate::server::log::recovery::load;
-use crate::server::log::recovery::replay::{CatchUpError, catch_up};
+use crate::log::recovery::load;
+use crate::log::recovery::replay::{CatchUpError, catch_up};
 
 /// A log that was cut.
 #[derive(Debug)]

@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ids::Zxid;
+use output::cause::with_cause;
 use storage::{Disk, Log, LogCursor, ReadError};
 use zab::message::LinkId;
 use zab::sync::Located;
 
 use super::{Keeper, REST};
-use crate::cause::with_cause;
 
 /// DataPaths in the log that are remembered for learners which read on.
 const CURSORS_MAX: usize = 8;

@@ -9,12 +9,12 @@ use std::fmt;
 use std::rc::Rc;
 
 use ids::Zxid;
+use output::cause::with_cause;
 use storage::{Disk, GenerationError, Log, LogOptions, OpenError, SnapshotError, SnapshotWriter, prepare_generation};
 
 use super::{Keeper, KeeperError, remove};
-use crate::cause::with_cause;
-use crate::server::log::recovery::data_paths::DataPaths;
-use crate::server::mutex::MutexGuard;
+use crate::log::recovery::data_paths::DataPaths;
+use crate::task::mutex::MutexGuard;
 
 /// A state that is not this server's yet.
 pub(super) enum Staged<D: Disk> {

@@ -7,6 +7,7 @@ mod crash;
 use std::io;
 use std::path::PathBuf;
 
+use codec::snapshot::Encoder;
 use futures_lite::future::{block_on, poll_once, zip};
 use ids::{Epoch, SessionId, Xid, Zxid};
 use storage::mem::Call;
@@ -17,10 +18,8 @@ use zab::message::LinkId;
 use zab::sync::Located;
 
 use super::*;
-use crate::server::codec;
-use crate::server::codec::snapshot::Encoder;
-use crate::server::log::recovery::ahead::Threads;
-use crate::server::replica::snapshots;
+use crate::log::recovery::ahead::Threads;
+use crate::replica::snapshots;
 
 const SEGMENT_LEN: u64 = 64 << 10;
 
@@ -434,7 +433,9 @@ fn the_log_is_read_part_by_part() {
     let (mut after, mut reads) = (zxid(1, 10), 0);
     while after < zxid(1, 590) {
         let entries = block_on(keeper.read(LinkId(1), after, zxid(1, 590))).unwrap();
-        assert!(entries.iter().map(|(_, entry)| entry.len()).sum::<usize>() <= crate::server::messages::READ_MAX_BYTES);
+        assert!(
+            entries.iter().map(|(_, entry)| entry.len()).sum::<usize>() <= crate::mailbox::messages::READ_MAX_BYTES
+        );
         for (zxid, _) in &entries {
             assert_eq!(zxid.counter(), after.counter() + 1);
             after = *zxid;

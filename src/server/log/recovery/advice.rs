@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use config::Config;
 use tuning::shell::quoted;
 
 use super::data_paths::{DataPaths, is_same};
 use super::fit::Misfit;
-use crate::config::Config;
 
 /// Who asks for advice.
 #[derive(Clone, Copy)]
@@ -234,7 +234,6 @@ pub(super) fn aside(path: &Path) -> std::path::PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config;
 
     /// Without a file the command meant the directories that a server has by default, and not this one's.
     #[test]

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use config::Config;
 use ids::Zxid;
 use storage::OsDisk;
 use storage::lock::LOCK_NAME;
@@ -16,8 +17,7 @@ use tree::tree::{CONFIG, Tree};
 
 use super::data_paths::{DataPaths, is_same};
 use super::identity::Identity;
-use crate::config::Config;
-use crate::server::replica::member::seen_members;
+use crate::replica::member::seen_members;
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
 pub fn other_owner(disk: &OsDisk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {

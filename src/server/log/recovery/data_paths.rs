@@ -14,9 +14,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use config::Config;
 use storage::generation_dir;
-
-use crate::config::Config;
 
 /// Below ZooKeeper's own `version-2`, in a directory that ZooKeeper does not look into.
 #[derive(Clone, Debug, PartialEq, Eq)]

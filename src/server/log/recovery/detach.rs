@@ -6,6 +6,7 @@
 
 use std::path::PathBuf;
 
+use config::Config;
 use ids::Zxid;
 use storage::OsDisk;
 use tree::tree::Tree;
@@ -15,8 +16,7 @@ use super::data_paths::DataPaths;
 use super::fit::{self, Finding, Misfit};
 use super::identity::Kept;
 use super::{ends_before_snapshot, epochs, import, lock, name_the_command, open_unchanged, repair, restored, strategy};
-use crate::config::Config;
-use crate::server::error::RunError;
+use crate::error::RunError;
 
 /// The state that a detached server starts with.
 #[derive(Debug)]

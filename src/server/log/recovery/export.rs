@@ -7,17 +7,17 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use codec::java_dir::{ACCEPTED_EPOCH, CURRENT_EPOCH, SNAPSHOT, VERSION_DIR, has_files};
+use codec::java_file::{Noted, SnapshotFile};
+use config::Config;
 use ids::{Sid, Zxid};
 use tree::tree::Tree;
 use zab::outbox::Epochs;
 
 use super::data_paths::DataPaths;
-use super::java_dir::{ACCEPTED_EPOCH, CURRENT_EPOCH, SNAPSHOT, VERSION_DIR, has_files};
 use super::{Recovery, fit, lock, recover, strategy};
-use crate::config::Config;
-use crate::server::codec::java_file::{Noted, SnapshotFile};
-use crate::server::error::RunError;
-use crate::server::replica::snapshots::Body;
+use crate::error::RunError;
+use crate::replica::snapshots::Body;
 
 /// A quota of the whole tree.
 const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";

@@ -22,14 +22,14 @@
 
 use std::path::{Path, PathBuf};
 
+use config::Config;
 use ids::{Sid, Zxid};
 use storage::{LogLook, LogSign, OsDisk, look};
 
 use super::data_paths::{DataPaths, is_same};
 use super::identity::{Identity, Kept, LogMark};
 use super::{copy, epochs};
-use crate::config::Config;
-use crate::server::error::RunError;
+use crate::error::RunError;
 
 /// What was found.
 pub struct Finding {
@@ -266,7 +266,6 @@ mod tests {
     use storage::Register;
 
     use super::*;
-    use crate::config;
 
     /// The identity's file is made before it has a value: a start that ended between the two had nothing yet.
     #[test]

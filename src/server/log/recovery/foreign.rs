@@ -4,12 +4,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use config::Config;
 use tuning::shell::quoted;
 
 use super::advice::Advice;
 use super::data_paths::{DataPaths, is_same};
-use crate::config::Config;
-use crate::server::error::RunError;
+use crate::error::RunError;
 
 /// What a Java server's files begin with. A zxid in hex follows.
 const PREFIXES: [&str; 2] = ["snapshot.", "log."];

@@ -3,18 +3,17 @@
 use std::error;
 use std::time::{Duration, Instant};
 
+use config::Config;
+use output::cause::with_cause;
 use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
 use tree::tree::{Tree, TreeOptions};
 
 use super::ahead::Threads;
 use super::data_paths::DataPaths;
 use super::{load, replay};
-use crate::cause::with_cause;
-use crate::config::Config;
-use crate::random;
-use crate::server::error::RunError;
-use crate::server::messages::READ_MAX_BYTES;
-use crate::server::serve::settings::tree_options;
+use crate::error::RunError;
+use crate::mailbox::messages::READ_MAX_BYTES;
+use crate::serve::settings::tree_options;
 
 /// What a start cost.
 #[derive(Clone, Copy, Debug, Default)]

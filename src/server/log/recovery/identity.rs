@@ -13,7 +13,7 @@ use ids::{Sid, Zxid};
 use storage::register::VALUE_LEN_MAX;
 use storage::{Disk, Register, RegisterError};
 
-use crate::server::error::RunError;
+use crate::error::RunError;
 
 const FORMAT: u8 = 1;
 const PATH_AT: usize = 42;

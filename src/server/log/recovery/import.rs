@@ -11,6 +11,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use codec::java_dir::{Found, Unreadable};
+use config::Config;
 use ids::{Epoch, Zxid};
 use storage::{Disk, OsDisk, Register, RegisterError, SnapshotError, SnapshotWriter, Snapshots};
 use tree::tree::{Tree, TreeOptions};
@@ -21,14 +23,11 @@ use zab::restored::EPOCH_GAP;
 use super::data_paths::DataPaths;
 use super::epochs::EpochRecord;
 use super::identity::{Identity, Kept};
-use super::java_dir::{Found, Unreadable};
-use super::lock;
 use super::repair::unseen;
-use super::{copy, fit};
-use crate::config::Config;
-use crate::server::error::RunError;
-use crate::server::replica::snapshots::{Body, metadata};
-use crate::server::serve::settings::tree_options;
+use super::{copy, fit, lock};
+use crate::error::RunError;
+use crate::replica::snapshots::{Body, metadata};
+use crate::serve::settings::tree_options;
 
 /// Makes what ZooKeeper's files say the data of a server with this configuration. No server may run, neither ZooKeeper's nor ours.
 ///

@@ -1,6 +1,7 @@
 //! Loading a snapshot: one side reads, checks and decodes it, ahead where there are two threads; the other makes a tree of
 //! its items.
 
+use codec::snapshot::{Decoder, Item};
 use ids::SessionId;
 use storage::{DiskMap, LoadError, SnapshotReader};
 use tree::acl::AclList;
@@ -10,8 +11,7 @@ use tree::stat::StatPersisted;
 use tree::tree::{Tree, TreeOptions};
 
 use super::ahead::{BATCH_BYTES, BATCH_ITEMS, Threads, ahead};
-use crate::server::codec::snapshot::{Decoder, Item};
-use crate::server::replica::snapshots::parse_metadata;
+use crate::replica::snapshots::parse_metadata;
 
 /// Decoded items in their order, with paths and data one behind the other.
 #[derive(Default)]

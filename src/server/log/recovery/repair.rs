@@ -7,6 +7,7 @@
 
 use std::{fmt, fs};
 
+use config::Config;
 use ids::{Epoch, Zxid};
 use storage::{LogLook, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, look};
 use tree::tree::Tree;
@@ -17,8 +18,7 @@ use super::fit::{self, Finding, Misfit};
 use super::generation::Recipe;
 use super::identity::{Identity, Kept};
 use super::{load, lock};
-use crate::config::Config;
-use crate::server::error::RunError;
+use crate::error::RunError;
 
 /// More transactions than a server makes between two snapshots.
 const LOST_MAX: u64 = 1 << 31;

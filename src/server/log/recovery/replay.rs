@@ -5,7 +5,7 @@ use std::error::Error;
 use std::fmt;
 
 use ids::Zxid;
-use net::error::DecodeError;
+use proto::error::DecodeError;
 use storage::{Disk, DiskMap, Exam, Log, LogReader, OpenError, ReadError};
 use tree::effects::Effects;
 use tree::node_hashes::{NodeHasher, NodeHashes};
@@ -13,7 +13,6 @@ use tree::tree::Tree;
 use tree::txn::Txn;
 
 use super::ahead::{BATCH_BYTES, BATCH_ITEMS, Threads, ahead};
-use crate::server::codec;
 
 /// Decoded transactions in their order.
 #[derive(Default)]

@@ -9,16 +9,16 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use codec::java_dir::{Found, Unreadable};
+use config::Config;
 use storage::lock::LOCK_NAME;
+use tree::tree::TreeOptions;
 
 use super::advice::aside;
 use super::data_paths::DataPaths;
 use super::import::prepare;
-use super::java_dir::{Found, Unreadable};
 use super::lock;
-use crate::config::Config;
-use crate::server::error::RunError;
-use tree::tree::TreeOptions;
+use crate::error::RunError;
 
 fn restored(paths: &DataPaths) -> PathBuf {
     paths.base.with_extension("restored")

@@ -10,18 +10,18 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use codec::election::{encode_introduction, encode_notification, to_introduction, to_notification};
 use ids::{Millis, Sid};
-use net::election::{Initial, InitialMessage, decode_notification, split_initial};
-use net::frame::{self, Split};
+use proto::election::{Initial, InitialMessage, decode_notification, split_initial};
+use proto::frame::{self, Split};
 use zab::config::EnsembleConfig;
 use zab::switchboard::{DialTiming, ElectionConnId, Switchboard, SwitchboardAction};
 use zab::vote::{Notification, PeerState};
 
 use super::connections::MUTE_MAX;
-use crate::server::clock::Now;
-use crate::server::codec::election::{encode_introduction, encode_notification, to_introduction, to_notification};
-use crate::server::link::messages::{MemberPort, SocketId, ToLink};
-use crate::server::replica::Replica;
+use crate::link::messages::{MemberPort, SocketId, ToLink};
+use crate::replica::Replica;
+use crate::task::clock::Now;
 
 /// One connection of the election port.
 #[derive(Debug, Default)]
@@ -218,7 +218,7 @@ impl Replica {
                 }
                 continue;
             }
-            match net::election::split_notification(&ballot.received).map_err(|error| error.to_string())? {
+            match proto::election::split_notification(&ballot.received).map_err(|error| error.to_string())? {
                 Split::Frame { body_len } => {
                     let framed = ballot.received.split_to(frame::HEADER_LEN + body_len);
                     ballot.owes_since = None;

@@ -8,15 +8,15 @@
 use std::sync::Arc;
 
 use ids::Zxid;
-use net::record::ReconfigRequest;
+use proto::record::ReconfigRequest;
 use tree::code::Code;
 use tree::tree::{CONFIG, Tree};
 use zab::change::{Change, ChangeError};
 use zab::config::EnsembleConfig;
 
-use crate::server::clock::Now;
-use crate::server::link::messages::ToLink;
-use crate::server::replica::Replica;
+use crate::link::messages::ToLink;
+use crate::replica::Replica;
+use crate::task::clock::Now;
 
 /// Any configuration may be changed, says a client with this.
 const ANY_VERSION: i64 = -1;

@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
 
-use crate::server::messages::{Asked, Origin};
+use crate::mailbox::messages::{Asked, Origin};
 
 /// A connection that has presented a session, and waits for the leader's word.
 #[derive(Clone, Copy, Debug)]

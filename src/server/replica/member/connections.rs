@@ -9,15 +9,15 @@
 use std::collections::HashMap;
 
 use bytes::{Bytes, BytesMut};
+use codec::quorum::{self, Direction, PeerPacket};
 use ids::{Millis, Sid};
-use net::quorum::{Decoder, Limits};
+use output::cause::with_cause;
+use proto::quorum::{Decoder, Limits};
 use zab::message::LinkId;
 
-use crate::cause::with_cause;
-use crate::server::codec::quorum::{self, Direction, PeerPacket};
-use crate::server::link::messages::{SocketId, ToLink};
-use crate::server::mailbox::Outlet;
-use crate::server::troubles::Troubles;
+use crate::link::messages::{SocketId, ToLink};
+use crate::mailbox::Outlet;
+use crate::task::log_throttle::Troubles;
 
 /// Payloads from this size on are sent from where they lie.
 const SHARED_LEN_MIN: usize = 8 * 1024;

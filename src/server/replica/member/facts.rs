@@ -10,11 +10,11 @@ use zab::message::Packet;
 use zab::outbox::{News, Standing};
 
 use super::Member;
-use crate::server::clock::Now;
-use crate::server::messages::Mode;
-use crate::server::metrics::{Counter, Sizes, Summary};
-use crate::server::replica::Replica;
-use crate::server::serve::words::facts::{EnsembleFacts, MemberFacts, MemberState};
+use crate::mailbox::messages::Mode;
+use crate::metrics::{Counter, Sizes, Summary};
+use crate::replica::Replica;
+use crate::serve::four_letter::facts::{EnsembleFacts, MemberFacts, MemberState};
+use crate::task::clock::Now;
 
 /// How long a member may lack something before it is shown as lagging, ms.
 const LAGGING_AFTER_MS: i64 = 500;

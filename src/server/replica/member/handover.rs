@@ -7,14 +7,14 @@
 //! Absent     who leads next, and when: the protocol's affair. If that goes wrong clients' connections are closed as
 //!            whenever a leader is lost.
 
+use codec::quorum::PeerPacket;
 use ids::SessionId;
 use zab::message::LinkId;
 use zab::outbox::Standing;
 
-use crate::server::clock::Now;
-use crate::server::codec::quorum::PeerPacket;
-use crate::server::messages::{Origin, ToServe};
-use crate::server::replica::{Holder, Replica};
+use crate::mailbox::messages::{Origin, ToServe};
+use crate::replica::{Holder, Replica};
+use crate::task::clock::Now;
 
 impl Replica {
     /// Gives a leadership up before a planned stop, to another member if one can take it. What clients here ask for

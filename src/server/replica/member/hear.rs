@@ -8,17 +8,16 @@
 //! Bound      [`MUTE_MAX`] connections at each port on which nobody has said who they are, [`MUTE_MAX_MS`] each, or what
 //!            `quorumCnxnTimeoutMs` says.
 
+use codec::quorum::{Direction, PeerPacket};
 use ids::{Millis, Sid};
 use zab::message::{LinkId, Packet};
 use zab::outbox::{CloseReason, Standing};
 
 use super::ballots::ElectionConnection;
 use super::connections::MUTE_MAX;
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::codec::quorum::{Direction, PeerPacket};
-use crate::server::link::messages::{FromLink, MemberPort, SocketId, ToLink};
-use crate::server::replica::Replica;
+use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
+use crate::replica::Replica;
+use crate::task::clock::Now;
 
 /// How long somebody who has connected to the quorum port may take to say who they are, ms; and a message of the election
 /// port to become whole. They are short. At the election port `quorumCnxnTimeoutMs` says how long first words may take.

@@ -4,11 +4,12 @@
 //! Invariant  every forwarded request gets a transaction, a refusal's too: the learner knows its answer by nothing else.
 //!            A session is used from where it was last presented; from elsewhere its requests are refused.
 
+use codec::quorum::{ForwardedRequest, PeerPacket};
 use futures_channel::oneshot;
 use ids::{Millis, SessionId, Sid, Zxid};
-use net::error::DecodeError;
-use net::opcode::OpCode;
-use net::record as wire;
+use proto::error::DecodeError;
+use proto::opcode::OpCode;
+use proto::record as wire;
 use tree::code::Code;
 use tree::java::stops_java;
 use tree::request::Request;
@@ -17,11 +18,10 @@ use zab::message::LinkId;
 
 use super::Member;
 use super::clients::SyncWaiter;
-use crate::server::clock::Now;
-use crate::server::codec::quorum::{ForwardedRequest, PeerPacket};
-use crate::server::messages::{Asked, ToServe};
-use crate::server::metrics::Counter;
-use crate::server::replica::{Holder, Order, Replica};
+use crate::mailbox::messages::{Asked, ToServe};
+use crate::metrics::Counter;
+use crate::replica::{Holder, Order, Replica};
+use crate::task::clock::Now;
 
 /// Between two lines about writes that are refused for the sake of Java members, ms.
 const SPARED_EVERY_MS: i64 = 60_000;
@@ -177,7 +177,7 @@ impl Replica {
     ///
     /// Returns `None` if the caller has to try again: leadership is being handed over, or this leader has not heard from a quorum
     /// after `since`, which the first call sets. Without that check, a leader that is cut off would confirm its own stale state.
-    pub(in crate::server) fn begin_backup_sync(
+    pub(crate) fn begin_backup_sync(
         &mut self,
         since: &mut Option<Millis>,
         now: Now,

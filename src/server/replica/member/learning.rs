@@ -4,16 +4,16 @@
 //! Invariant  a request that was forwarded is answered when its transaction is applied here, so that whoever is answered
 //!            reads it here. When the leader is lost nobody knows what became of it: the client's connection is closed.
 
+use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use tree::acl::Identity;
 use zab::outbox::Standing;
 
 use super::Member;
 use super::clients::{Attaching, Clients, SyncWaiter};
-use crate::server::codec::quorum::{ForwardedRequest, PeerPacket};
-use crate::server::messages::{Asked, Origin, ToReplica, ToServe, Write};
-use crate::server::replica::{Holder, Replica};
+use crate::mailbox::messages::{Asked, Origin, ToReplica, ToServe, Write};
+use crate::replica::{Holder, Replica};
 
 impl Member {
     /// Clients' connections are closed: nobody waits for anything.

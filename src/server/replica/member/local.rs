@@ -9,19 +9,18 @@
 
 use std::collections::{HashSet, VecDeque};
 
+use config::LocalSessions;
 use ids::{Millis, SessionId, Sid};
-use net::opcode::OpCode;
-use net::record as wire;
+use proto::opcode::OpCode;
+use proto::record as wire;
 use tree::code::Code;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
 
-use crate::config::LocalSessions;
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::messages::{Asked, ToReplica, ToServe, Write};
-use crate::server::metrics::Counter;
-use crate::server::replica::{Holder, Order, Replica};
+use crate::mailbox::messages::{Asked, ToReplica, ToServe, Write};
+use crate::metrics::Counter;
+use crate::replica::{Holder, Order, Replica};
+use crate::task::clock::Now;
 
 /// How long a leader remembers that a session has ended, ms. A learner that lags may still send writes of it, which must
 /// not pass for those of a local session.

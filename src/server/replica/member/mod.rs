@@ -28,6 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use codec::members::read_config;
+use codec::quorum::PeerPacket;
+use config::LocalSessions;
 use ids::{Millis, Sid, Zxid};
 use zab::config::{EnsembleConfig, MemberSpec};
 use zab::election::ElectionSettings;
@@ -40,15 +43,12 @@ use zab::settings::Limits;
 use zab::switchboard::Switchboard;
 
 use super::Replica;
-use crate::config::LocalSessions;
-use crate::server::clock::Now;
-use crate::server::codec::members::read_config;
-use crate::server::codec::quorum::PeerPacket;
-use crate::server::link::messages::{SocketId, ToLink};
-use crate::server::mailbox::Outlet;
-use crate::server::messages::{Committed, FromLog, Mode, Stages, ToLog, ToServe};
-use crate::server::shared::Room;
-use crate::server::signals::{Reason, Stop};
+use crate::executor::shared::Room;
+use crate::link::messages::{SocketId, ToLink};
+use crate::mailbox::Outlet;
+use crate::mailbox::messages::{Committed, FromLog, Mode, Stages, ToLog, ToServe};
+use crate::process::signals::{Reason, Stop};
+use crate::task::clock::Now;
 pub use change::seen_members;
 use clients::Clients;
 use connections::QuorumConnections;
@@ -78,7 +78,7 @@ pub struct MemberParts {
     /// What its disk says about epochs.
     pub epochs: Epochs,
     /// `jute.maxbuffer` and what may come on top, bytes.
-    pub packet_limits: net::quorum::Limits,
+    pub packet_limits: proto::quorum::Limits,
     /// How long a dial may take, ms.
     pub dial_timeout_ms: u32,
     /// Whether new sessions are known here alone.

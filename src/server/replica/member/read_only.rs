@@ -9,8 +9,8 @@
 
 use ids::Millis;
 
-use crate::server::messages::{Mode, ToServe};
-use crate::server::replica::Replica;
+use crate::mailbox::messages::{Mode, ToServe};
+use crate::replica::Replica;
 
 /// Whether and when a member serves without a leader.
 #[derive(Clone, Copy, Debug, Default)]

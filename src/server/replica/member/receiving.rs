@@ -6,7 +6,9 @@
 //! Absent     when any of it is right: the protocol's affair.
 
 use bytes::Bytes;
+use codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
 use ids::{Millis, Zxid};
+use output::cause::with_cause;
 use tree::loader::{Source, TreeLoader};
 use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
@@ -14,11 +16,9 @@ use zab::message::LinkId;
 use zab::outbox::CloseReason;
 
 use super::state::PIECE_PATIENCE_MS;
-use crate::cause::with_cause;
-use crate::server::clock::Now;
-use crate::server::codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
-use crate::server::messages::ToLog;
-use crate::server::replica::{Replica, snapshots};
+use crate::mailbox::messages::ToLog;
+use crate::replica::{Replica, snapshots};
+use crate::task::clock::Now;
 
 /// A state on its way here.
 pub struct Receiving {

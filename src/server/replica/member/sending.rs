@@ -7,17 +7,17 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
+use codec::quorum::PeerPacket;
+use codec::snapshot::Encoder;
 use ids::{Millis, Zxid};
 use tree::snapshot::SnapshotHead;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
 use super::state::PIECE_PATIENCE_MS;
-use crate::server::clock::Now;
-use crate::server::codec::quorum::PeerPacket;
-use crate::server::codec::snapshot::Encoder;
-use crate::server::messages::ToLog;
-use crate::server::replica::{Replica, snapshots};
+use crate::mailbox::messages::ToLog;
+use crate::replica::{Replica, snapshots};
+use crate::task::clock::Now;
 
 /// Nodes encoded before the piece's length is looked at.
 const SLICE_NODES: usize = 8;

@@ -10,9 +10,9 @@ use ids::Zxid;
 use tree::tree::Tree;
 use zab::outbox::Epochs;
 
-use crate::server::clock::Now;
-use crate::server::messages::ToLog;
-use crate::server::replica::Replica;
+use crate::mailbox::messages::ToLog;
+use crate::replica::Replica;
+use crate::task::clock::Now;
 
 /// A learner that takes no piece of a state within this time gives its place to others: one state is sent at a time, and keeps
 /// what changes meanwhile in memory. A leader that sends nothing of one for so long is gone.

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Instant;
 
+use codec::quorum::{Direction, ForwardedRequest};
 use ids::{SessionId, Xid};
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use storage::Wait;
 use tree::code::Code;
 use tree::prep::PrepSettings;
@@ -15,13 +16,12 @@ use tree::tree::{Tree, TreeOptions};
 use tree::txn::TxnOp;
 
 use super::*;
-use crate::server::codec::quorum::{Direction, ForwardedRequest};
-use crate::server::link::messages::{FromLink, MemberPort};
-use crate::server::mailbox::{Inlet, near};
-use crate::server::messages::{Asked, ConnId, Origin, ToReplica, Write};
-use crate::server::replica::ReplicaParts;
-use crate::server::replica::log_port::LogPort;
-use crate::server::shared::Shared;
+use crate::executor::shared::Shared;
+use crate::link::messages::{FromLink, MemberPort};
+use crate::mailbox::messages::{Asked, ConnId, Origin, ToReplica, Write};
+use crate::mailbox::{Inlet, near};
+use crate::replica::ReplicaParts;
+use crate::replica::log_port::LogPort;
 
 const TICK_MS: i64 = 500;
 const HELLO_MS: i64 = 300;
@@ -55,7 +55,7 @@ impl Bench {
             election: ElectionSettings::default(),
             limits,
             epochs: Epochs::default(),
-            packet_limits: net::quorum::Limits { data_len_max: 1 << 20 },
+            packet_limits: proto::quorum::Limits { data_len_max: 1 << 20 },
             dial_timeout_ms: 500,
             local_sessions,
             read_only_after_ms,
@@ -159,7 +159,7 @@ impl Bench {
 
 fn create(path: &str, flags: i32) -> Vec<u8> {
     let mut body = Vec::new();
-    let mut writer = net::jute::Writer::new(&mut body);
+    let mut writer = proto::jute::Writer::new(&mut body);
     writer.string(Some(path));
     writer.buffer(Some(b""));
     writer.count(Some(1));

@@ -8,21 +8,18 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_client::{Connection, read_body};
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::handshake;
 use hyper::header::{CONTENT_TYPE, HOST, LOCATION};
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use runtime::blocking::ThreadPool;
 use rustix::fs::{Mode, OFlags};
+use tls::revocation::strip_scheme;
 use tokio::net::TcpStream;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-
-use crate::cause::with_cause;
-use crate::tls::revocation::strip_scheme;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Java's default for `http.maxRedirects`.
@@ -32,13 +29,16 @@ const LIST_MAX_BYTES: usize = 64 << 20;
 /// An OCSP response contains one or two certificates.
 const RESPONSE_MAX_BYTES: usize = 64 << 10;
 
+/// Reads `file:` addresses, which can hang on a network file system.
+static FILE_READS: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("crl-file", super::LISTS_MAX));
+
 /// Returns the revocation list at `address`.
 pub(super) async fn list(address: &str) -> Result<Bytes, String> {
     let Some(location) = strip_scheme(address, "file:") else {
         return in_time(download(address, None, LIST_MAX_BYTES)).await;
     };
     let path = local_path(location).ok_or("is not an absolute path on this host")?;
-    let read = spawn_blocking(move || read_file(&path).map_err(|error| error.to_string()));
+    let read = FILE_READS.run(move || read_file(&path).map_err(|error| error.to_string()));
     in_time(async { read.await.map_err(|error| error.to_string())? }).await
 }
 
@@ -87,10 +87,7 @@ async fn download(address: &str, body: Option<Bytes>, len_max: usize) -> Result<
         let response = send(&uri, body.clone()).await?;
         let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         match (response.status(), location) {
-            (StatusCode::OK, _) => {
-                let body = Limited::new(response.into_body(), len_max).collect().await;
-                return body.map(|body| body.to_bytes()).map_err(|error| error.to_string());
-            }
+            (StatusCode::OK, _) => return read_body(response, len_max).await,
             (status, Some(location)) if status.is_redirection() => {
                 let refused = || format!("redirects to {location:?}, which is not an http: address");
                 uri = resolve(&uri, location).ok_or_else(refused)?;
@@ -130,17 +127,12 @@ async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, Stri
     let server = uri.authority().ok_or("is not a valid address")?;
     let target = (server.host().trim_matches(['[', ']']), server.port_u16().unwrap_or(80));
     let stream = TcpStream::connect(target).await.map_err(|error| format!("cannot connect to {server}: {error}"))?;
-    let failed = |error: hyper::Error| with_cause(&error);
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // An error of the connection also fails the request or its body.
-    tokio::spawn(async move { drop(connection.await) });
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::builder().uri(path).header(HOST, server.as_str());
     if body.is_some() {
         request = request.method(Method::POST).header(CONTENT_TYPE, "application/ocsp-request");
     }
-    let request = request.body(Full::new(body.unwrap_or_default())).map_err(|error| error.to_string())?;
-    sender.send_request(request).await.map_err(failed)
+    Connection::open(stream).await?.send(request, body.unwrap_or_default()).await
 }
 
 #[cfg(test)]

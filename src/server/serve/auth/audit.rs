@@ -7,20 +7,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use config::Audit;
 use ids::SessionId;
-use net::opcode::OpCode;
-use net::record as wire;
+use proto::opcode::OpCode;
+use proto::record as wire;
 use tree::acl::{Identity, letters};
 use tree::apply::OpResult;
 use tree::request::{CreateKind, Request};
 use tree::txn::{Txn, TxnOp};
 
-use super::Frontend;
-use super::auth::java_address;
-use crate::config::Audit;
-use crate::server::audit::{Batch, Event, OWN_USER, Outcome};
-use crate::server::codec;
-use crate::server::messages::{Asked, ConnId};
+use super::java_address;
+use crate::mailbox::messages::{Asked, ConnId};
+use crate::security::audit::{Batch, Event, OWN_USER, Outcome};
+use crate::serve::Frontend;
 
 /// A write on its way.
 #[derive(Debug)]
@@ -34,25 +33,25 @@ struct Underway {
 
 /// Of one core.
 #[derive(Debug, Default)]
-pub(super) struct Auditor {
+pub(crate) struct Auditor {
     underway: HashMap<(ConnId, u32), Underway>,
     batch: Batch,
 }
 
 impl Auditor {
     /// Writes the lines of a turn, whose answers are about to be sent.
-    pub(super) fn write(&mut self) {
+    pub(crate) fn write(&mut self) {
         self.batch.write();
     }
 
     /// How many writes are remembered.
     #[cfg(test)]
-    pub(super) fn underway(&self) -> usize {
+    pub(crate) fn underway(&self) -> usize {
         self.underway.len()
     }
 
     /// The server has lost its leader: nobody will hear what has become of these.
-    pub(super) fn forget_all(&mut self) {
+    pub(crate) fn forget_all(&mut self) {
         self.underway.clear();
     }
 }
@@ -143,7 +142,7 @@ fn is_done(result: &OpResult<'_>) -> bool {
 
 impl Frontend {
     /// A write is passed on.
-    pub(super) fn remember_for_audit(&mut self, asked: Asked, op: OpCode, body: &Bytes) {
+    pub(crate) fn remember_for_audit(&mut self, asked: Asked, op: OpCode, body: &Bytes) {
         if self.settings.audit.is_none() {
             return;
         }
@@ -159,7 +158,7 @@ impl Frontend {
     }
 
     /// A write of a client of this core has ended.
-    pub(super) fn audit(&mut self, id: ConnId, ticket: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
+    pub(crate) fn audit(&mut self, id: ConnId, ticket: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
         let Some(settings) = &self.settings.audit else { return };
         let Some(underway) = self.audit.underway.remove(&(id, ticket)) else { return };
         let users = underway.users(settings, &self.settings.schemes);
@@ -180,7 +179,7 @@ impl Frontend {
     }
 
     /// A session ends, and its ephemerals with it. Every server says so, once.
-    pub(super) fn audit_end(&mut self, session: SessionId) {
+    pub(crate) fn audit_end(&mut self, session: SessionId) {
         let Some(settings) = self.settings.audit.as_ref().filter(|_| self.core == 0) else { return };
         let tree = self.tree.borrow();
         for path in tree.ephemerals_of(session, "") {

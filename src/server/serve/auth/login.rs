@@ -9,12 +9,10 @@
 use std::mem;
 use std::path::PathBuf;
 
+use config::Sasl;
+use sasl::digest_md5::{CLIENTS, Exchange};
+use sasl::gssapi;
 use tree::acl::Identity;
-
-use crate::config::Sasl;
-use crate::random;
-use crate::sasl::digest_md5::{CLIENTS, Exchange};
-use crate::sasl::gssapi;
 
 const TWICE: &str = "another login needs another connection";
 
@@ -96,7 +94,7 @@ pub fn identities(settings: &Sasl, user: &str) -> Vec<Identity> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Secret;
+    use config::Secret;
 
     #[test]
     fn an_exchange_has_two_steps_and_no_third() {

@@ -2,18 +2,18 @@
 
 use std::rc::Rc;
 
-use net::jute::decode;
-use net::record::{ReplyHeader, SaslRequest, SaslResponse};
+use proto::jute::decode;
+use proto::record::{ReplyHeader, SaslRequest, SaslResponse};
 use tree::code::Code;
 
-use super::connection::Question;
 use super::login::{Step, identities};
 use super::tickets::Task;
-use super::{Frontend, Next};
+use crate::serve::connection::Question;
+use crate::serve::{Frontend, Next};
 
 impl Frontend {
     /// Handles one packet. One without a token ends the connection, as in ZooKeeper.
-    pub(super) fn sasl(&mut self, question: Question, body: &[u8]) -> Option<Next> {
+    pub(crate) fn sasl(&mut self, question: Question, body: &[u8]) -> Option<Next> {
         let Ok(SaslRequest { token: Some(token) }) = decode(body) else { return Some(Next::Close) };
         let settings = Rc::clone(&self.settings);
         let sasl = &settings.auth.sasl;
@@ -28,7 +28,7 @@ impl Frontend {
     }
 
     /// Answers what was judged.
-    pub(super) fn answer_login(&mut self, question: Question, step: Step) -> Option<Next> {
+    pub(crate) fn answer_login(&mut self, question: Question, step: Step) -> Option<Next> {
         let settings = Rc::clone(&self.settings);
         let settings = &settings.auth;
         let conn = self.conn(question.conn)?;

@@ -4,16 +4,15 @@
 //! Invariant  nothing more is read of a client until it has its answer.
 
 use std::path::PathBuf;
-use std::sync::mpsc;
-use std::thread;
 
+use config::kerberos::principal::Names;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use runtime::blocking::ThreadPool;
+use sasl::gssapi::{Answer, Exchange};
 
-use super::connection::Question;
 use super::login::{Login, Step};
-use super::{Frontend, Next};
-use crate::sasl::gssapi::{Answer, Exchange};
-use crate::sasl::principal::Names;
+use crate::serve::connection::Question;
+use crate::serve::{Frontend, Next};
 
 /// A token that somebody has sent.
 pub struct Task {
@@ -39,7 +38,7 @@ pub struct Judged {
 
 /// One core's thread, which begins with the first ticket.
 pub struct Tickets {
-    thread: Option<mpsc::Sender<Task>>,
+    pool: ThreadPool,
     answers: UnboundedSender<Judged>,
     /// For the core's task.
     pub judged: Option<UnboundedReceiver<Judged>>,
@@ -48,34 +47,19 @@ pub struct Tickets {
 impl Default for Tickets {
     fn default() -> Tickets {
         let (answers, judged) = unbounded();
-        Tickets { thread: None, answers, judged: Some(judged) }
+        Tickets { pool: ThreadPool::serial("tickets"), answers, judged: Some(judged) }
     }
 }
 
 impl Tickets {
     /// Has a token judged.
     pub fn judge(&mut self, task: Task) {
-        let task = match &self.thread {
-            Some(thread) => match thread.send(task) {
-                Ok(()) => return,
-                // It has ended by itself.
-                Err(mpsc::SendError(task)) => task,
-            },
-            None => task,
-        };
-        let ((tasks, waiting), answers) = (mpsc::channel(), self.answers.clone());
-        let work = move || {
-            while let Ok(task) = waiting.recv() {
-                // The core ends before its threads.
-                let _ = answers.unbounded_send(judge(task));
-            }
-        };
-        // Without a thread the client waits, and goes when its patience ends.
-        if let Err(error) = thread::Builder::new().name("tickets".into()).spawn(work) {
-            return tracing::error!("nobody can log in by Kerberos: no thread: {error}");
+        let answers = self.answers.clone();
+        // The send fails only if the executor has already stopped.
+        if let Err(error) = self.pool.spawn(move || drop(answers.unbounded_send(judge(task)))) {
+            // The client gets no response, and times out.
+            tracing::error!("Kerberos authentication is unavailable: {error}");
         }
-        let _ = tasks.send(task);
-        self.thread = Some(tasks);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use net::listener::Accepted;
 
-use crate::server::mailbox::Weigh;
+use crate::mailbox::Weigh;
 
 /// See the head of the file.
 #[derive(Debug)]

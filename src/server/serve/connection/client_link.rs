@@ -11,7 +11,7 @@ use std::rc::Rc;
 use net::buffer::ReplyBuffer;
 use net::conn::Flushed;
 
-use crate::server::notify::Notify;
+use crate::task::notify::Notify;
 
 /// See the head of the file.
 pub trait ClientLink {

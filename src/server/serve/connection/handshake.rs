@@ -7,20 +7,20 @@
 use std::rc::Rc;
 
 use ids::{SessionId, Zxid};
-use net::jute::{Record as _, decode};
-use net::opcode::OpCode;
-use net::record::{ConnectRequest, ConnectResponse};
+use proto::jute::{Record as _, decode};
+use proto::opcode::OpCode;
+use proto::record::{ConnectRequest, ConnectResponse};
 use tree::session::{is_password, password};
 
-use super::connection::{Phase, Question};
-use super::queue::{Entry, Wait};
-use super::{Frontend, Next};
-use crate::server::clock::Now;
-use crate::server::messages::{ConnId, Mode, ToReplica};
-use crate::server::metrics::Counter;
+use super::{Phase, Question};
+use crate::mailbox::messages::{ConnId, Mode, ToReplica};
+use crate::metrics::Counter;
+use crate::serve::queue::{Entry, Wait};
+use crate::serve::{Frontend, Next};
+use crate::task::clock::Now;
 
 impl Frontend {
-    pub(super) fn handshake(&mut self, id: ConnId, frame: &[u8], now: Now) -> Option<Next> {
+    pub(crate) fn handshake(&mut self, id: ConnId, frame: &[u8], now: Now) -> Option<Next> {
         let Ok(request) = decode::<ConnectRequest<'_>>(frame) else {
             let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
             self.tell_of_stranger(id, len.to_be_bytes(), now);
@@ -74,14 +74,14 @@ impl Frontend {
     }
 
     /// The replica has given the session to this connection.
-    pub(super) fn attached(&mut self, id: ConnId, session: SessionId, now: Now) {
+    pub(crate) fn attached(&mut self, id: ConnId, session: SessionId, now: Now) {
         let Some((question, _)) = self.dequeue(id) else { return };
         self.established(question, session, now);
         self.run_queue(id, now);
     }
 
     /// There is no such session for this client.
-    pub(super) fn unknown_session(&mut self, id: ConnId, session: SessionId, now: Now) {
+    pub(crate) fn unknown_session(&mut self, id: ConnId, session: SessionId, now: Now) {
         let Some((question, _)) = self.dequeue(id) else { return };
         let is_read_only = self.mode == Mode::ReadOnly;
         let Some(conn) = self.conn(id) else { return };
@@ -92,7 +92,7 @@ impl Frontend {
     }
 
     /// The client must find a server that has what it has seen.
-    pub(super) fn ahead(&mut self, id: ConnId, seen: Zxid) {
+    pub(crate) fn ahead(&mut self, id: ConnId, seen: Zxid) {
         let applied = self.tree.borrow().last_zxid();
         let Some(conn) = self.conn(id) else { return };
         tracing::warn!(peer = %conn.link.peer_addr(), %seen, %applied, "refusing a client that has seen a later state than this server; it must try another");
@@ -100,7 +100,7 @@ impl Frontend {
     }
 
     /// The session exists: tells the client and serves it.
-    pub(super) fn established(&mut self, question: Question, session: SessionId, now: Now) {
+    pub(crate) fn established(&mut self, question: Question, session: SessionId, now: Now) {
         let is_read_only = self.mode == Mode::ReadOnly;
         let Some(conn) = self.conn(question.conn) else { return };
         conn.phase = Phase::Serving;

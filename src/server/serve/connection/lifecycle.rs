@@ -4,19 +4,19 @@
 
 use std::rc::Rc;
 
+use config::Config;
 use ids::SessionId;
 
 use super::client_link::ClientLink;
-use super::connection::{Conn, Phase};
-use super::queue::{Queue, Wait};
-use super::{Frontend, Slot, watching};
-use crate::config::Config;
-use crate::server::audit;
-use crate::server::clock::{self, Now};
-use crate::server::messages::{ConnId, Mode, ToReplica};
-use crate::server::metrics::Counter;
-use crate::server::notify::Notify;
-use crate::server::shared::{ConnectionLimits, Crowded};
+use super::{Conn, Phase};
+use crate::executor::shared::{ConnectionLimits, Crowded};
+use crate::mailbox::messages::{ConnId, Mode, ToReplica};
+use crate::metrics::Counter;
+use crate::security::audit;
+use crate::serve::queue::{Queue, Wait};
+use crate::serve::{Frontend, Slot, watching};
+use crate::task::clock::{self, Now};
+use crate::task::notify::Notify;
 
 impl Frontend {
     /// Takes a new connection in, unless a limit forbids it: then it is to be closed at once.
@@ -38,7 +38,7 @@ impl Frontend {
         assert!(place.conn.is_none(), "a free slot has no tenant");
         place.generation = place.generation.wrapping_add(1);
         let id = ConnId { slot, generation: place.generation };
-        let conn = Conn::new(id, link, Queue::new(&self.waiting), &super::auth::java_address(address), now.wall);
+        let conn = Conn::new(id, link, Queue::new(&self.waiting), &crate::serve::auth::java_address(address), now.wall);
         let resume = Rc::clone(&conn.resume);
         place.conn = Some(conn);
         Some((id, resume))
@@ -77,7 +77,7 @@ impl Frontend {
     }
 
     /// Closes the connection that has `session`, without a word. The client learns when it comes back.
-    pub(super) fn close_session_connection(&mut self, session: SessionId) {
+    pub(crate) fn close_session_connection(&mut self, session: SessionId) {
         if let Some(id) = self.by_session.remove(&session)
             && let Some(conn) = self.conn(id)
         {
@@ -90,7 +90,7 @@ impl Frontend {
     }
 
     /// Another connection has taken over this one's session, or it has expired.
-    pub(super) fn kick(&mut self, id: ConnId) {
+    pub(crate) fn kick(&mut self, id: ConnId) {
         if let Some(conn) = self.conn(id) {
             tracing::debug!(peer = %conn.link.peer_addr(), session = %conn.session, "the session is no longer this connection's; closing it");
             self.close(id);
@@ -98,7 +98,7 @@ impl Frontend {
     }
 
     /// Closes a connection without an answer.
-    pub(super) fn close(&mut self, id: ConnId) {
+    pub(crate) fn close(&mut self, id: ConnId) {
         if let Some(conn) = self.conn(id) {
             conn.link.close();
             conn.phase = Phase::Closing;
@@ -118,7 +118,7 @@ impl Frontend {
     }
 
     /// Whether clients are served: not without a leader, nor by a leader with `leaderServes=no`.
-    pub(super) fn takes_clients(&self) -> bool {
+    pub(crate) fn takes_clients(&self) -> bool {
         match self.mode {
             Mode::Idle => false,
             Mode::Leader => self.settings.config.membership.as_ref().is_none_or(|membership| membership.leader_serves),
@@ -127,7 +127,7 @@ impl Frontend {
     }
 
     /// What this server is to clients from now on. Those that it does not serve any more look for another member.
-    pub(super) fn stand(&mut self, mode: Mode) {
+    pub(crate) fn stand(&mut self, mode: Mode) {
         let is_new = self.mode != mode;
         self.mode = mode;
         if is_new {

@@ -16,33 +16,35 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use config::{Config, Local};
 use futures_lite::StreamExt as _;
 use glommio::timer::sleep;
 use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer, ReplyBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed};
 use net::listener::{ListenAddress, ListenOptions, Listener};
+use runtime::blocking::ThreadPool;
 use tree::code::Code;
 
 use super::arrival::{Arrival, Greeting};
-use super::browse::{Shown, Wish, browse};
-use super::budget::LOOK_PAUSE;
 use super::client_link::ClientLink;
-use super::secure::{Greeter, Refusal};
-use super::survey::SURVEY_MAX;
-use super::words::known::Report;
-use super::words::word::Word;
-use super::{Next, sys};
-use crate::config::{Config, Local};
-use crate::server::clock::Now;
-use crate::server::desk::Desk;
-use crate::server::error::RunError;
-use crate::server::mailbox::{Inlet, Outlet};
-use crate::server::messages::ConnId;
-use crate::server::notify::Notify;
-use crate::server::reload::Reloads;
-use crate::server::shared::Shared;
-use crate::server::turn::Roles;
+use super::tls::{Greeter, Refusal};
+use crate::error::RunError;
+use crate::executor::shared::Shared;
+use crate::executor::turn::Roles;
+use crate::mailbox::messages::ConnId;
+use crate::mailbox::{Inlet, Outlet};
+use crate::process::memory;
+use crate::process::reload::Reloads;
+use crate::serve::Next;
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::word::Word;
+use crate::serve::inspect::browse::{Shown, Wish, browse};
+use crate::serve::inspect::survey::SURVEY_MAX;
+use crate::serve::limits::budget::LOOK_PAUSE;
+use crate::task::clock::Now;
+use crate::task::notify::Notify;
+use crate::task::request_channel::Desk;
 
 /// How long a client may take to read its last answer and to close its side.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -227,7 +229,7 @@ impl Connections {
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         loop {
             sleep(timeout).await;
-            let now = crate::server::clock::monotonic().to_i64();
+            let now = crate::task::clock::monotonic().to_i64();
             loop {
                 let due =
                     self.handshaking.borrow().front().is_some_and(|(since, _)| since.to_i64() + timeout_ms <= now);
@@ -271,20 +273,22 @@ pub async fn step_long_answers(roles: Rc<Roles>) {
             if !roles.serve(now, |frontend| frontend.step_long_answers(now)) {
                 break;
             }
-            crate::server::clock::let_others_go().await;
+            crate::task::clock::let_others_go().await;
         }
     }
 }
 
 /// Looks after connections that are not read, and after the memory of all.
 pub async fn look_after(roles: Rc<Roles>) {
+    let pool = ThreadPool::serial("memory");
     loop {
         sleep(LOOK_PAUSE).await;
         let now = Now::read();
         roles.serve(now, |frontend| frontend.look_after(now));
         let is_calm = roles.frontend().has_memory_to_give_back(now);
         if is_calm {
-            glommio::executor().spawn_blocking(|| sys::mi_collect(true)).await;
+            // If no thread can be started, the allocator keeps the memory for reuse.
+            drop(pool.run(memory::release).await);
         }
     }
 }
@@ -295,7 +299,7 @@ pub async fn flush_rest(roles: Rc<Roles>) {
     loop {
         work.wait().await;
         while roles.frontend().has_unsent() {
-            crate::server::clock::let_others_go().await;
+            crate::task::clock::let_others_go().await;
             roles.settle(Now::read());
         }
     }

@@ -5,21 +5,21 @@
 
 use std::io;
 
+use config::ClientTls;
 use net::buffer::ReceiveBuffer;
 use net::conn::{Connection, Handshakes};
 use net::tls::{FIRST_BYTE, Session};
 use rustls::pki_types::CertificateDer;
+use tls::{name, verify};
 use tree::acl::Identity;
 
-use super::Frontend;
 use super::arrival::Greeting;
-use crate::config::ClientTls;
-use crate::server::certificates::Certificates;
-use crate::server::clock;
-use crate::server::messages::ConnId;
-use crate::server::metrics::Counter;
-use crate::server::shared::Shared;
-use crate::tls::{name, verify};
+use crate::executor::shared::Shared;
+use crate::mailbox::messages::ConnId;
+use crate::metrics::Counter;
+use crate::security::certificates::Certificates;
+use crate::serve::Frontend;
+use crate::task::clock;
 
 /// Why somebody is not let in.
 #[derive(Debug)]
@@ -122,7 +122,7 @@ impl Frontend {
     }
 
     /// Tells the log why somebody could not prove who he is, unless it knows.
-    pub(super) fn tell_trouble(&mut self, id: ConnId, reason: &str, what: &str) {
+    pub(crate) fn tell_trouble(&mut self, id: ConnId, reason: &str, what: &str) {
         if let Some(peer) = self.peer(id)
             && self.troubles.on_failed(&peer.ip().to_string(), reason, clock::monotonic())
         {

@@ -6,12 +6,12 @@
 
 use std::time::{Duration, Instant};
 
-use net::frame::FrameError;
+use proto::frame::FrameError;
 
-use super::Frontend;
-use super::connection::Phase;
-use crate::server::clock::Now;
-use crate::server::messages::ConnId;
+use super::Phase;
+use crate::mailbox::messages::ConnId;
+use crate::serve::Frontend;
+use crate::task::clock::Now;
 
 /// How long a kind is not told of again.
 const QUIET: Duration = Duration::from_secs(10);
@@ -80,7 +80,7 @@ impl Strangers {
 
 impl Frontend {
     /// A frame has a length that it cannot have.
-    pub(super) fn tell_of_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
+    pub(crate) fn tell_of_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
         if phase == Phase::Handshake {
             return self.tell_of_stranger(id, error.raw.to_be_bytes(), now);
         }
@@ -89,7 +89,7 @@ impl Frontend {
     }
 
     /// A connection does not begin with a ConnectRequest, but with these bytes.
-    pub(super) fn tell_of_stranger(&mut self, id: ConnId, first: [u8; 4], now: Now) {
+    pub(crate) fn tell_of_stranger(&mut self, id: ConnId, first: [u8; 4], now: Now) {
         let tongue = Tongue::of(first);
         if let Some(passed_over) = self.strangers.meet(tongue, now.instant)
             && let Some(peer) = self.peer(id)

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use config::Membership;
 use tree::tree::CONFIG;
 
-use super::Frontend;
-use super::words::host;
-use crate::config::Membership;
-use crate::server::messages::Mode;
+use super::host;
+use crate::mailbox::messages::Mode;
+use crate::serve::Frontend;
 
 impl Frontend {
-    pub(super) fn conf(&self) -> String {
+    pub(crate) fn conf(&self) -> String {
         let (local, (data_size, log_size)) = (&self.settings.config.local, self.directory_sizes());
         let membership = self.settings.config.membership.as_ref();
         let dir = |dir: &Path| dir.join("version-2").display().to_string();
@@ -51,7 +51,7 @@ impl Frontend {
     }
 
     /// Bytes in the directory of snapshots and in that of the log. Where both are one, both are all of it, as in ZooKeeper.
-    pub(super) fn directory_sizes(&self) -> (u64, u64) {
+    pub(crate) fn directory_sizes(&self) -> (u64, u64) {
         (host::directory_bytes(&self.settings.snapshot_dir), host::directory_bytes(&self.settings.log_dir))
     }
 }

@@ -6,8 +6,8 @@ use ids::{Millis, SessionId, Sid, Zxid};
 use tree::watch::WatchTotals;
 
 use super::report::ConnFacts;
-use crate::server::metrics::Metrics;
-use crate::server::serve::heavy::Seen;
+use crate::metrics::Metrics;
+use crate::serve::inspect::top::Seen;
 
 /// A four-letter word that needs facts of every core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,8 +5,8 @@ use tree::acl::AclList;
 
 use super::facts::{ReplicaFacts, ServeFacts};
 use super::report::Summary;
-use crate::server::messages::Mode;
-use crate::server::metrics::Metrics;
+use crate::mailbox::messages::Mode;
+use crate::metrics::Metrics;
 
 /// What a server knows when it is asked. Beside the first six, only what the question was about is filled in.
 #[derive(Debug)]

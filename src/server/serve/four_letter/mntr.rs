@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use tls::expiry;
 use tree::quota::QuotaText;
 use tree::tree::Tree;
 
 use super::facts::{EnsembleFacts, MemberFacts, MemberState};
 use super::samples;
-use crate::server::messages::Mode;
-use crate::server::metrics::families::{self, line};
-use crate::server::metrics::{Metrics, Sizes};
-use crate::tls::expiry;
+use crate::mailbox::messages::Mode;
+use crate::metrics::families::{self, line};
+use crate::metrics::{Metrics, Sizes};
 
 /// ZooKeeper writes this one as a word.
 const MASTER: &str = "zk_observer_master_id";

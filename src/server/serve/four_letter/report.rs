@@ -6,13 +6,10 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use ids::{SessionId, Zxid};
+use proto::VERSION_TEXT;
 
-use crate::server::metrics::{RequestLatency, Sizes};
-use crate::server::serve::auth::java_address;
-
-/// The version in the form that tools parse; the leading number says which ZooKeeper clients may take us for.
-pub const VERSION_TEXT: &str =
-    concat!("3.9.5-ringkeeper-", env!("CARGO_PKG_VERSION"), ", built on 2026-11-20 00:00 UTC");
+use crate::metrics::{RequestLatency, Sizes};
+use crate::serve::auth::java_address;
 
 /// What `srvr` and `stat` show.
 #[derive(Clone, Debug)]

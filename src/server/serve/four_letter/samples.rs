@@ -11,11 +11,12 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use tls::expiry::{self, Certificate};
+
 use super::host::process;
-use crate::server::metrics::families::{Value, families};
-use crate::server::metrics::window::Window;
-use crate::server::metrics::{Figures, Metrics, Times};
-use crate::tls::expiry::{self, Certificate};
+use crate::metrics::families::{Value, families};
+use crate::metrics::window::Window;
+use crate::metrics::{Figures, Metrics, Times};
 
 /// Quotas have a namespace, which stands before the name in `mntr` and is a label here.
 const BY_KEY: &str = "_per_namespace";
@@ -170,7 +171,7 @@ pub fn write_mntr(gauges: &str, metrics: &Metrics, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::metrics::Summary;
+    use crate::metrics::Summary;
 
     #[test]
     fn a_namespace_is_a_label() {

@@ -5,7 +5,7 @@
 //! Absent     the facts themselves: whoever answers hands them in (`Facts`, `ConnFacts`), so that the formats are tested
 //!            without a server.
 
-use crate::config::Whitelist;
+use config::Whitelist;
 
 /// A four-letter word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! What a serving core does, in a few words for the thread dump.
 
-use super::Frontend;
-use crate::server::clock::Now;
+use crate::serve::Frontend;
+use crate::task::clock::Now;
 
 impl Frontend {
     /// Connections, what waits, and the last answer.

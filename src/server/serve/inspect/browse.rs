@@ -15,9 +15,9 @@ use tree::code::Code;
 use tree::listing::ListingId;
 use tree::stat::Stat;
 
-use super::Frontend;
-use crate::server::clock::{Now, let_others_go};
-use crate::server::turn::Roles;
+use crate::executor::turn::Roles;
+use crate::serve::Frontend;
+use crate::task::clock::{Now, let_others_go};
 
 /// Bytes of data that are shown.
 pub const DATA_LEN_MAX: usize = 64 * 1024;

@@ -10,13 +10,13 @@
 
 use std::time::{Duration, Instant};
 
-use net::opcode::OpCode;
+use codec::request::path_in_front;
+use proto::opcode::OpCode;
 
-use super::Frontend;
-use super::connection::{Question, op_letters};
-use crate::server::clock::Now;
-use crate::server::codec::request::path_in_front;
-use crate::server::messages::{Committed, Stages};
+use crate::mailbox::messages::{Committed, Stages};
+use crate::serve::Frontend;
+use crate::serve::connection::{Question, op_letters};
+use crate::task::clock::Now;
 
 const LINES_MAX: u32 = 5;
 const SECOND: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ const PATH_MAX: usize = 200;
 
 /// How much was said lately.
 #[derive(Debug, Default)]
-pub(super) struct SlowLog {
+pub(crate) struct SlowLog {
     since: Option<Instant>,
     lines: u32,
     /// Those that were not.
@@ -66,7 +66,7 @@ impl Frontend {
     }
 
     /// A write is about to be answered.
-    pub(super) fn look_at_write(&mut self, op: Option<OpCode>, committed: &Committed, received: Instant, now: Now) {
+    pub(crate) fn look_at_write(&mut self, op: Option<OpCode>, committed: &Committed, received: Instant, now: Now) {
         let Some((took_ms, untold)) = self.is_slow(received, now) else { return };
         let Committed { txn, stages: Stages { prepared, synced, committed }, .. } = committed;
         tracing::warn!(
@@ -84,7 +84,7 @@ impl Frontend {
     }
 
     /// A read is about to be answered: it has waited for what its connection had asked before, or to be read at all.
-    pub(super) fn look_at_read(&mut self, question: Question, body: &[u8], now: Now) {
+    pub(crate) fn look_at_read(&mut self, question: Question, body: &[u8], now: Now) {
         let Some((took_ms, untold)) = self.is_slow(question.received, now) else { return };
         let path = path_in_front(body).and_then(|path| str::from_utf8(path).ok());
         let session = self.conn(question.conn).map(|conn| conn.session).unwrap_or_default();

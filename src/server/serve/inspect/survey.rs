@@ -10,39 +10,39 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use ids::SessionId;
 
-use super::Frontend;
-use super::connection::Phase;
-use super::words::facts::{Facts, ReplicaFacts, ServeFacts, SurveyId};
-use super::words::known::Report;
-use super::words::word::Word;
-use crate::server::clock::Now;
-use crate::server::messages::{ConnId, ToReplica};
-use crate::server::metrics::Metrics;
+use crate::mailbox::messages::{ConnId, ToReplica};
+use crate::metrics::Metrics;
+use crate::serve::Frontend;
+use crate::serve::connection::Phase;
+use crate::serve::four_letter::facts::{Facts, ReplicaFacts, ServeFacts, SurveyId};
+use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::word::Word;
+use crate::task::clock::Now;
 
 /// How long an answer waits for a core that does not say its part. None should ever need a hundredth of it.
 pub const SURVEY_MAX: Duration = Duration::from_secs(1);
 
 /// The surveys under way on this core.
 #[derive(Debug, Default)]
-pub(super) struct Surveys {
+pub(crate) struct Surveys {
     last: u32,
     open: Vec<Survey>,
 }
 
 /// What is known so far for one word.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     number: u32,
     asker: Asker,
-    pub(super) word: Word,
+    pub(crate) word: Word,
     missing: usize,
     began: Now,
     /// Of all roles, added up.
-    pub(super) metrics: Metrics,
+    pub(crate) metrics: Metrics,
     /// Of each serving core that has answered.
-    pub(super) serve: Vec<ServeFacts>,
+    pub(crate) serve: Vec<ServeFacts>,
     /// Of the replica.
-    pub(super) replica: ReplicaFacts,
+    pub(crate) replica: ReplicaFacts,
 }
 
 /// Who wants to know.
@@ -56,7 +56,7 @@ enum Asker {
 
 impl Frontend {
     /// Asks everybody for what a connection's word needs. The answer follows.
-    pub(super) fn survey_for(&mut self, id: ConnId, word: Word, now: Now) {
+    pub(crate) fn survey_for(&mut self, id: ConnId, word: Word, now: Now) {
         if let Some(conn) = self.conn(id) {
             conn.phase = Phase::Closing;
         }
@@ -86,7 +86,7 @@ impl Frontend {
     }
 
     /// Says this core's part of a survey.
-    pub(super) fn gather(&mut self, survey: SurveyId, word: Word) {
+    pub(crate) fn gather(&mut self, survey: SurveyId, word: Word) {
         let facts = ServeFacts {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),
             connections: self.connections,
@@ -119,7 +119,7 @@ impl Frontend {
     }
 
     /// A part has come.
-    pub(super) fn gathered(&mut self, id: SurveyId, facts: Facts, now: Now) {
+    pub(crate) fn gathered(&mut self, id: SurveyId, facts: Facts, now: Now) {
         let open = &mut self.surveys.open;
         // A part that comes after the answer is too late.
         let Some(at) = open.iter().position(|survey| survey.number == id.number) else { return };
@@ -198,7 +198,7 @@ impl Frontend {
 
 impl Frontend {
     /// Whether any waits for an answer.
-    pub(super) fn has_surveys(&self) -> bool {
+    pub(crate) fn has_surveys(&self) -> bool {
         !self.surveys.open.is_empty()
     }
 }

@@ -14,8 +14,6 @@ use std::net::SocketAddr;
 
 use ids::SessionId;
 
-use crate::random;
-
 /// One request in so many is looked at.
 pub const ONE_IN: u32 = 16;
 /// Entries of a sketch.
@@ -143,7 +141,7 @@ struct Places {
 
 /// The samples of one core.
 #[derive(Debug)]
-pub(super) struct Heavy {
+pub(crate) struct Heavy {
     seen: Seen,
     /// Requests until the next that is looked at.
     left: u32,
@@ -153,12 +151,12 @@ pub(super) struct Heavy {
 }
 
 impl Heavy {
-    pub(super) fn new() -> Heavy {
+    pub(crate) fn new() -> Heavy {
         Heavy { seen: Seen::default(), left: ONE_IN, random: random::bits() as u32 | 1, answering: None }
     }
 
     /// Whether the request that has come is one to look at.
-    pub(super) fn is_due(&mut self) -> bool {
+    pub(crate) fn is_due(&mut self) -> bool {
         self.left -= 1;
         if self.left > 0 {
             return false;
@@ -172,7 +170,7 @@ impl Heavy {
     }
 
     /// Looks at a request of so many bytes. Some are about no path, or about several, of which the first is meant.
-    pub(super) fn note(&mut self, client: Client, path: Option<&[u8]>, len: usize) {
+    pub(crate) fn note(&mut self, client: Client, path: Option<&[u8]>, len: usize) {
         let len = len as u64;
         let client = self.seen.clients.note(&client, len);
         let path = path.filter(|path| path.starts_with(b"/")).map(|path| kind(&path[..path.len().min(PATH_LEN_MAX)]));
@@ -182,7 +180,7 @@ impl Heavy {
     }
 
     /// An answer was given. If it is that of the request that was looked at, it counts.
-    pub(super) fn answered(&mut self, len: usize) {
+    pub(crate) fn answered(&mut self, len: usize) {
         let Some(Places { client, path, parent }) = self.answering.take() else { return };
         let len = len as u64;
         self.seen.clients.0[client].bytes += len;
@@ -191,12 +189,12 @@ impl Heavy {
     }
 
     /// What is answered from now on was asked by others.
-    pub(super) fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         self.answering = None;
     }
 
     /// What was seen since the last time.
-    pub(super) fn take(&mut self) -> Seen {
+    pub(crate) fn take(&mut self) -> Seen {
         self.answering = None;
         mem::take(&mut self.seen)
     }

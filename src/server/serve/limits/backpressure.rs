@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 
 use ids::SessionId;
 use net::buffer::ReceiveBuffer;
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 
-use super::{Frontend, Next};
-use crate::server::clock::Now;
-use crate::server::messages::ConnId;
-use crate::server::metrics::Counter;
+use crate::mailbox::messages::ConnId;
+use crate::metrics::Counter;
+use crate::serve::{Frontend, Next};
+use crate::task::clock::Now;
 
 /// What a connection waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,7 +73,7 @@ impl Turn {
 
 impl Frontend {
     /// Takes a connection that goes on out of its line.
-    pub(super) fn leave_line(&mut self, id: ConnId) -> Turn {
+    pub(crate) fn leave_line(&mut self, id: ConnId) -> Turn {
         let Some(conn) = self.conn(id) else { return Turn::default() };
         let place = conn.place.take();
         let is_called = std::mem::take(&mut conn.is_called);
@@ -84,7 +84,7 @@ impl Frontend {
     }
 
     /// Has a connection wait for `cause`. Its task is woken when the way may be free.
-    pub(super) fn hold(&mut self, id: ConnId, cause: Cause, turn: Turn, now: Now) -> Next {
+    pub(crate) fn hold(&mut self, id: ConnId, cause: Cause, turn: Turn, now: Now) -> Next {
         let place = turn.place.unwrap_or_else(|| {
             self.lines.last += 1;
             self.lines.last
@@ -103,13 +103,13 @@ impl Frontend {
     }
 
     /// Whether somebody else's turn comes before this connection's.
-    pub(super) fn has_to_queue(&self, cause: Cause, turn: Turn) -> bool {
+    pub(crate) fn has_to_queue(&self, cause: Cause, turn: Turn) -> bool {
         let first = self.lines.first(cause).map(|(place, _)| place);
         first.is_some_and(|first| turn.place.is_none_or(|place| first < place))
     }
 
     /// Whether the next frame has to wait for the log. Who only reads is not held up by who writes.
-    pub(super) fn waits_for_log(&self, inbox: &ReceiveBuffer, turn: &mut Turn) -> bool {
+    pub(crate) fn waits_for_log(&self, inbox: &ReceiveBuffer, turn: &mut Turn) -> bool {
         let is_held_up = self.is_held_up();
         if !is_held_up && self.lines.of[Cause::Log as usize].is_empty() {
             return false;
@@ -128,7 +128,7 @@ impl Frontend {
     }
 
     /// Wakes whoever may go on. In the lines for log and memory that is one: the end of its turn wakes the next.
-    pub(super) fn release_held_back(&mut self) {
+    pub(crate) fn release_held_back(&mut self) {
         if self.lines.count() == 0 {
             return;
         }
@@ -158,7 +158,7 @@ impl Frontend {
 
     /// Speaks for the sessions whose pings we do not read. Of those that wait for themselves only whose client takes its
     /// answers: one that takes nothing may be dead.
-    pub(super) fn touch_held_back(&mut self, now: Now) {
+    pub(crate) fn touch_held_back(&mut self, now: Now) {
         let held: Vec<(usize, ConnId)> = (self.lines.of.iter().enumerate())
             .flat_map(|(cause, line)| line.values().map(move |id| (cause, *id)))
             .collect();

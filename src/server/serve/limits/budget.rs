@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use net::buffer::{BLOCK_BYTES, ReceiveBuffer};
 
-use super::connection::{Conn, Progress};
-use super::line::{Cause, Turn};
-use super::queue::Wait;
-use super::{Frontend, Next};
-use crate::server::clock::Now;
-use crate::server::messages::ConnId;
-use crate::server::metrics::Counter;
+use super::backpressure::{Cause, Turn};
+use crate::mailbox::messages::ConnId;
+use crate::metrics::Counter;
+use crate::serve::connection::{Conn, Progress};
+use crate::serve::queue::Wait;
+use crate::serve::{Frontend, Next};
+use crate::task::clock::Now;
 
 /// What a connection may always hold: requests and answers of ordinary size.
 const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;
@@ -87,7 +87,7 @@ impl Conn {
 
 impl Frontend {
     /// Counts what a connection holds now.
-    pub(super) fn weigh(&mut self, id: ConnId) {
+    pub(crate) fn weigh(&mut self, id: ConnId) {
         let Some(conn) = self.conn(id) else { return };
         let weight = conn.weight();
         let before = std::mem::replace(&mut conn.weight, weight);
@@ -95,7 +95,7 @@ impl Frontend {
     }
 
     /// A connection that held `before` holds `after`.
-    pub(super) fn change_held(&mut self, before: usize, after: usize) {
+    pub(crate) fn change_held(&mut self, before: usize, after: usize) {
         let budget = &mut self.budget;
         budget.held_bytes = budget.held_bytes - before + after;
         budget.most_bytes = budget.most_bytes.max(budget.held_bytes);
@@ -126,27 +126,27 @@ impl Frontend {
     }
 
     /// Bytes that connections of this core hold.
-    pub(super) fn held_here(&self) -> usize {
+    pub(crate) fn held_here(&self) -> usize {
         self.budget.held_bytes
     }
 
     /// Bytes that one answer may have at most, where it can be refused.
-    pub(super) fn answer_max_bytes(&self) -> usize {
+    pub(crate) fn answer_max_bytes(&self) -> usize {
         self.budget.limit_bytes / PARTS
     }
 
     /// Whether who holds much must not come to hold more.
-    pub(super) fn is_memory_short(&self) -> bool {
+    pub(crate) fn is_memory_short(&self) -> bool {
         self.held_by_all() > self.budget.limit_bytes / PARTS * SHORT_PARTS
     }
 
     /// Whether a connection holds so much that it is not read now. A frame on its way does not count: it has to end.
-    pub(super) fn is_too_heavy(&self, weight: usize, received: usize) -> bool {
+    pub(crate) fn is_too_heavy(&self, weight: usize, received: usize) -> bool {
         weight - received.min(weight) > LIGHT_BYTES && self.is_memory_short()
     }
 
     /// Everything that was received is handled, but for a frame that is cut: goes on receiving, when there is memory for it.
-    pub(super) fn receive_more(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn, now: Now) -> Next {
+    pub(crate) fn receive_more(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn, now: Now) -> Next {
         let (claimed, arrived) = (inbox.claimed_bytes(), inbox.bytes().len());
         let Some(conn) = self.conn(id) else { return Next::Close };
         conn.held_since = None;
@@ -168,7 +168,7 @@ impl Frontend {
     }
 
     /// A connection is not read on: what it has sent stays where it is.
-    pub(super) fn keep_received(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn) {
+    pub(crate) fn keep_received(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn) {
         let arrived = inbox.bytes().len();
         let Some(conn) = self.conn(id) else { return };
         conn.received_bytes = if turn.is_served { arrived } else { conn.received_bytes.max(arrived) };
@@ -176,7 +176,7 @@ impl Frontend {
     }
 
     /// The end of a turn: nobody's load may become everybody's outage.
-    pub(super) fn keep_to_budget(&mut self) {
+    pub(crate) fn keep_to_budget(&mut self) {
         if self.budget.held_bytes > self.budget.part_bytes && self.held_by_all() > self.budget.limit_bytes {
             self.let_heaviest_go();
         }

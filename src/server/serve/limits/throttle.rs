@@ -8,20 +8,18 @@
 
 use std::time::{Duration, Instant};
 
+use config::{ConnectionThrottle, LocalSessions};
 use ids::Millis;
-use net::opcode::OpCode;
+use proto::opcode::OpCode;
 use tree::code::Code;
 use tree::prep_eager::eager_check;
 
-use super::connection::Question;
-use super::queue::Wait;
-use super::{Frontend, Next};
-use crate::config::{ConnectionThrottle, LocalSessions};
-use crate::random;
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::messages::ConnId;
-use crate::server::metrics::{Counter, Latency, Summary};
+use crate::mailbox::messages::ConnId;
+use crate::metrics::{Counter, Latency, Summary};
+use crate::serve::connection::Question;
+use crate::serve::queue::Wait;
+use crate::serve::{Frontend, Next};
+use crate::task::clock::Now;
 
 /// What a handshake asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,7 +100,7 @@ impl HandshakeBucket {
 
 impl Frontend {
     /// Whether a handshake is refused. The connection is then closed without an answer.
-    pub(super) fn throttle_handshake(&mut self, is_renewal: bool, now: Now) -> bool {
+    pub(crate) fn throttle_handshake(&mut self, is_renewal: bool, now: Now) -> bool {
         if self.handshakes.settings.tokens.is_none() {
             self.metrics.note(Summary::ConnectionTokenDeficit, 0);
             return false;
@@ -122,18 +120,18 @@ impl Frontend {
     }
 
     /// Whether the pipeline holds as many requests as it may.
-    pub(super) fn is_pipeline_full(&self) -> bool {
+    pub(crate) fn is_pipeline_full(&self) -> bool {
         let throttle = &self.settings.config.local.request_throttle;
         throttle.max_requests.is_some_and(|max| self.waiting.get().requests >= max as usize)
     }
 
     /// When the request that is read now began to wait, if its connection was held back.
-    pub(super) fn waiting_since(&mut self, id: ConnId, now: Now) -> Instant {
+    pub(crate) fn waiting_since(&mut self, id: ConnId, now: Now) -> Instant {
         self.conn(id).and_then(|conn| conn.held_since).unwrap_or(now.instant)
     }
 
     /// Judges a request that has waited to be read: `Some` when it is not to be executed.
-    pub(super) fn throttle_request(&mut self, question: Question, now: Now) -> Option<Option<Next>> {
+    pub(crate) fn throttle_request(&mut self, question: Question, now: Now) -> Option<Option<Next>> {
         let throttle = &self.settings.config.local.request_throttle;
         let waited = now.instant.saturating_duration_since(question.received);
         let is_exempt = matches!(question.op, None | Some(OpCode::Ping | OpCode::CloseSession));
@@ -156,7 +154,7 @@ impl Frontend {
     }
 
     /// Whether a request is large and the large ones in process leave no room for it. Its connection is closed then.
-    pub(super) fn refuse_large(&mut self, frame_len: usize) -> bool {
+    pub(crate) fn refuse_large(&mut self, frame_len: usize) -> bool {
         let settings = &self.settings.config.local.large_requests;
         let is_large = settings.threshold_bytes.is_some_and(|threshold| frame_len > threshold as usize);
         let in_process = self.waiting.get().large_bytes;
@@ -169,7 +167,7 @@ impl Frontend {
     }
 
     /// What a queued request of this size counts towards `largeRequestMaxBytes`.
-    pub(super) fn large_part(&self, frame_len: usize) -> u32 {
+    pub(crate) fn large_part(&self, frame_len: usize) -> u32 {
         let threshold = self.settings.config.local.large_requests.threshold_bytes;
         let is_large = threshold.is_some_and(|threshold| frame_len > threshold as usize);
         if is_large { u32::try_from(frame_len).unwrap_or(u32::MAX) } else { 0 }
@@ -177,7 +175,7 @@ impl Frontend {
 
     /// `enableEagerACLCheck`: the code with which a write is refused before it enters the pipeline, judged by the tree
     /// as it is applied here.
-    pub(super) fn eager_refusal(&mut self, question: Question, op: OpCode, body: &[u8]) -> Option<Code> {
+    pub(crate) fn eager_refusal(&mut self, question: Question, op: OpCode, body: &[u8]) -> Option<Code> {
         let is_checked =
             matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
         if !self.settings.auth.eager_acl_check || !is_checked {
@@ -185,7 +183,7 @@ impl Frontend {
         }
         let conn = self.conn(question.conn)?;
         let identities = std::sync::Arc::clone(&conn.identities);
-        let decoded = net::record::Request::decode(op, body)?.ok()?;
+        let decoded = proto::record::Request::decode(op, body)?.ok()?;
         let request = codec::request::to_tree(&decoded)?;
         eager_check(&self.tree.borrow(), &self.settings.prep(), &identities, &request).err()
     }

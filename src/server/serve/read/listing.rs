@@ -6,22 +6,21 @@
 
 use std::rc::Rc;
 
-use net::jute::Record as _;
-use net::opcode::OpCode;
-use net::record::{GetChildrenRequest, ReplyHeader};
+use codec::request::decoded;
+use proto::jute::Record as _;
+use proto::opcode::OpCode;
+use proto::record::{GetChildrenRequest, ReplyHeader};
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::watch::Watch;
 
-use super::Frontend;
-use super::connection::Question;
 use super::pending::PendingListing;
 use super::pieces::{Pieces, Sink as _};
-use super::queue::Wait;
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::codec::request::decoded;
-use crate::server::messages::ConnId;
+use crate::mailbox::messages::ConnId;
+use crate::serve::Frontend;
+use crate::serve::connection::Question;
+use crate::serve::queue::Wait;
+use crate::task::clock::Now;
 
 /// Children from which on a list is written in slices: below, it takes some tens of microseconds.
 const CHILDREN_MIN: usize = 1024;
@@ -31,7 +30,7 @@ const SLICE_NAMES: usize = 512;
 
 impl Frontend {
     /// Starts a listing if the request asks for a list long enough. False when it is to be answered at once.
-    pub(super) fn begin_listing(&mut self, question: Question, op: OpCode, body: &[u8], who: &[Identity]) -> bool {
+    pub(crate) fn begin_listing(&mut self, question: Question, op: OpCode, body: &[u8], who: &[Identity]) -> bool {
         let Ok(request) = decoded::<GetChildrenRequest<'_>>(body) else { return false };
         let mut tree = self.tree.borrow_mut();
         let stat = match tree.readable(&request.path, who, &self.settings.schemes) {

@@ -12,24 +12,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ids::Zxid;
 use net::buffer::ReplyFrame;
-use net::jute::{Reader, Record as _};
-use net::opcode::OpCode;
-use net::record::{ErrorResponse, MultiHeader, MultiReadOp, ReplyHeader, encode_multi_end};
+use proto::jute::{Reader, Record as _};
+use proto::opcode::OpCode;
+use proto::record::{ErrorResponse, MultiHeader, MultiReadOp, ReplyHeader, encode_multi_end};
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::node_ref::NodeRef;
 use tree::scheme::Schemes;
 use tree::tree::Tree;
 
-use super::Frontend;
-use super::connection::Question;
 use super::pending::PendingMultiRead;
 use super::pieces::{Pieces, Sink};
-use super::queue::{Entry, Wait};
-use super::reads::{put_data, put_names};
-use crate::server::clock::Now;
-use crate::server::codec;
-use crate::server::messages::ConnId;
+use super::{put_data, put_names};
+use crate::mailbox::messages::ConnId;
+use crate::serve::Frontend;
+use crate::serve::connection::Question;
+use crate::serve::queue::{Entry, Wait};
+use crate::task::clock::Now;
 
 /// Bytes of an answer beyond which it is refused: a request of 1 MiB could ask for gigabytes.
 const ANSWER_MAX_BYTES: usize = 64 << 20;
@@ -119,7 +118,7 @@ fn mark(found: &Result<NodeRef<'_>, Code>) -> u64 {
 
 impl Frontend {
     /// Answers a multiRead that one slice can answer; begins a longer one, which is then at the head of the queue.
-    pub(super) fn multi_read(&mut self, question: Question, body: &[u8], who: &[Identity], now: Now) {
+    pub(crate) fn multi_read(&mut self, question: Question, body: &[u8], who: &[Identity], now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
         let tree = tree.borrow();
@@ -158,7 +157,7 @@ impl Frontend {
     ///
     /// # Errors
     /// With the code that is its answer in place of one that is too long, or asks what cannot be read.
-    pub(super) fn step_multi_read(&mut self, id: ConnId) -> Result<bool, Code> {
+    pub(crate) fn step_multi_read(&mut self, id: ConnId) -> Result<bool, Code> {
         let answer_max = ANSWER_MAX_BYTES.min(self.answer_max_bytes());
         let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
         let Some(conn) = self.conn(id) else { return Ok(false) };
@@ -195,7 +194,7 @@ impl Frontend {
     }
 
     /// The answer is written: sends it.
-    pub(super) fn end_multi_read(&mut self, question: Question, pending: PendingMultiRead, now: Now) {
+    pub(crate) fn end_multi_read(&mut self, question: Question, pending: PendingMultiRead, now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let zxid = self.tree.borrow().last_zxid().to_wire();
         let mut outbox = link.outbox();
@@ -208,7 +207,7 @@ impl Frontend {
     }
 
     /// Puts an answer that takes many turns at the head of its connection's queue.
-    pub(super) fn begin_long(&mut self, question: Question, wait: Wait) {
+    pub(crate) fn begin_long(&mut self, question: Question, wait: Wait) {
         let Some(conn) = self.conn(question.conn) else { return };
         let (xid, op, received) = (question.xid, question.op, question.received);
         conn.queue.push_front(Entry { xid, op, received, held_bytes: 0, large_bytes: 0, wait });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ids::Zxid;
-use net::record::Stat as WireStat;
+use proto::record::Stat as WireStat;
 use tree::acl::Identity;
 use tree::listing::ListingId;
 
@@ -13,12 +13,12 @@ use super::pieces::Pieces;
 /// A list being written.
 #[derive(Debug)]
 pub struct PendingListing {
-    pub(super) id: ListingId,
+    pub(crate) id: ListingId,
     /// Count and names as far as they are written.
-    pub(super) encoded: Pieces,
+    pub(crate) encoded: Pieces,
     /// For getChildren2.
-    pub(super) stat: Option<WireStat>,
-    pub(super) zxid: i64,
+    pub(crate) stat: Option<WireStat>,
+    pub(crate) zxid: i64,
 }
 
 impl PendingListing {
@@ -36,15 +36,15 @@ impl PendingListing {
 /// One on its way.
 #[derive(Debug)]
 pub struct PendingMultiRead {
-    pub(super) body: Bytes,
-    pub(super) identities: Arc<[Identity]>,
+    pub(crate) body: Bytes,
+    pub(crate) identities: Arc<[Identity]>,
     /// Bytes of `body` that are answered.
-    pub(super) read_bytes: usize,
-    pub(super) answer: Pieces,
+    pub(crate) read_bytes: usize,
+    pub(crate) answer: Pieces,
     /// What each node was like when it was read.
-    pub(super) seen: Vec<u64>,
-    pub(super) began: Zxid,
-    pub(super) attempts: u32,
+    pub(crate) seen: Vec<u64>,
+    pub(crate) began: Zxid,
+    pub(crate) attempts: u32,
 }
 
 impl PendingMultiRead {

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use net::buffer::{ReplyFrame, SHARED_MIN_BYTES};
-use net::jute::Writer;
+use proto::jute::Writer;
 
 /// Length at which a piece is closed.
 const PIECE_BYTES: usize = 256 * 1024;

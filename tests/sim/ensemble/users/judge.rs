@@ -11,11 +11,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Mistake, Recipe, Usage, Use};
-use crate::sim::ensemble::{Process, Report};
-use crate::sim::faults::Crash;
-use crate::sim::network::NodeId;
-use crate::sim::schedule::{Micros, SECOND};
-use crate::sim::world::Judge;
+use crate::ensemble::{Process, Report};
+use crate::faults::Crash;
+use crate::network::NodeId;
+use crate::schedule::{Micros, SECOND};
+use crate::world::Judge;
 
 /// How long a session may live without its process: it is told late, and others may die meanwhile.
 const GHOST: Micros = 20 * SECOND;

@@ -4,19 +4,19 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 
+use client::error::ClientError;
+use client::handle::Client;
 use futures_lite::future;
-use ringkeeper::client::error::ClientError;
-use ringkeeper::client::handle::Client;
-use ringkeeper::recipe::barrier::DoubleBarrier;
-use ringkeeper::recipe::counter::{Counter, Form};
-use ringkeeper::recipe::ephemerals::Ephemerals;
-use ringkeeper::recipe::lock::{Lock, Mode};
-use ringkeeper::recipe::queue::{PRIORITY, Queue};
-use ringkeeper::recipe::semaphore::{Layout, Semaphore};
-use ringkeeper::recipe::topic::{Retention, Topic};
+use recipe::barrier::DoubleBarrier;
+use recipe::counter::{Counter, Form};
+use recipe::ephemerals::Ephemerals;
+use recipe::lock::{Lock, Mode};
+use recipe::queue::{PRIORITY, Queue};
+use recipe::semaphore::{Layout, Semaphore};
+use recipe::topic::{Retention, Topic};
 
 use super::{ROOT, Recipe, Usage, Use};
-use crate::sim::network::NodeId;
+use crate::network::NodeId;
 
 /// Rounds since all is well with which a user has done enough.
 const ENOUGH: usize = 3;

@@ -1,11 +1,11 @@
 //! Some seeds of every recipe, and mistakes that must be found; `bin/sim.rs` plays as many as one likes.
 
-use ringkeeper::client::flaw::Flaw;
+use client::flaw::Flaw;
 
 use super::trial::RecipeTrial;
 use super::{Mistake, Recipe};
-use crate::sim::faults::Profile;
-use crate::sim::run::{Range, hunt};
+use crate::faults::Profile;
+use crate::run::{Range, hunt};
 
 const SEEDS: u64 = 20;
 /// A mistake is found in one of so many.

@@ -1,17 +1,17 @@
 //! Ensembles, users and faults of a seed.
 
+use support::random::Random;
 use tree::tree::Tree;
 
 use super::judge::Customs;
 use super::{Mistake, ROOT, Recipe, Usage};
-use crate::random::Random;
-use crate::sim::ensemble::trial::{Draw, EnsembleTrial};
-use crate::sim::ensemble::{Process, Setup, lines};
-use crate::sim::faults::{Plan, Profile, Shape};
-use crate::sim::run::{Outcome, Trial};
-use crate::sim::schedule::{Micros, SECOND};
-use crate::sim::story::Detail;
-use crate::sim::world::{Frame, World};
+use crate::ensemble::trial::{Draw, EnsembleTrial};
+use crate::ensemble::{Process, Setup, lines};
+use crate::faults::{Plan, Profile, Shape};
+use crate::run::{Outcome, Trial};
+use crate::schedule::{Micros, SECOND};
+use crate::story::Detail;
+use crate::world::{Frame, World};
 
 /// By when all must have done enough, after the last fault: there is a leader again after ten seconds, and a session that nobody
 /// needs any more ends after four.

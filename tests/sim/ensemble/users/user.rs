@@ -3,20 +3,20 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use client::balance::Policy;
+use client::connect_string::Address;
+use client::core::{Action, Core, Wishes};
+use client::handle::Client;
+use client::servers::Servers;
 use ids::Millis;
-use ringkeeper::balance::Policy;
-use ringkeeper::client::connect_string::Address;
-use ringkeeper::client::core::{Action, Core, Wishes};
-use ringkeeper::client::handle::Client;
-use ringkeeper::client::servers::Servers;
 
 use super::play::{Told, play};
 use super::{Mistake, Usage, Use};
-use crate::sim::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
-use crate::sim::schedule::{MILLI, Micros, SECOND};
-use crate::sim::stream::StreamId;
-use crate::sim::tasks::Tasks;
-use crate::sim::world::{Context, Event};
+use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::stream::StreamId;
+use crate::tasks::Tasks;
+use crate::world::{Context, Event};
 
 /// How long a dial may take; the session gives up earlier.
 const DIAL_MAX: Micros = 5 * SECOND;

@@ -1,0 +1,21 @@
+//! Everything that the process writes to standard output and standard error: results, logs and error messages.
+//!
+//! Use [`outln!`] and [`errln!`] instead of `println!` and `eprintln!`, which panic if the stream is closed or full. Clippy rejects
+//! the standard macros outside of tests.
+
+pub mod answer;
+pub mod cause;
+pub mod dates;
+pub mod logging;
+
+/// Prints a line to standard output. A failed write is reported once, and changes the exit code.
+#[macro_export]
+macro_rules! outln {
+    ($($part:tt)*) => { $crate::answer::answer(format_args!($($part)*)) };
+}
+
+/// Prints a line to standard error, in order with the log. Never blocks: the line is dropped if the buffer is full.
+#[macro_export]
+macro_rules! errln {
+    ($($part:tt)*) => { $crate::logging::say(format_args!($($part)*)) };
+}

@@ -1,0 +1,187 @@
+//! Runs blocking or CPU-heavy calls on ordinary threads, so that no executor waits for them.
+//!
+//! Each kind of call has its own [`ThreadPool`], so calls that hang (such as DNS lookups) cannot starve the others. The futures
+//! do not depend on a particular executor: the admin port's tokio runtime uses them too.
+//!
+//! glommio's blocking thread is not used for this. It renames files for the log, and shares the executor's CPU.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use futures_channel::oneshot;
+use rustix::process::getpid;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
+
+/// A thread exits after it has been idle for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A bounded set of threads, which are started on demand. Calls start in the order in which they were submitted.
+pub struct ThreadPool(Arc<Shared>);
+
+/// Why a call produced no result.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BlockingError {
+    /// The pool has reached its limit of unfinished calls, which is given here.
+    #[error("{0} earlier calls have not finished yet")]
+    Busy(usize),
+    /// The operating system refused to start a thread.
+    #[error("cannot start a thread: {0}")]
+    Spawn(io::Error),
+    /// The call panicked.
+    #[error("the call panicked")]
+    Panicked,
+}
+
+struct Shared {
+    name: &'static str,
+    threads_max: usize,
+    calls_max: usize,
+    state: Mutex<State>,
+    queued: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    queue: VecDeque<Box<dyn FnOnce() + Send>>,
+    threads: usize,
+    /// Calls that are queued or running.
+    calls: usize,
+}
+
+impl ThreadPool {
+    /// Creates a pool that runs up to `calls_max` calls at once, and rejects further ones. `name` is the threads' name.
+    pub fn parallel(name: &'static str, calls_max: usize) -> ThreadPool {
+        ThreadPool::new(name, calls_max, calls_max)
+    }
+
+    /// Creates a pool that runs one call at a time, and queues the others. The caller must bound their number, for
+    /// example by submitting at most one for each connection.
+    pub fn serial(name: &'static str) -> ThreadPool {
+        ThreadPool::new(name, 1, usize::MAX)
+    }
+
+    fn new(name: &'static str, threads_max: usize, calls_max: usize) -> ThreadPool {
+        ThreadPool(Arc::new(Shared { name, threads_max, calls_max, state: Mutex::default(), queued: Condvar::new() }))
+    }
+
+    /// Runs `call` on a thread of the pool, and returns its result.
+    ///
+    /// # Errors
+    /// The pool is full, no thread can be started, or the call panics.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a call that has started runs to its end, and one that is still queued is skipped.
+    pub async fn run<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> Result<T, BlockingError> {
+        let (sender, result) = oneshot::channel();
+        self.spawn(move || {
+            if !sender.is_canceled() {
+                drop(sender.send(call()));
+            }
+        })?;
+        result.await.map_err(|_| BlockingError::Panicked)
+    }
+
+    /// Submits `call` without waiting for it.
+    ///
+    /// # Errors
+    /// The pool is full, or no thread can be started.
+    pub fn spawn(&self, call: impl FnOnce() + Send + 'static) -> Result<(), BlockingError> {
+        let mut state = self.0.state();
+        if state.calls == self.0.calls_max {
+            return Err(BlockingError::Busy(state.calls));
+        }
+        if state.threads <= state.calls && state.threads < self.0.threads_max {
+            let shared = Arc::clone(&self.0);
+            thread::Builder::new()
+                .name(self.0.name.into())
+                .spawn(move || shared.work())
+                .map_err(BlockingError::Spawn)?;
+            state.threads += 1;
+        }
+        state.calls += 1;
+        state.queue.push_back(Box::new(call));
+        self.0.queued.notify_one();
+        Ok(())
+    }
+}
+
+impl fmt::Debug for ThreadPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ThreadPool").field(&self.0.name).finish()
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The loop of one thread.
+    fn work(&self) {
+        // A new thread inherits the CPU of a pinned executor. Leave that CPU to the executor, if we are allowed to.
+        let _ = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
+        loop {
+            let waited = self.queued.wait_timeout_while(self.state(), IDLE_TIMEOUT, |state| state.queue.is_empty());
+            let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let Some(call) = state.queue.pop_front() else {
+                state.threads -= 1;
+                return;
+            };
+            drop(state);
+            // The panic hook has logged the panic, and the caller sees its channel close.
+            drop(catch_unwind(AssertUnwindSafe(call)));
+            self.state().calls -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Barrier, mpsc};
+
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+
+    #[test]
+    fn a_parallel_pool_runs_calls_at_once_and_rejects_more_than_its_limit() {
+        let (pool, barrier) = (ThreadPool::parallel("test", 3), Arc::new(Barrier::new(4)));
+        for barrier in vec![Arc::clone(&barrier); 3] {
+            pool.spawn(move || _ = barrier.wait()).unwrap();
+        }
+        assert!(matches!(block_on(pool.run(|| 7)), Err(BlockingError::Busy(3))));
+        barrier.wait();
+        while pool.0.state().calls > 0 {
+            thread::yield_now();
+        }
+        assert_eq!(block_on(pool.run(|| 7)).unwrap(), 7);
+    }
+
+    #[test]
+    fn a_serial_pool_keeps_the_order_and_skips_cancelled_calls() {
+        let (pool, (release, released), (sender, ran)) = (ThreadPool::serial("test"), mpsc::channel(), mpsc::channel());
+        pool.spawn(move || released.recv().unwrap()).unwrap();
+        for number in 0..4 {
+            let sender = sender.clone();
+            let call = move || sender.send(number).unwrap();
+            match number {
+                2 => assert!(block_on(poll_once(pool.run(call))).is_none()),
+                _ => pool.spawn(call).unwrap(),
+            }
+        }
+        release.send(()).unwrap();
+        block_on(pool.run(|| ())).unwrap();
+        assert_eq!(ran.try_iter().collect::<Vec<_>>(), [0, 1, 3]);
+    }
+
+    #[test]
+    fn a_pool_survives_a_call_that_panics() {
+        let pool = ThreadPool::serial("test");
+        assert!(matches!(block_on(pool.run(|| panic!("on purpose"))), Err(BlockingError::Panicked)));
+        assert_eq!(block_on(pool.run(|| 7)).unwrap(), 7);
+    }
+}

@@ -1,0 +1,7 @@
+//! Collects what operators can see of a frontend: statistics, the busiest clients, slow requests and znodes.
+
+pub(crate) mod activity;
+pub mod browse;
+pub(crate) mod slow;
+pub mod survey;
+pub mod top;

@@ -1,0 +1,7 @@
+//! Building blocks for tasks on an executor: clocks, a mutex, notifications, a request channel and log throttling.
+
+pub mod clock;
+pub mod log_throttle;
+pub mod mutex;
+pub mod notify;
+pub mod request_channel;

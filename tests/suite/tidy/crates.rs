@@ -1,0 +1,184 @@
+//! Checks the dependencies between crates against the diagram in ARCHITECTURE.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use toml::{Table, Value};
+
+use super::{code, none, root, rust, without_tests};
+
+/// Crates without access to clocks, files, sockets or threads.
+pub(super) const PURE: [&str; 3] = ["src/ids", "src/tree", "src/zab"];
+/// The libraries that pure crates may use. None of them needs std.
+const PURE_LIBRARIES: [&str; 3] = ["bytes", "hashbrown", "crc32fast"];
+/// Each crate of the product: its name, its folder, and the crates that it may depend on directly. It may also use `ids`,
+/// `random`, and whatever its dependencies use.
+const PRODUCT: [(&str, &str, &[&str]); 22] = [
+    ("ids", "src/ids", &[]),
+    ("random", "src/random", &[]),
+    ("tree", "src/tree", &[]),
+    ("zab", "src/zab", &[]),
+    ("proto", "net/proto", &[]),
+    ("storage", "storage", &[]),
+    ("tuning", "tuning", &[]),
+    ("output", "src/output", &[]),
+    ("tls", "src/tls", &[]),
+    ("sasl", "src/sasl", &[]),
+    ("runtime", "src/runtime", &["tuning"]),
+    ("net", "net", &["proto", "runtime"]),
+    ("http_client", "src/http_client", &["output"]),
+    ("codec", "src/codec", &["proto", "tree", "zab"]),
+    ("config", "src/config", &["proto", "tls", "sasl", "tuning"]),
+    ("client", "src/client", &["proto", "sasl", "tree", "zab"]),
+    ("recipe", "src/recipe", &["client"]),
+    ("cli", "src/cli", &["recipe", "tls", "output"]),
+    ("load", "src/load", &["client", "net"]),
+    ("backup", "src/backup", &["client", "codec", "http_client", "storage", "tuning"]),
+    ("server", "src/server", &["client", "codec", "config", "http_client", "net", "storage"]),
+    ("ringkeeper", "src", &["server", "cli", "load", "backup"]),
+];
+/// The test support library uses no product code, so that it cannot share a bug with it.
+const SUPPORT: &str = "ringkeeper-tests";
+
+pub(super) fn product_folders() -> impl Iterator<Item = &'static str> {
+    PRODUCT.iter().map(|(_, folder, _)| *folder)
+}
+
+fn read(path: &str) -> Table {
+    fs::read_to_string(root().join(path)).unwrap().parse().unwrap()
+}
+
+/// Returns the names of a crate's dependencies, without those that only its tests use.
+fn dependencies(folder: &str) -> Vec<String> {
+    let manifest = read(&if folder == "src" { "Cargo.toml".into() } else { format!("{folder}/Cargo.toml") });
+    let tables = ["dependencies", "build-dependencies"].into_iter().filter_map(|title| manifest.get(title)?.as_table());
+    tables.flat_map(Table::keys).cloned().collect()
+}
+
+/// Returns everything that can be reached from `start`, including itself.
+fn reachable(start: &str, next: impl Fn(&str) -> Vec<String>) -> BTreeSet<String> {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![start.to_owned()]);
+    while let Some(name) = pending.pop() {
+        if found.insert(name.clone()) {
+            pending.extend(next(&name));
+        }
+    }
+    found
+}
+
+/// Returns all packages that a package needs, directly or not, according to the lock file. Test dependencies count too.
+fn packages_needed_by(package: &str) -> BTreeSet<String> {
+    let mut edges: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for entry in read("Cargo.lock")["package"].as_array().unwrap() {
+        let listed = entry.get("dependencies").and_then(Value::as_array).into_iter().flatten();
+        // A package that is present in several versions is listed as "name version".
+        let names = listed.map(|name| name.as_str().unwrap().split(' ').next().unwrap().to_owned());
+        edges.entry(entry["name"].as_str().unwrap().to_owned()).or_default().extend(names);
+    }
+    reachable(package, |name| edges[name].clone())
+}
+
+#[test]
+fn dependencies_follow_the_arrows() {
+    let row = |name: &str| PRODUCT.iter().find(|(other, ..)| *other == name);
+    let workspace = read("Cargo.toml");
+    let is_ours =
+        |name: &str| workspace["workspace"]["dependencies"].get(name).is_none_or(|it| it.get("path").is_some());
+    let mut problems = Vec::new();
+    for (name, folder, _) in PRODUCT {
+        let allowed = reachable(name, |name| row(name).unwrap().2.iter().map(|name| (*name).to_owned()).collect());
+        for used in dependencies(folder) {
+            let is_allowed = match (is_ours(&used), PURE.contains(&folder)) {
+                (true, true) => used == "ids",
+                (true, false) => allowed.contains(&used) || ["ids", "random"].contains(&used.as_str()),
+                (false, is_pure) => !is_pure || PURE_LIBRARIES.contains(&used.as_str()),
+            };
+            if !is_allowed {
+                problems.push(format!("{folder}/Cargo.toml: {name} must not depend on {used}"));
+            }
+        }
+    }
+    for member in workspace["workspace"]["members"].as_array().unwrap().iter().filter_map(Value::as_str) {
+        if !member.starts_with("tests") && member != "benches" && !product_folders().any(|folder| folder == member) {
+            problems.push(format!("{member} is missing from this test's table"));
+        }
+    }
+    none(problems);
+}
+
+#[test]
+fn crates_stay_clear_of_heavy_dependencies() {
+    let of_the_client = ["glommio", "tokio", "hyper", "regex", "x509-parser", "ringkeeper-server"];
+    let of_the_server = [
+        "clap",
+        "minijinja",
+        "rustyline",
+        "plotters",
+        "maud",
+        "indicatif",
+        "comfy-table",
+        "toml",
+        "rand_distr",
+        "mimalloc",
+    ];
+    let rules: [(&str, &[&str]); 6] = [
+        ("ringkeeper-client", &of_the_client),
+        ("ringkeeper-recipe", &of_the_client),
+        ("ringkeeper-cli", &["glommio", "ringkeeper-server"]),
+        ("ringkeeper-proto", &["glommio", "tokio"]),
+        ("ringkeeper-server", &of_the_server),
+        (SUPPORT, &["ringkeeper-proto", "ringkeeper-ids"]),
+    ];
+    let everything = packages_needed_by("ringkeeper");
+    let mut problems = Vec::new();
+    for (package, forbidden) in rules {
+        assert!(forbidden.iter().all(|name| everything.contains(*name)), "{forbidden:?} has an unknown name");
+        let needed = packages_needed_by(package);
+        problems.extend(
+            forbidden.iter().filter(|name| needed.contains(**name)).map(|name| format!("{package} needs {name}")),
+        );
+    }
+    none(problems);
+}
+
+#[test]
+fn pure_crates_do_not_use_std() {
+    let mut problems = Vec::new();
+    for folder in PURE {
+        let path = format!("{folder}/lib.rs");
+        let text = fs::read_to_string(root().join(&path)).expect("the crate has a lib.rs");
+        for attribute in ["#![no_std]", "#![forbid(unsafe_code)]"] {
+            if !text.lines().any(|line| line == attribute) {
+                problems.push(format!("{path}: {attribute} is missing"));
+            }
+        }
+        for (path, text) in rust().into_iter().filter(|(path, _)| path.starts_with(folder)) {
+            let is_test = path.ends_with("tests.rs") || path.contains("/tests/") || path.ends_with("model.rs");
+            for (number, line) in without_tests(&text).enumerate() {
+                if !is_test && code(line).contains("std::") && !code(line).contains("#![") {
+                    problems.push(format!("{path}:{}: std in a pure crate", number + 1));
+                }
+            }
+        }
+    }
+    none(problems);
+}
+
+#[test]
+fn every_dependency_of_the_workspace_has_a_reason() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the root has a manifest");
+    let mut problems = Vec::new();
+    let mut has_comment = false;
+    let section = manifest.lines().skip_while(|line| *line != "[workspace.dependencies]").skip(1);
+    for line in section.take_while(|line| !line.starts_with('[')) {
+        match line.trim() {
+            "" => has_comment = false,
+            comment if comment.starts_with('#') => has_comment = true,
+            dependency if !has_comment => {
+                problems.push(format!("Cargo.toml: add a comment on why we need {dependency}"))
+            }
+            _ => {}
+        }
+    }
+    none(problems);
+}
