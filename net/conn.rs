@@ -1,16 +1,18 @@
-//! One client's or peer's TCP connection, used by several tasks of one executor.
+//! A TCP connection to a client or peer, shared by several tasks of one executor.
 //!
-//! Flow       the reader task awaits `receive`; whoever has a reply appends it to `outbox`; at the end of a turn the
-//!            server calls `try_flush`, which sends in one system call what the socket takes. Only when something is
-//!            left over a task is needed that awaits `flush`.
-//! Invariant  bytes leave in the order in which they entered the outbox: every send takes from its front and advances it
-//!            in the same poll. No borrow of the stream or the outbox is held across an await.
-//! Absent     splitting into halves: both directions need only `&Connection`, so an `Rc` of it does.
+//! The reader task awaits `receive`. Any task may append replies to `outbox`. At the end of a turn the server calls
+//! `try_flush`, which sends as much as the socket accepts in one system call. A task that awaits `flush` is needed only
+//! if bytes are left over. Both directions need only `&Connection`, so tasks share an `Rc` instead of read and write
+//! halves.
 //!
-//! With TLS (`handshake`, `sealed`) all of this stays as it is, and what passes the socket is sealed.
+//! Invariant: bytes are sent in the order in which they entered the outbox, because every send takes from the front and
+//! advances it in the same poll. No borrow of the stream or the outbox is held across an await.
 //!
-//! An idle connection has one io_uring poll in the kernel and no buffer: about 1 KiB with its reader task and glommio's
-//! part, measured over 8,000 of them.
+//! TLS (`handshake`, `tls_stream`) does not change any of this. It only encrypts the bytes that pass through the
+//! socket.
+//!
+//! An idle connection has one io_uring poll in the kernel and no buffer. It uses about 1 KiB, including its reader task
+//! and glommio's state (measured over 8,000 connections).
 
 mod handshake;
 mod sealed;
@@ -43,31 +45,31 @@ use crate::{
     sys,
 };
 
-/// Slices in one send. A turn's small replies are one slice; each large value adds two.
+/// Maximum slices per send. A turn's small replies form one slice; each large value adds two.
 const SLICES_MAX: usize = 16;
 
-/// Bytes in one send, and in one turn of `flush`: some 20 us of copying, then others have their turn.
+/// Maximum bytes per send and per iteration of `flush`: about 20 us of copying, after which other tasks can run.
 const SEND_BYTES_MAX: usize = 128 * 1024;
 
-/// How often `finish` looks whether a `flush` of another task has done its work.
+/// How often `finish` checks whether another task's `flush` has completed.
 const OTHERS_FLUSH_PAUSE: Duration = Duration::from_millis(1);
 
-/// What is set on every socket besides TCP_NODELAY, which always is. SO_LINGER stays off, as ZooKeeper has it.
+/// Socket options. TCP_NODELAY is always set, and SO_LINGER stays off, as in ZooKeeper.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConnectionOptions {
-    /// SO_KEEPALIVE. Sessions have their own way to notice that a client has gone, so it is off unless asked for.
+    /// SO_KEEPALIVE. Off by default, because session timeouts already detect lost clients.
     pub keepalive: bool,
 }
 
-/// How far `try_flush` got.
+/// The result of `try_flush`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "what is left over needs a task that awaits flush"]
+#[must_use = "unsent bytes need a task that awaits flush"]
 pub enum Flushed {
-    /// Nothing is left.
+    /// Everything was sent.
     All,
-    /// The socket is full and nobody waits for it: start a task that awaits `flush`.
+    /// Bytes are left and no task is flushing. The caller must start a task that awaits `flush`.
     Remainder,
-    /// A `flush` is already under way and will take the new bytes along.
+    /// A `flush` is already running and will also send the new bytes.
     Underway,
 }
 
@@ -76,20 +78,20 @@ pub enum Flushed {
 pub struct Connection {
     stream: RefCell<TcpStream>,
     outbox: RefCell<ReplyBuffer>,
-    /// There once TLS is spoken.
+    /// Set after the TLS handshake.
     sealed: OnceCell<Box<Sealed>>,
     peer: SocketAddr,
-    /// The last receive was full: the peer may have more than its share.
+    /// The last receive filled its buffer, so the next one first yields to other connections.
     is_flooded: Cell<bool>,
     is_flushing: Cell<bool>,
     is_closed: Cell<bool>,
 }
 
 impl Connection {
-    /// Takes over a stream.
+    /// Wraps a connected stream.
     ///
     /// # Errors
-    /// When the peer is already gone.
+    /// If the peer has already disconnected.
     pub(crate) fn new(stream: TcpStream, options: ConnectionOptions, pool: &Rc<Pool>) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         if options.keepalive {
@@ -111,10 +113,10 @@ impl Connection {
     /// Connects to a server.
     ///
     /// # Errors
-    /// When nobody answers at `address` within `timeout`.
+    /// If no connection to `address` is established within `timeout`.
     ///
     /// # Cancel safety
-    /// Cancelled, there is no connection.
+    /// If cancelled, no connection remains.
     pub async fn connect(
         address: SocketAddr,
         timeout: Duration,
@@ -122,47 +124,48 @@ impl Connection {
         pool: &Rc<Pool>,
     ) -> io::Result<Connection> {
         let connection = Connection::new(TcpStream::connect_timeout(address, timeout).await?, options, pool)?;
-        // Where nobody listens on a port that the kernel may also give out, it can give us just that one: TCP then
-        // connects the socket with itself.
+        // If nothing listens on a port in the ephemeral range, the kernel may pick that same port as our local port.
+        // TCP then connects the socket to itself.
         if connection.local_addr()? == connection.peer {
             return Err(Errno::CONNREFUSED.into());
         }
         Ok(connection)
     }
 
-    /// Who is at the other end. An IPv4 client of an IPv6 socket shows its IPv4 address.
+    /// Returns the peer's address. For an IPv4 client of an IPv6 socket, this is the IPv4 address.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer
     }
 
-    /// Our end.
+    /// Returns the local address.
     ///
     /// # Errors
-    /// When the kernel cannot say.
+    /// If the system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         let mut local = self.stream.borrow().local_addr()?;
         local.set_ip(local.ip().to_canonical());
         Ok(local)
     }
 
-    /// Whether TLS is spoken.
+    /// Returns whether the connection uses TLS.
     pub fn is_sealed(&self) -> bool {
         self.sealed.get().is_some()
     }
 
-    /// The certificates that the other side has shown, its own first. Without TLS, and without any, `None`.
+    /// Returns the peer's certificate chain, leaf first. Returns `None` without TLS or if the peer presented no
+    /// certificate.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         self.sealed.get()?.peer_certificates()
     }
 
-    /// Waits for bytes and adds them to `inbox`. 0 means that nothing more will come: the peer has finished, or
-    /// `close` was called.
+    /// Waits for bytes, appends them to `inbox` and returns their count. 0 means the end of the stream: the peer has
+    /// closed its side, or `close` was called.
     ///
     /// # Errors
-    /// When the connection is broken.
+    /// If the connection is broken.
     ///
     /// # Cancel safety
-    /// Cancelled, it has received nothing.
+    /// If cancelled, nothing has been received.
     pub async fn receive(&self, inbox: &mut ReceiveBuffer) -> io::Result<usize> {
         if self.is_flooded.take() {
             reactor_turn().await;
@@ -187,7 +190,8 @@ impl Connection {
         loop {
             let opened = sealed.open(plain);
             if sealed.unsent_bytes() > 0 {
-                // An answer of TLS itself. What does not leave now goes before the next bytes; who is gone is found by reading.
+                // TLS produced a response of its own. Any part not sent now goes out before the next data. A broken
+                // connection is detected by the read.
                 let _ = self.try_flush();
             }
             if let Some(count_bytes) = opened? {
@@ -202,7 +206,7 @@ impl Connection {
 
     fn poll_socket(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
         if self.is_closed() {
-            // The kernel would still hand out what came before.
+            // The kernel would still return bytes that arrived before the close.
             return Poll::Ready(Ok(0));
         }
         let space = inbox.space();
@@ -218,13 +222,14 @@ impl Connection {
         received
     }
 
-    /// Waits for at most `len_max_bytes` and hands them on. Nothing means what 0 means to [`receive`](Self::receive).
+    /// Waits for at most `len_max_bytes` and returns them. An empty result means the end of the stream, like 0 from
+    /// [`receive`](Self::receive).
     ///
     /// # Errors
-    /// When the connection is broken.
+    /// If the connection is broken.
     ///
     /// # Cancel safety
-    /// Cancelled, it has received nothing.
+    /// If cancelled, nothing has been received.
     pub async fn receive_bytes(&self, blocks: &Blocks, len_max_bytes: usize) -> io::Result<Bytes> {
         if self.is_flooded.take() {
             reactor_turn().await;
@@ -255,23 +260,23 @@ impl Connection {
         .await
     }
 
-    /// Replies to be sent. What is appended leaves with the next `try_flush` or with a `flush` under way.
+    /// Returns the buffer of outgoing replies. Appended bytes are sent by the next `try_flush` or by a running `flush`.
     ///
     /// # Panics
-    /// While another borrow of it is alive.
+    /// If the outbox is already borrowed.
     pub fn outbox(&self) -> RefMut<'_, ReplyBuffer> {
         self.outbox.borrow_mut()
     }
 
-    /// Bytes that the peer has not taken yet.
+    /// Returns the number of bytes not yet written to the socket.
     pub fn pending_bytes(&self) -> usize {
         self.outbox.borrow().pending_bytes() + self.sealed.get().map_or(0, |sealed| sealed.unsent_bytes())
     }
 
-    /// Closes and drops what the peer has not taken: it is to hold no more memory.
+    /// Closes the connection and discards unsent bytes to free their memory.
     ///
     /// # Panics
-    /// While a borrow of the outbox is alive.
+    /// If the outbox is borrowed.
     pub fn abandon(&self) {
         self.close();
         self.outbox.borrow_mut().clear();
@@ -280,10 +285,10 @@ impl Connection {
         }
     }
 
-    /// Sends what the socket takes at once, in one system call, and waits for nothing.
+    /// Sends as much as the socket accepts in one system call, without waiting.
     ///
     /// # Errors
-    /// When the connection is broken. Whoever reads it will learn that too.
+    /// If the connection is broken. The reader task will also notice that.
     pub fn try_flush(&self) -> io::Result<Flushed> {
         if self.is_flushing.get() {
             return Ok(Flushed::Underway);
@@ -298,13 +303,13 @@ impl Connection {
         }
     }
 
-    /// Sends everything, also what is appended while it waits. Returns at once when another `flush` is under way.
+    /// Sends everything, including bytes appended while it waits. Returns immediately if another `flush` is running.
     ///
     /// # Errors
-    /// When the connection is broken or closed.
+    /// If the connection is broken or closed.
     ///
     /// # Cancel safety
-    /// What has not been sent stays in the outbox.
+    /// Unsent bytes stay in the outbox.
     pub async fn flush(&self) -> io::Result<()> {
         if self.is_flushing.replace(true) {
             return Ok(());
@@ -321,7 +326,8 @@ impl Connection {
         Ok(())
     }
 
-    /// glommio registers for writability only as part of a write, so this tries one more with the first slice.
+    /// Waits until the socket is writable. glommio registers for writability only as part of a write, so this tries to
+    /// write the first slice.
     fn poll_until_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); 1];
@@ -331,7 +337,7 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// What the socket gets: the outbox, or what TLS makes of it.
+    /// Returns the buffer to write to the socket: the outbox or, with TLS, its encrypted form.
     fn outgoing(&self) -> io::Result<RefMut<'_, ReplyBuffer>> {
         let outbox = self.outbox.borrow_mut();
         match self.sealed.get() {
@@ -340,7 +346,7 @@ impl Connection {
         }
     }
 
-    /// One attempt to send the front of it, without waiting. The outer error is of TLS.
+    /// Makes one non-blocking attempt to send the front of the outgoing buffer. The outer error comes from TLS.
     fn send(&self) -> io::Result<Result<usize, Errno>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -360,8 +366,8 @@ impl Connection {
         Ok(sent)
     }
 
-    /// Ends the connection in both directions at once: the reader sees the end of the stream, a waiting `flush` an
-    /// error. What the kernel has already taken still reaches the peer.
+    /// Shuts down both directions immediately. The reader sees the end of the stream, and a waiting `flush` fails.
+    /// Bytes that the kernel has already accepted still reach the peer.
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
             // Fails only when the peer has already broken the connection.
@@ -369,17 +375,19 @@ impl Connection {
         }
     }
 
-    /// Whether `close` was called.
+    /// Returns whether `close` was called.
     pub fn is_closed(&self) -> bool {
         self.is_closed.get()
     }
 
-    /// Ends the connection after a last reply, within `timeout`: sends the outbox, says that no more will come, and
-    /// takes in what the peer still sends until it ends its side too. Without that, closing a socket with unread bytes
-    /// makes the kernel send a reset, which can destroy the last reply on the peer's side. Called by the reader task.
+    /// Closes the connection gracefully after a last reply, within `timeout`. Called by the reader task.
+    ///
+    /// Sends the outbox, shuts down the write side, and discards incoming bytes until the peer closes too. Closing a
+    /// socket with unread bytes would make the kernel send a reset, which can destroy the last reply on the peer's
+    /// side.
     ///
     /// # Cancel safety
-    /// Cancelled, the connection may still be open.
+    /// If cancelled, the connection may still be open.
     pub async fn finish(&self, inbox: &mut ReceiveBuffer, timeout: Duration) {
         let farewell = async {
             self.flush().await?;
@@ -399,22 +407,22 @@ impl Connection {
             }
             Ok(())
         };
-        // Neither a broken connection nor a peer that does not finish changes what follows.
+        // The connection is closed regardless of an error or a timeout.
         let _ = glommio::timer::timeout(timeout, farewell).await;
         self.close();
     }
 }
 
 impl Drop for Connection {
-    /// The io_uring poll keeps the socket alive until its cancellation has reached the kernel; the peer shall not wait
-    /// for that.
+    /// Closes explicitly. Otherwise the io_uring poll keeps the socket open until its cancellation reaches the kernel,
+    /// and the peer would have to wait for that.
     fn drop(&mut self) {
         self.close();
     }
 }
 
-/// Lets the executor look for I/O and timers before this task goes on. glommio does so only when no task can run, or
-/// when its preemption timer is up (100 ms unless set), so a task that just wakes itself holds up every other socket.
+/// Lets the executor poll I/O and timers before this task continues. glommio polls only when no task can run or when
+/// its preemption timer expires (100 ms by default), so a task that merely wakes itself delays every other socket.
 async fn reactor_turn() {
     glommio::timer::sleep(Duration::from_micros(1)).await;
 }

@@ -1,10 +1,12 @@
-//! Frames, jute and connections: bytes between a socket and ZooKeeper's records. Knows no sessions and no znodes.
+//! Frames, jute and connections: converts between socket bytes and ZooKeeper's records. Sessions and znodes are out of
+//! scope.
 //!
-//! Flow       socket -> `buffer::ReceiveBuffer` -> `frame` -> `record` (borrowing from the frame) -> the server;
-//!            the server -> `record` -> `buffer::ReplyBuffer` -> `conn::Connection` -> socket.
-//!            Between members: received bytes -> `quorum::Decoder` -> `quorum::RawPacket`, and back through its `encode`.
-//! Invariant  whatever the peer sends, decoding ends in a record or a `DecodeError`: no panic, and no allocation that
-//!            is not proportional to the bytes that really arrived.
+//! Incoming bytes are read into a `buffer::ReceiveBuffer`, split by `frame` and decoded by `record`, which borrows from
+//! the frame. Replies are encoded by `record` into a `buffer::ReplyBuffer` and sent by `conn::Connection`. Between
+//! members, `quorum::Decoder` turns received bytes into `quorum::RawPacket`s, whose `encode` does the reverse.
+//!
+//! Invariant: for any input, decoding returns a record or a `DecodeError`. It never panics, and its allocations are
+//! proportional to the bytes actually received.
 
 pub mod buffer;
 pub mod conn;

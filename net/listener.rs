@@ -1,11 +1,10 @@
-//! The socket that clients connect to.
+//! The listening socket that clients connect to.
 //!
-//! Flow       `bind` -> `accept` again and again; each gives a `Connection` of the executor that called it. Or
-//!            `accept_any`, which gives what any executor can make its own.
-//! Absent     limits per address and in total: who may stay is the server's decision.
+//! After `bind`, each `accept` returns a `Connection` on the calling executor. `accept_any` returns a connection that
+//! any executor can adopt. Per-address and total connection limits are left to the server.
 //!
-//! SO_REUSEPORT is not set, though glommio's own `bind` would: with it a second server of the same user
-//! starts without complaint and takes half of the first one's clients.
+//! SO_REUSEPORT is not set, although glommio's own `bind` sets it. With it, a second server run by the same user would
+//! start without an error and take half of the first server's clients.
 
 use std::{
     io,
@@ -27,11 +26,11 @@ use crate::{
     sys,
 };
 
-/// How long `accept` rests when the process or the host is out of descriptors or memory. Long enough not to spin, short
-/// enough for a client's connect timeout.
+/// How long `accept` pauses when the process or host is out of file descriptors or memory. Long enough to avoid
+/// spinning, and well within a client's connect timeout.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the kernel says of an address, or of a whole family, that this host does not have.
+/// The errors for an address or address family that this host does not have.
 const MISSING: [Errno; 2] = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL];
 
 /// Where to listen.
@@ -39,25 +38,25 @@ const MISSING: [Errno; 2] = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL];
 pub enum ListenAddress {
     /// On every address of the host, IPv4 and IPv6, or IPv4 alone where the kernel has no IPv6.
     Any {
-        /// 0 for one that is free.
+        /// The port, or 0 for any free port.
         port: u16,
     },
     /// On one address.
     At(SocketAddr),
 }
 
-/// How to listen.
+/// Options for a listening socket.
 #[derive(Clone, Copy, Debug)]
 pub struct ListenOptions {
-    /// Connections the kernel holds for us before they are accepted; it also has a bound of its own
-    /// (net.core.somaxconn).
+    /// Maximum number of connections that the kernel queues until they are accepted. The kernel caps it at
+    /// net.core.somaxconn.
     pub backlog: i32,
-    /// For every accepted connection.
+    /// Options for every accepted connection.
     pub connection: ConnectionOptions,
 }
 
 impl Default for ListenOptions {
-    /// A backlog for a whole fleet that reconnects at once: ZooKeeper's 50 makes them time out and try again.
+    /// The backlog suits a whole fleet reconnecting at once. With ZooKeeper's 50, clients time out and retry.
     fn default() -> ListenOptions {
         ListenOptions { backlog: 4096, connection: ConnectionOptions::default() }
     }
@@ -72,10 +71,10 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens. Must be called within an executor.
+    /// Starts listening. Must be called on an executor.
     ///
     /// # Errors
-    /// When the kernel refuses: the port is taken, the address is not ours, or ports below 1024 are not allowed.
+    /// If the port is in use, the address is not local, or binding a port below 1024 is not permitted.
     pub fn bind(address: ListenAddress, options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Listener> {
         let socket = match address {
             ListenAddress::At(address) => listen_at(address, options)?,
@@ -87,18 +86,18 @@ impl Listener {
         Ok(Listener { inner: sys::listener_from(socket), connection: options.connection, pool: Rc::clone(pool) })
     }
 
-    /// Listens on each address of a name. One that this host does not have is passed over, as long as it has another: the
-    /// name `localhost` has an IPv6 address also where the kernel has no IPv6.
+    /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
+    /// least one other works. For example, `localhost` has an IPv6 address even if the kernel has no IPv6.
     ///
     /// # Errors
-    /// As [`bind`](Listener::bind), when one is taken or none is ours.
+    /// As for [`bind`](Listener::bind), if an address is in use or none is local.
     pub fn bind_each(at: &[SocketAddr], options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Vec<Listener>> {
         let (mut listeners, mut missing) = (Vec::new(), None);
         for address in at {
             match Listener::bind(ListenAddress::At(*address), options, pool) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if is_missing(&error) => {
-                    tracing::info!(%address, %error, "not listening here");
+                    tracing::info!(%address, %error, "skipping a listen address that this host does not have");
                     missing = Some(error);
                 }
                 Err(error) => return Err(error),
@@ -110,23 +109,23 @@ impl Listener {
         }
     }
 
-    /// The address it listens on, with the port that was chosen if 0 was asked for.
+    /// Returns the listening address, including the assigned port if port 0 was requested.
     ///
     /// # Errors
-    /// When the kernel cannot say.
+    /// If the system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.inner.local_addr()?)
     }
 
-    /// The next connection. Peers that are gone before they are looked at are passed over; when descriptors or memory
-    /// run out it says so, rests and goes on.
+    /// Accepts the next connection, skipping peers that have already disconnected. If file descriptors or memory run
+    /// out, logs a warning, pauses and retries.
     ///
     /// # Errors
-    /// When the listening socket itself is broken.
+    /// If the listening socket itself is broken.
     ///
     /// # Cancel safety
-    /// A connection that arrives in the very moment of the cancellation may be lost without being closed. Cancel it
-    /// only when the server stops.
+    /// A connection that arrives during cancellation may be leaked without being closed. Cancel only when the server
+    /// stops.
     pub async fn accept(&self) -> io::Result<Connection> {
         loop {
             if let Ok(connection) = self.accept_any().await?.bind(&self.pool) {
@@ -135,13 +134,13 @@ impl Listener {
         }
     }
 
-    /// As [`accept`](Listener::accept), for another executor to serve.
+    /// Like [`accept`](Listener::accept), for a connection that another executor will serve.
     ///
     /// # Errors
-    /// When the listening socket itself is broken.
+    /// If the listening socket itself is broken.
     ///
     /// # Cancel safety
-    /// As [`accept`](Listener::accept).
+    /// Same as [`accept`](Listener::accept).
     pub async fn accept_any(&self) -> io::Result<Accepted> {
         let mut is_reported = false;
         loop {
@@ -157,14 +156,15 @@ impl Listener {
                     glommio::timer::sleep(EXHAUSTED_PAUSE).await;
                 }
                 Some(Errno::BADF | Errno::INVAL | Errno::NOTSOCK | Errno::OPNOTSUPP) | None => return Err(error),
-                // The peer's or the network's trouble (accept(2) lists a dozen); the listening socket is fine.
+                // An error of the peer or the network (accept(2) lists a dozen). The listening socket is fine.
                 Some(_) => {}
             }
         }
     }
 }
 
-/// An accepted connection that no executor has made its own yet. Dropped before, it stays open until the process ends.
+/// An accepted connection that is not yet bound to an executor. If it is dropped unbound, the socket stays open until
+/// the process exits.
 #[derive(Debug)]
 pub struct Accepted {
     stream: AcceptedTcpStream,
@@ -172,10 +172,10 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Makes it a connection of the executor that calls this.
+    /// Binds the connection to the calling executor.
     ///
     /// # Errors
-    /// When the peer is already gone.
+    /// If the peer has already disconnected.
     pub fn bind(self, pool: &Rc<Pool>) -> io::Result<Connection> {
         Connection::new(self.stream.bind_to_executor(), self.connection, pool)
     }
@@ -187,11 +187,11 @@ fn is_missing(error: &io::Error) -> bool {
 
 fn listen_at(address: SocketAddr, options: &ListenOptions) -> Result<OwnedFd, Errno> {
     let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    // Blocking on purpose: io_uring's accept would come back at once from a non-blocking socket.
+    // The socket is blocking on purpose: io_uring's accept returns immediately on a non-blocking socket.
     let socket = rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, Some(ipproto::TCP))?;
     sockopt::set_socket_reuseaddr(socket.as_fd(), true)?;
     if address.is_ipv6() {
-        // As Java: the wildcard takes IPv4 too, whatever net.ipv6.bindv6only says.
+        // As in Java, the wildcard address also accepts IPv4, regardless of net.ipv6.bindv6only.
         sockopt::set_ipv6_v6only(socket.as_fd(), !address.ip().is_unspecified())?;
     }
     rustix::net::bind(socket.as_fd(), &address)?;

@@ -1,10 +1,13 @@
-//! TLS of one connection, between bytes: rustls without buffers of its own.
+//! The TLS state of one connection, on top of rustls's unbuffered API.
 //!
-//! Flow       received -> [`Session::open`] -> plain bytes, and what must be answered;  plain -> [`Session::seal`] -> to be sent.
-//! Invariant  what is to be sent leaves in the order in which it was made, or the peer cannot read it.
-//! Invariant  rustls keeps offsets into received bytes until it reports them used, and panics if a call comes without them.
-//!            So sealing takes the received bytes too, and after an error rustls is only asked for its alert.
-//! Absent     sockets, which `conn` has, and who is trusted, which the settings say that a session is made from.
+//! [`Session::decrypt`] turns received bytes into plaintext, plus any TLS messages that must be sent in response.
+//! [`Session::encrypt`] turns plaintext into bytes to send. Sockets are handled in `conn`, and trust is defined by the
+//! settings that a session is created from.
+//!
+//! Invariant: output must be sent in the order in which it was produced, or the peer cannot decrypt it.
+//!
+//! Invariant: rustls keeps offsets into the received bytes until it reports them as used, and panics if a call omits
+//! them. Encrypting therefore also takes the received bytes, and after an error rustls is only asked for its alert.
 
 use std::{fmt, sync::Arc};
 
@@ -16,26 +19,26 @@ use rustls::{
     unbuffered::{ConnectionState, EncodeError, EncryptError, InsufficientSizeError, UnbufferedStatus},
 };
 
-/// First byte of a connection that speaks TLS: a handshake record. No other first frame or word begins so.
+/// The first byte of a TLS connection (a handshake record). No valid first frame or four-letter command starts with it.
 pub const FIRST_BYTE: u8 = 0x16;
 
-/// More than a record is longer than what is in it, in any version.
+/// An upper bound for a record's overhead in any TLS version, in bytes.
 const OVERHEAD_MAX: usize = 64;
 
-/// Bytes in a record, as rustls cuts them.
+/// The maximum plaintext that rustls puts in one record, in bytes.
 const RECORD_MAX: usize = 16 * 1024;
 
-/// Received for handshake messages that are not complete yet. The longest that rustls takes has 64 KiB.
+/// Maximum bytes buffered for incomplete handshake messages. The longest message that rustls accepts is 64 KiB.
 pub(crate) const HELD_MAX_BYTES: usize = 128 * 1024;
 
-/// One side of a connection.
+/// One side of a TLS connection.
 pub struct Session {
     side: Side,
-    /// One side has said that nothing follows.
+    /// Either side has sent `close_notify`.
     is_ended: bool,
-    /// Whole records at the front of the received bytes that rustls has read and still refers to.
+    /// Length of the complete records at the front of the received bytes that rustls has read and still refers to.
     held_bytes: usize,
-    /// The first error in what was received. Every later call returns it.
+    /// The first error in the received data. Every later call returns it.
     failure: Option<Error>,
 }
 
@@ -44,36 +47,36 @@ enum Side {
     Client(UnbufferedClientConnection),
 }
 
-/// What came of looking at what was received.
+/// The result of decrypting received bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Opened {
-    /// A record of plain bytes.
+    /// A record of plaintext was decrypted.
     Bytes,
-    /// Nothing, until more is received.
+    /// More input is needed.
     Nothing,
-    /// The peer has ended its side.
+    /// The peer has closed its side.
     End,
 }
 
-/// One step of rustls.
+/// The result of one rustls step.
 enum Step {
     Opened(Opened),
     Again,
 }
 
 impl Session {
-    /// Of who has accepted a connection.
+    /// Creates the session for an accepted connection.
     ///
     /// # Errors
-    /// When `settings` contradict themselves.
+    /// If `settings` are inconsistent.
     pub fn server(settings: Arc<ServerConfig>) -> Result<Session, Error> {
         Ok(Session::new(Side::Server(UnbufferedServerConnection::new(settings)?)))
     }
 
-    /// Of who has connected to `name`.
+    /// Creates the session for an outgoing connection to `name`.
     ///
     /// # Errors
-    /// When `settings` contradict themselves.
+    /// If `settings` are inconsistent.
     pub fn client(settings: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Session, Error> {
         Ok(Session::new(Side::Client(UnbufferedClientConnection::new(settings, name)?)))
     }
@@ -89,18 +92,18 @@ impl Session {
         }
     }
 
-    /// Whether nothing else can be said yet.
+    /// Returns whether the handshake is still in progress.
     pub fn is_handshaking(&self) -> bool {
         self.state().is_handshaking()
     }
 
-    /// The certificates that the peer has shown, its own first.
+    /// Returns the peer's certificate chain, leaf first.
     pub(crate) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
         self.state().peer_certificates()
     }
 
-    /// Takes records off the front of `received` until one has plain bytes, which `take` gets. Says how many bytes that were.
-    /// What must be answered is added to `outgoing`, in case of an error too.
+    /// Consumes records from the front of `received` until one yields plaintext, which is passed to `take`. Returns the
+    /// number of bytes consumed and the outcome. TLS messages for the peer are appended to `outgoing`, even on error.
     ///
     /// # Panics
     /// If `received` does not begin with the bytes that the last call left unused.
@@ -118,7 +121,8 @@ impl Session {
             if self.is_ended {
                 return (used, Ok(Opened::End));
             }
-            // One new record at a time, to know how far rustls has read. Of an incomplete one it only checks the header.
+            // Pass one new record at a time, to track how far rustls has read. For an incomplete record, it checks only
+            // the header.
             let record = record_len(&received[used + self.held_bytes..]);
             self.held_bytes += record.unwrap_or(0);
             let end = if record.is_some() { used + self.held_bytes } else { received.len() };
@@ -137,7 +141,7 @@ impl Session {
         }
     }
 
-    /// Steps until rustls has plain bytes, or nothing left to do.
+    /// Runs rustls until it yields plaintext or has nothing left to do.
     fn process(
         &mut self,
         received: &mut [u8],
@@ -158,7 +162,7 @@ impl Session {
 
     /// Ends the session, and adds the alert for the peer to `outgoing`.
     fn fail(&mut self, error: Error, outgoing: &mut Vec<u8>) {
-        // While it has something to send, rustls does not look at what was received.
+        // rustls ignores its input while it has data to send, so an empty slice is safe.
         while self.state().wants_write() && self.step(&mut [], outgoing, &mut |_| {}).1.is_ok() {}
         self.failure = Some(error);
     }
@@ -175,19 +179,21 @@ impl Session {
         }
     }
 
-    /// Adds `plain` to `outgoing`, in as many records as it needs. `received` is what [`open`](Session::open) has not used.
+    /// Encrypts `plain` into `outgoing`, using as many records as needed. `received` holds the bytes that
+    /// [`decrypt`](Session::decrypt) has not consumed.
     ///
     /// # Errors
-    /// When no more can be sent with the keys of this session, or it has failed or is closed.
+    /// If the session's keys are exhausted, or the session has failed or is closed.
     pub fn seal(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         let room = plain.len() + (plain.len() / RECORD_MAX + 1) * OVERHEAD_MAX;
         self.write(received, outgoing, room, Write::Bytes(plain))
     }
 
-    /// Adds the word that nothing follows. Nothing is opened afterwards: no alert could answer a bad record.
+    /// Appends a `close_notify` alert. Nothing is decrypted afterwards, because a bad record could no longer be
+    /// answered with an alert.
     ///
     /// # Errors
-    /// As [`seal`](Session::seal).
+    /// Same as [`encrypt`](Session::encrypt).
     pub fn seal_end(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         self.is_ended = true;
         self.write(received, outgoing, OVERHEAD_MAX, Write::End)
@@ -228,7 +234,7 @@ enum Write<'p> {
     End,
 }
 
-/// Whether it was written; else rustls had something else to say first.
+/// Tries to write. Returns false if rustls had to emit something else first.
 fn write_to<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     outgoing: &mut Vec<u8>,
@@ -272,7 +278,7 @@ fn handle<Data>(
             Ok(Step::Again)
         }
         ConnectionState::TransmitTlsData(data) => {
-            // It is in `outgoing`, before all that follows.
+            // The data is already in `outgoing`, ahead of anything appended later.
             data.done();
             Ok(Step::Again)
         }
@@ -284,7 +290,7 @@ fn handle<Data>(
     (used, step)
 }
 
-/// Why there was too little room, if that is why.
+/// An error that may report how much buffer space was required.
 trait Shortage {
     fn required(&self) -> Option<usize>;
 }
@@ -307,7 +313,7 @@ impl Shortage for EncodeError {
     }
 }
 
-/// Has `write` write to the end of `outgoing`, with more room if it asks for it.
+/// Lets `write` append to `outgoing`, and retries with more space if it requires that.
 fn append<E: Shortage>(
     outgoing: &mut Vec<u8>,
     mut room: usize,
@@ -325,7 +331,7 @@ fn append<E: Shortage>(
     }
 }
 
-/// The length of the first record of `received`, with its header, if it is there whole.
+/// Returns the length of the first record in `received`, including its header, if the record is complete.
 pub(crate) fn record_len(received: &[u8]) -> Option<usize> {
     let header @ [_, _, _, high, low] = received.first_chunk()?;
     let len = header.len() + usize::from(u16::from_be_bytes([*high, *low]));

@@ -1,10 +1,10 @@
-//! Received bytes that are handed on as they are, by reference count: of peers whose bytes are understood elsewhere.
+//! Receives into reference-counted blocks, for peer connections whose bytes are decoded elsewhere.
 //!
-//! Flow       room in the present block -> the socket writes -> what it wrote is cut off -> `Bytes`.
-//! Invariant  no two slices overlap, and what is cut off is never written again.
-//! Why        the peers of one executor receive into one block, one after the other: a thousand small packets cost one
-//!            allocation, and a peer from whom nothing comes has no memory. A slice keeps its whole block, so this is for
-//!            slices that are soon dropped.
+//! The socket writes into the free part of the current block, and the written bytes are split off as `Bytes`. All peers
+//! of one executor share the block, so a thousand small packets cost one allocation and an idle peer holds no memory. A
+//! slice keeps its whole block alive, so slices should be dropped soon.
+//!
+//! Invariant: slices never overlap, and bytes that were split off are never written again.
 
 use std::{
     cell::RefCell,
@@ -17,30 +17,31 @@ use bytes::{Bytes, BytesMut};
 /// Size of a block.
 const BLOCK_BYTES: usize = 256 * 1024;
 
-/// A block with less room than this is given up, unless no more is wanted: a short receive costs as many system calls as
-/// a long one.
+/// A block with less free space than this is replaced, unless the caller wants no more than is left. A short receive
+/// costs as many system calls as a long one.
 const ROOM_MIN_BYTES: usize = 16 * 1024;
 
-/// One receive takes no more: some 20 us of copying, then others have their turn.
+/// Maximum bytes per receive: about 20 us of copying, after which other tasks can run.
 const RECEIVE_MAX_BYTES: usize = 128 * 1024;
 
-/// The present block of an executor.
+/// The block that an executor currently receives into.
 #[derive(Debug, Default)]
 pub struct Blocks(RefCell<BytesMut>);
 
 impl Blocks {
-    /// Without memory, until there is something to receive.
+    /// Creates an empty instance. Memory is allocated on the first receive.
     pub fn new() -> Blocks {
         Blocks::default()
     }
 
-    /// Has `receive` fill what it can of at most `len_max_bytes`, and says whether it filled everything it was offered.
+    /// Calls `receive` with space for at most `len_max_bytes`. Returns the received bytes and whether they filled that
+    /// space.
     pub(crate) fn poll_receive(
         &self,
         len_max_bytes: usize,
         receive: impl FnOnce(&mut [u8]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<(Bytes, bool)>> {
-        assert!(len_max_bytes > 0, "receiving nothing looks like the end of the stream");
+        assert!(len_max_bytes > 0, "a zero-length receive is indistinguishable from the end of the stream");
         let mut block = self.0.borrow_mut();
         if block.len() < ROOM_MIN_BYTES.min(len_max_bytes) {
             *block = BytesMut::zeroed(BLOCK_BYTES);
@@ -80,7 +81,7 @@ mod tests {
             assert_eq!(slice.as_ref(), [with as u8; 100], "slice {with}");
         }
         let ends: usize = slices.windows(2).filter(|pair| pair[0].as_ptr_range().end != pair[1].as_ptr()).count();
-        assert_eq!(ends, 0, "25 KB are cut from one block");
+        assert_eq!(ends, 0, "all 25 KB come from one block");
     }
 
     #[test]

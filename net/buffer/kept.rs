@@ -1,30 +1,32 @@
-//! Requests that outlive the receive buffer: those that wait for a commit, or behind one.
+//! Copies of requests that must outlive the receive buffer, because they wait for a commit or for an earlier request.
 //!
-//! Flow       `next_frame` -> `Kept::body`, for each frame that has to wait -> `clear` before the next receive.
-//! Invariant  what is returned equals the frame's bytes. A request pins at most [`TOGETHER_MAX_BYTES`] beside its own.
-//! Why        clients send requests in bursts. One copy of what was received, shared by its requests, takes the place of
-//!            two allocations for each of them.
+//! Call `RequestCopier::body` for each frame from `next_frame` that has to wait, and `clear` before the next receive.
+//! Clients send requests in bursts, so one shared copy of the received bytes replaces two allocations per request.
+//!
+//! Invariant: the returned bytes equal the frame's. A request keeps at most [`SHARED_COPY_MAX_BYTES`] alive in addition
+//! to its own bytes.
 
 use bytes::Bytes;
 
 use super::Frame;
 
-/// Bytes that are copied together. A longer frame is copied alone.
+/// Maximum size of a shared copy. A longer frame gets its own copy.
 pub const TOGETHER_MAX_BYTES: usize = 16 * 1024;
 
-/// The copy that requests of one turn share.
+/// Copies request bodies out of a receive buffer. The requests of one turn share one allocation.
 #[derive(Debug, Default)]
 pub struct Kept {
     copy: Bytes,
-    /// Bytes from the start of `copy` to the end of what had been received. Places are told by how much is behind them.
+    /// Distance in bytes from the start of `copy` to the end of the received data. Positions are measured from that
+    /// end.
     behind: usize,
 }
 
 impl Kept {
-    /// The frame's bytes from `from` on, for as long as they are needed.
+    /// Returns an owned copy of the frame's bytes, starting at `from`.
     ///
-    /// All frames between two calls of [`clear`](Kept::clear) must come from one receive buffer, in order, with nothing
-    /// received in between.
+    /// All frames between two calls of [`clear`](RequestCopier::clear) must come from one receive buffer, in order,
+    /// with nothing received in between.
     ///
     /// # Panics
     /// If the frame is shorter than `from`.
@@ -43,7 +45,7 @@ impl Kept {
         self.copy.slice(at..at + body.len())
     }
 
-    /// More will be received: places mean something else.
+    /// Drops the shared copy. Call this before receiving more, which invalidates the positions.
     pub fn clear(&mut self) {
         *self = Kept::default();
     }
@@ -80,7 +82,7 @@ mod tests {
     fn what_is_kept_is_what_was_received() {
         let lens = [8, 9, 100, 8, 5_000, 9_000, 3_000, 20_000, 30, 16_392, 17];
         let bodies: Vec<Vec<u8>> = lens.iter().enumerate().map(|(nr, &len)| vec![nr as u8; len]).collect();
-        // Whichever of them have to wait.
+        // Try every subset of the frames.
         for chosen in 0..1_u32 << lens.len() {
             let mut buffer = received(&frames_of(&bodies));
             let mut kept = Kept::default();
@@ -102,6 +104,6 @@ mod tests {
         let (first, second, large) = (next(), next(), next());
         assert_eq!(second.as_ptr() as usize - first.as_ptr() as usize, 100 + 4, "one copy");
         assert_eq!(large.len(), TOGETHER_MAX_BYTES + 1);
-        assert!(large.is_unique(), "it pins nothing but itself");
+        assert!(large.is_unique(), "a large request has its own allocation");
     }
 }

@@ -1,7 +1,7 @@
-//! Where bytes wait: what has been received and is not yet handled, what is answered and not yet sent.
+//! Buffers for received bytes that are not yet handled and for replies that are not yet sent.
 //!
-//! Invariant  a connection with nothing in either holds no memory for it: blocks belong to the executor's `Pool` and
-//!            are lent only while there are bytes in them.
+//! Invariant: an empty buffer holds no memory. Blocks belong to the executor's `Pool`, and a connection borrows one
+//! only while it contains bytes.
 
 mod blocks;
 mod kept;

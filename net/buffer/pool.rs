@@ -1,59 +1,59 @@
-//! Blocks of memory that an executor's connections take turns with.
+//! A pool of memory blocks shared by an executor's connections.
 //!
-//! Two stacks, because a block to receive into must stay initialised over its whole length, while a block to append to
-//! starts empty; one kind would have to be zeroed at every change of hands.
+//! There are two free lists. A receive block must stay initialised over its whole length, while a reply block starts
+//! empty. With a single list, blocks would have to be zeroed on every reuse.
 
 use std::{cell::RefCell, rc::Rc};
 
-/// Usual size of a block: one receive takes in at most this much, about a hundred small requests.
+/// Default block size, and so the most that one receive reads: about a hundred small requests.
 pub const BLOCK_BYTES: usize = 16 * 1024;
 
-/// Room of a new block to append to: it grows as it must. A whole block for each of ten thousand notifications at once
-/// would be 160 MB, touched for the first time before any is sent.
+/// Initial capacity of a reply block, which grows as needed. With full-size blocks, ten thousand simultaneous
+/// notifications would touch 160 MB of fresh memory before the first is sent.
 const REPLY_BYTES: usize = 256;
 
-/// Free blocks kept per stack: 1 MiB. More are in use at once only while many clients are slow at the same time.
+/// Maximum number of blocks per free list (1 MiB). More are in use only while many clients are slow at the same time.
 const FREE_BLOCKS_MAX: usize = 64;
 
-/// The blocks of one executor.
+/// The free blocks of one executor.
 #[derive(Debug)]
 pub struct Pool {
-    /// Length of each of the following.
+    /// Length of each block in `receive`.
     receive_len_bytes: usize,
     receive: RefCell<Vec<Vec<u8>>>,
-    /// Each empty, with the room that it was found to need, `BLOCK_BYTES` at most.
+    /// Empty blocks that keep the capacity they grew to, at most `BLOCK_BYTES`.
     reply: RefCell<Vec<Vec<u8>>>,
 }
 
 impl Pool {
-    /// An empty pool. It fills as blocks come back.
+    /// Creates an empty pool. It fills as blocks are returned.
     pub fn new() -> Rc<Pool> {
         Pool::receiving(BLOCK_BYTES)
     }
 
-    /// As `new`, for connections that receive up to `len_bytes` at once: a client that is sent much by few.
+    /// Like `new`, with receive blocks of `len_bytes`. Suits a client that receives a lot of data on few connections.
     pub fn receiving(len_bytes: usize) -> Rc<Pool> {
         Rc::new(Pool { receive_len_bytes: len_bytes, receive: RefCell::default(), reply: RefCell::default() })
     }
 
-    /// Length of a block to receive into.
+    /// Returns the length of a receive block.
     pub(super) fn receive_len_bytes(&self) -> usize {
         self.receive_len_bytes
     }
 
-    /// A block to receive into, with anything in it.
+    /// Takes a receive block. Its contents are arbitrary.
     pub(super) fn take_receive(&self) -> Vec<u8> {
         let block = self.receive.borrow_mut().pop();
         block.unwrap_or_else(|| vec![0; self.receive_len_bytes])
     }
 
-    /// An empty block to append to.
+    /// Takes an empty reply block.
     pub(super) fn take_reply(&self) -> Vec<u8> {
         let block = self.reply.borrow_mut().pop();
         block.unwrap_or_else(|| Vec::with_capacity(REPLY_BYTES))
     }
 
-    /// Takes a block back. Those that have grown or shrunk are freed.
+    /// Returns a receive block to the pool. A block whose size has changed is freed instead.
     pub(super) fn give_receive(&self, block: Vec<u8>) {
         let mut free = self.receive.borrow_mut();
         if block.len() == self.receive_len_bytes && free.len() < FREE_BLOCKS_MAX {
@@ -61,7 +61,7 @@ impl Pool {
         }
     }
 
-    /// Takes a block back. Those that have grown beyond a block are freed.
+    /// Returns a reply block to the pool. A block that has grown beyond `BLOCK_BYTES` is freed instead.
     pub(super) fn give_reply(&self, mut block: Vec<u8>) {
         block.clear();
         let mut free = self.reply.borrow_mut();

@@ -1,9 +1,11 @@
-//! What a connection has received and not yet handled.
+//! Buffer for the bytes that a connection has received and not yet handled.
 //!
-//! Flow       `space` -> the socket writes -> `received` -> `next_frame` until there is none -> `rest_before_wait`.
-//! Invariant  `head..tail` of the block are the bytes not handled. A block grows only as bytes really arrive, at most
-//!            by doubling, so a length that is only claimed costs nothing.
-//! Absent     a limit on the frames: the caller passes it, since it may differ before and after the handshake.
+//! The socket writes into `space`, and the caller reports the count with `received`. It then calls `next_frame` until
+//! no frame is left, and `release_idle_memory` before it waits. The caller passes the frame length limit, which may
+//! differ before and after the handshake.
+//!
+//! Invariant: `block[head..tail]` holds the unhandled bytes. The block grows only as bytes arrive, at most doubling
+//! each time, so a large length prefix alone allocates nothing.
 
 use std::rc::Rc;
 
@@ -11,24 +13,24 @@ use proto::frame::{self, FrameError, HEADER_LEN, Split};
 
 use super::pool::Pool;
 
-/// Part of a block up to which bytes that have to wait are moved out, so that the block can serve others.
+/// If the leftover bytes fill at most 1/N of a block, they are copied out so that the block can return to the pool.
 const STOW_FRACTION: usize = 8;
 
-/// The body of a frame, where it was received.
+/// The body of a frame, borrowed from the receive buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'b> {
-    /// The body and everything that was received behind it.
+    /// The body and all bytes received after it.
     with_rest: &'b [u8],
     len: usize,
 }
 
 impl<'b> Frame<'b> {
-    /// The body.
+    /// Returns the body.
     pub fn bytes(self) -> &'b [u8] {
         &self.with_rest[..self.len]
     }
 
-    /// The body and everything that was received behind it.
+    /// Returns the body and all bytes received after it.
     pub(crate) fn with_rest(self) -> &'b [u8] {
         self.with_rest
     }
@@ -38,29 +40,29 @@ impl<'b> Frame<'b> {
 #[derive(Debug)]
 pub struct ReceiveBuffer {
     pool: Rc<Pool>,
-    /// Empty, a pool's block, a grown block, or just the waiting bytes.
+    /// Either empty, a block from the pool, an enlarged block, or a copy of only the leftover bytes.
     block: Vec<u8>,
     head: usize,
     tail: usize,
 }
 
 impl ReceiveBuffer {
-    /// Without memory, until there is something to receive.
+    /// Creates an empty buffer. It takes memory on the first receive.
     pub fn new(pool: &Rc<Pool>) -> ReceiveBuffer {
         ReceiveBuffer { pool: Rc::clone(pool), block: Vec::new(), head: 0, tail: 0 }
     }
 
-    /// What is there and not yet handled.
+    /// Returns the unhandled bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.block[self.head..self.tail]
     }
 
-    /// The same, to be changed in place.
+    /// Returns the unhandled bytes for modification in place.
     pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.block[self.head..self.tail]
     }
 
-    /// Adds what was received elsewhere.
+    /// Appends bytes that were received elsewhere.
     pub(crate) fn append(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let space = self.space();
@@ -71,14 +73,14 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Moves everything into a buffer of its own.
+    /// Moves the contents into a new buffer and leaves this one empty.
     #[must_use]
     pub fn take_all(&mut self) -> ReceiveBuffer {
         let empty = ReceiveBuffer::new(&self.pool);
         std::mem::replace(self, empty)
     }
 
-    /// Moves what fits into `room`, and says how much that was.
+    /// Moves as many bytes as fit into `room` and returns their count.
     pub(crate) fn take(&mut self, room: &mut [u8]) -> usize {
         let count = room.len().min(self.bytes().len());
         room[..count].copy_from_slice(&self.bytes()[..count]);
@@ -90,7 +92,7 @@ impl ReceiveBuffer {
         &self.pool
     }
 
-    /// Bytes that what is there takes: of a frame that is cut, all that it will have when it is whole.
+    /// Returns the size of the buffered data. An incomplete first frame counts with its full declared length.
     pub fn claimed_bytes(&self) -> usize {
         let waiting = self.bytes();
         match frame::split(waiting, usize::MAX) {
@@ -100,19 +102,19 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Drops the first `count_bytes` unseen, after something that is not a frame, such as a command.
+    /// Discards the first `count_bytes`. Used for input that is not a frame, such as a four-letter command.
     ///
     /// # Panics
-    /// When fewer are there.
+    /// If fewer bytes are buffered.
     pub fn skip(&mut self, count_bytes: usize) {
         assert!(count_bytes <= self.bytes().len(), "skipping {count_bytes} bytes of {}", self.bytes().len());
         self.head += count_bytes;
     }
 
-    /// The body of the next whole frame, or `None` until more has been received.
+    /// Returns the body of the next complete frame, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// When the next length cannot be one. Nothing behind it can be understood any more.
+    /// If the next length prefix is invalid. The rest of the stream cannot be parsed after that.
     pub fn next_frame(&mut self, len_max_bytes: usize) -> Result<Option<Frame<'_>>, FrameError> {
         match frame::split(self.bytes(), len_max_bytes)? {
             Split::Partial { .. } => Ok(None),
@@ -125,7 +127,8 @@ impl ReceiveBuffer {
         }
     }
 
-    /// The bodies of the frames that [`next_frame`](ReceiveBuffer::next_frame) will give, as far as they are there.
+    /// Iterates over the bodies of the complete frames that [`next_frame`](ReceiveBuffer::next_frame) will return,
+    /// without consuming them.
     pub fn upcoming(&self, len_max_bytes: usize) -> impl Iterator<Item = &[u8]> {
         let mut rest = self.bytes();
         std::iter::from_fn(move || match frame::split(rest, len_max_bytes) {
@@ -138,7 +141,7 @@ impl ReceiveBuffer {
         })
     }
 
-    /// Where to receive into; never empty. Whatever is written there counts once `received` is told.
+    /// Returns the space to receive into, which is never empty. Call `received` to commit the bytes written there.
     pub fn space(&mut self) -> &mut [u8] {
         if self.block.len() < self.pool.receive_len_bytes() {
             let mut block = self.pool.take_receive();
@@ -155,14 +158,16 @@ impl ReceiveBuffer {
         &mut self.block[self.tail..]
     }
 
-    /// The block is full up to its end: moves the waiting bytes to the front, or grows when they fill it.
+    /// Makes room when the block is used up to its end: moves the unhandled bytes to the front, or grows the block if
+    /// they fill it.
     fn make_room(&mut self) {
         if self.head > 0 {
             self.block.copy_within(self.head.., 0);
             (self.head, self.tail) = (0, self.tail - self.head);
             return;
         }
-        // Not beyond the frame's end: what follows a large frame is received into a block of ordinary size again.
+        // Grow no further than the end of the frame, so that data after a large frame goes into a normal-size block
+        // again.
         let wanted = match frame::split(self.bytes(), usize::MAX) {
             Ok(Split::Partial { total_len }) => total_len,
             Ok(Split::Frame { .. }) | Err(_) => usize::MAX,
@@ -172,16 +177,16 @@ impl ReceiveBuffer {
         self.block.resize(grown, 0);
     }
 
-    /// `count_bytes` have been written to the front of `space`.
+    /// Records that `count_bytes` were written to the start of `space`.
     ///
     /// # Panics
-    /// When that is more than `space` holds.
+    /// If that is more than `space` holds.
     pub fn received(&mut self, count_bytes: usize) {
         assert!(count_bytes <= self.block.len() - self.tail, "received more than there was space for");
         self.tail += count_bytes;
     }
 
-    /// Nothing is there to receive: lets go of all memory but for the bytes of a cut frame.
+    /// Releases all memory except for the bytes of an incomplete frame. Called when the socket has nothing to read.
     pub(crate) fn rest_before_wait(&mut self) {
         let waiting = self.tail - self.head;
         let usual = self.pool.receive_len_bytes();
@@ -223,15 +228,15 @@ mod tests {
             for piece in stream.chunks(step) {
                 buffer.append(piece);
                 let upcoming: Vec<Vec<u8>> = buffer.upcoming(100_000).map(<[u8]>::to_vec).collect();
-                assert!(bodies[seen.len()..].starts_with(&upcoming), "cut every {step} bytes");
+                assert!(bodies[seen.len()..].starts_with(&upcoming), "split every {step} bytes");
                 let whole = seen.len() + upcoming.len();
                 while let Some(frame) = buffer.next_frame(100_000).unwrap() {
                     seen.push(frame.bytes().to_vec());
                 }
-                assert_eq!(seen.len(), whole, "what was seen coming has come");
+                assert_eq!(seen.len(), whole, "next_frame returns the frames that upcoming listed");
                 buffer.rest_before_wait();
             }
-            assert!(seen == bodies, "cut every {step} bytes");
+            assert!(seen == bodies, "split every {step} bytes");
             assert_eq!(buffer.block.capacity(), 0, "an idle buffer holds no memory");
         }
     }

@@ -1,9 +1,10 @@
-//! What is answered and not yet sent.
+//! Buffer for replies that are not yet sent.
 //!
-//! Flow       `frame` -> fields through its `Writer`, large values by reference -> `finish` patches the length;
-//!            the connection takes `slices` to the socket and tells `advance` how far it got.
-//! Invariant  everything small lies contiguous in one block; `shared` says where in between large values stand, each
-//!            kept alive by its reference count. An unfinished frame leaves nothing behind.
+//! `frame` starts a frame. Fields are added through its `Writer`, large values by reference, and `finish` fills in the
+//! length. The connection passes `slices` to the socket and reports its progress with `advance`.
+//!
+//! Invariant: all small data is contiguous in one block. `shared` holds the reference-counted large values and their
+//! positions within that data. An unfinished frame is removed completely.
 
 use std::{collections::VecDeque, fmt, io::IoSlice, rc::Rc};
 
@@ -14,35 +15,35 @@ use proto::record::ReplyHeader;
 
 use super::pool::{BLOCK_BYTES, Pool};
 
-/// A value from this size on is sent from where it lies, a smaller one is copied: a reference costs two more slices in
-/// the system call, and the kernel copies anyway. Measured over loopback, copied against shared, nanoseconds per reply
-/// when eight leave together: 2 KiB 394/524, 4 KiB 632/698, 8 KiB 1187/1184, 16 KiB 2578/2341.
+/// Values of at least this size are sent without copying. Smaller ones are copied, because a reference adds two slices
+/// to the system call and the kernel copies anyway. Measured over loopback with eight replies per send, in nanoseconds
+/// per reply (copied/shared): 2 KiB 394/524, 4 KiB 632/698, 8 KiB 1187/1184, 16 KiB 2578/2341.
 pub const SHARED_MIN_BYTES: usize = 8 * 1024;
 
-/// Sent bytes are cut off the block when at least this much, and half of the block, is behind.
+/// Sent bytes are removed from the block once they reach this size and make up half of the block.
 const COMPACT_MIN_BYTES: usize = BLOCK_BYTES;
 
 #[derive(Debug)]
 struct Shared {
-    /// Where in `small` it stands: behind this many of its bytes.
+    /// The offset in `small` at which the value is inserted.
     small_end: usize,
-    /// What of it is not yet sent.
+    /// The unsent part of the value.
     bytes: Bytes,
 }
 
-/// Frames on their way to one peer.
+/// Frames waiting to be sent to one peer.
 #[derive(Debug)]
 pub struct ReplyBuffer {
     pool: Rc<Pool>,
     small: Vec<u8>,
     small_sent: usize,
     shared: VecDeque<Shared>,
-    /// Sum over `shared`.
+    /// Total length of the values in `shared`.
     shared_bytes: usize,
 }
 
 impl ReplyBuffer {
-    /// Without memory, until there is something to send.
+    /// Creates an empty buffer. It takes memory when something is written.
     pub fn new(pool: &Rc<Pool>) -> ReplyBuffer {
         ReplyBuffer {
             pool: Rc::clone(pool),
@@ -53,32 +54,33 @@ impl ReplyBuffer {
         }
     }
 
-    /// Bytes not yet sent. The caller's measure of a slow reader.
+    /// Returns the number of unsent bytes. Callers use it to detect a slow reader.
     pub fn pending_bytes(&self) -> usize {
         self.small.len() - self.small_sent + self.shared_bytes
     }
 
-    /// Bytes of memory that it keeps: its own, and all that it refers to.
+    /// Returns the bytes of memory that the buffer keeps alive: its own block and all shared values.
     pub fn held_bytes(&self) -> usize {
         self.small.capacity() + self.shared_bytes
     }
 
-    /// Values that it refers to: where each ends, which tells it from others however much of it is sent, and its length.
+    /// Returns the end address and the length of each shared value. The end address identifies a value even when it is
+    /// partly sent.
     pub fn shared_values(&self) -> impl Iterator<Item = (usize, usize)> {
         self.shared.iter().map(|Shared { bytes, .. }| (bytes.as_ptr_range().end as usize, bytes.len()))
     }
 
-    /// Drops everything that is not sent.
+    /// Discards all unsent bytes.
     pub(crate) fn clear(&mut self) {
         *self = ReplyBuffer::new(&self.pool);
     }
 
-    /// Whether everything is sent.
+    /// Returns whether everything has been sent.
     pub fn is_empty(&self) -> bool {
         self.pending_bytes() == 0
     }
 
-    /// Begins a frame. It counts once it is finished; dropped before, it has never been.
+    /// Starts a frame. It is sent only if it is finished; dropping it earlier discards it.
     pub fn frame(&mut self) -> ReplyFrame<'_> {
         self.take_block();
         let start = self.small.len();
@@ -87,14 +89,14 @@ impl ReplyBuffer {
         ReplyFrame { buffer: self, start, shared_before, shared_bytes_before, is_finished: false }
     }
 
-    /// A reply without a record: an error, or a success that says no more.
+    /// Appends a reply that has only a header: an error, or a success without a record.
     pub fn reply_header(&mut self, header: ReplyHeader) {
         let mut frame = self.frame();
         header.encode(&mut frame.writer());
         frame.finish();
     }
 
-    /// A reply with its record.
+    /// Appends a reply with a record.
     pub fn reply<'r, R: Record<'r>>(&mut self, header: ReplyHeader, record: &R) {
         let mut frame = self.frame();
         header.encode(&mut frame.writer());
@@ -102,13 +104,13 @@ impl ReplyBuffer {
         frame.finish();
     }
 
-    /// Bytes without a frame: the answer to a four-letter command.
+    /// Appends unframed bytes, such as the output of a four-letter command.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.take_block();
         self.small.extend_from_slice(bytes);
     }
 
-    /// As [`raw`](ReplyBuffer::raw), for who writes them here in the first place.
+    /// Like [`raw`](ReplyBuffer::raw), but `write` appends directly to the buffer.
     pub(crate) fn append<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         self.take_block();
         let written = write(&mut self.small);
@@ -118,7 +120,7 @@ impl ReplyBuffer {
         written
     }
 
-    /// As [`raw`](ReplyBuffer::raw): copied when small, else referred to until they are sent.
+    /// Like [`raw`](ReplyBuffer::raw), but large values are held by reference until they are sent.
     pub fn raw_shared(&mut self, bytes: Bytes) {
         if bytes.len() < SHARED_MIN_BYTES {
             return self.raw(&bytes);
@@ -133,7 +135,8 @@ impl ReplyBuffer {
         }
     }
 
-    /// Fills `out` with what to send next, in order, up to `len_max_bytes` in total. Returns how many slices it used.
+    /// Fills `out` with the next bytes to send, in order, up to `len_max_bytes` in total. Returns the number of slices
+    /// used.
     pub fn slices<'b>(&'b self, out: &mut [IoSlice<'b>], mut len_max_bytes: usize) -> usize {
         let mut used = 0;
         let mut push = |bytes: &'b [u8]| {
@@ -158,10 +161,10 @@ impl ReplyBuffer {
         used
     }
 
-    /// The first `count_bytes` are sent.
+    /// Marks the first `count_bytes` as sent.
     ///
     /// # Panics
-    /// When fewer were pending.
+    /// If fewer bytes were pending.
     pub fn advance(&mut self, mut count_bytes: usize) {
         assert!(count_bytes <= self.pending_bytes(), "sent more than was pending");
         while let Some(front) = self.shared.front_mut() {
@@ -204,16 +207,16 @@ impl Drop for ReplyBuffer {
 #[must_use = "a frame that is not finished is not sent"]
 pub struct ReplyFrame<'b> {
     buffer: &'b mut ReplyBuffer,
-    /// Where in `small` its header stands.
+    /// The offset of the frame's header in `small`.
     start: usize,
-    /// How many of `shared` belong to earlier frames.
+    /// The number of entries in `shared` that belong to earlier frames.
     shared_before: usize,
-    /// And how many bytes those are.
+    /// The total length of those entries.
     shared_bytes_before: usize,
     is_finished: bool,
 }
 
-/// The reply is longer than a frame can say. It has been taken back; an error code can be sent in its place.
+/// The reply exceeds the maximum frame length. It was removed from the buffer, so an error code can be sent instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTooLarge;
 
@@ -226,18 +229,18 @@ impl fmt::Display for ReplyTooLarge {
 impl std::error::Error for ReplyTooLarge {}
 
 impl ReplyFrame<'_> {
-    /// Appends fields.
+    /// Returns a writer that appends fields.
     pub fn writer(&mut self) -> Writer<'_> {
         Writer::new(&mut self.buffer.small)
     }
 
-    /// Appends a jute buffer whose bytes are shared: copied when small, else referred to until they are sent.
+    /// Appends a jute buffer. A small value is copied; a large one is held by reference until it is sent.
     pub fn shared_buffer(&mut self, bytes: &Bytes) {
         self.writer().count(Some(bytes.len()));
         self.shared_raw(bytes);
     }
 
-    /// As `shared_buffer`, without the length in front: for fields that were encoded elsewhere.
+    /// Like `shared_buffer`, without the length prefix. For fields that are already encoded.
     pub fn shared_raw(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_MIN_BYTES {
             self.writer().raw(bytes);
@@ -246,16 +249,16 @@ impl ReplyFrame<'_> {
         self.buffer.raw_shared(bytes.clone());
     }
 
-    /// Length of the body so far. A caller that answers many questions in one frame stops when it gets out of hand.
+    /// Returns the length of the body so far. A caller that puts many results in one frame uses it to stop at a limit.
     pub fn body_len(&self) -> usize {
         let small = self.buffer.small.len() - self.start - HEADER_LEN;
         small + self.buffer.shared_bytes - self.shared_bytes_before
     }
 
-    /// Puts the length in front: from here on the frame is to be sent. Returns the length of its body.
+    /// Writes the length prefix and commits the frame for sending. Returns the length of its body.
     ///
     /// # Errors
-    /// When no frame can be that long, which a small multiRead of large values reaches.
+    /// If the body is too long for a frame. A small multiRead of large values can cause this.
     pub fn try_finish(mut self) -> Result<usize, ReplyTooLarge> {
         let body_len = self.body_len();
         let raw = i32::try_from(body_len).map_err(|_| ReplyTooLarge)?;
@@ -265,10 +268,10 @@ impl ReplyFrame<'_> {
         Ok(body_len)
     }
 
-    /// As `try_finish`, for a reply whose size is bounded by what it was made from.
+    /// Like `try_finish`, for a reply whose size is known to be bounded.
     ///
     /// # Panics
-    /// When it was not.
+    /// If the body is too long for a frame.
     pub fn finish(self) -> usize {
         self.try_finish().expect("a reply of bounded size is below 2 GiB")
     }
@@ -289,7 +292,7 @@ impl Drop for ReplyFrame<'_> {
 mod tests {
     use super::*;
 
-    /// Takes everything out in steps of at most `step` bytes.
+    /// Drains the buffer in steps of at most `step` bytes.
     fn drain(buffer: &mut ReplyBuffer, step: usize) -> Vec<u8> {
         let mut out = Vec::new();
         while !buffer.is_empty() {
@@ -326,7 +329,7 @@ mod tests {
                 expected.extend_from_slice(&piece);
                 buffer.raw_shared(Bytes::from(piece));
             }
-            assert_eq!((buffer.small.len(), buffer.shared.len()), (17, 3), "small pieces lie together");
+            assert_eq!((buffer.small.len(), buffer.shared.len()), (17, 3), "small pieces are stored contiguously");
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
         }
     }

@@ -1,10 +1,12 @@
-//! The handshake with which TLS begins on a connection.
+//! The TLS handshake of a connection.
 //!
-//! Flow       received -> a thread beside the executor judges and signs -> its answer is sent -> until both sides are content.
-//! Invariant  nobody on the executor waits for arithmetic, which takes up to a millisecond. Who knocks waits for those before him.
-//! Bound      [`HELD_MAX_BYTES`] for a connection. The time is the caller's to bound.
+//! Received bytes go to a helper thread, which verifies and signs. Its output is sent to the peer, and this repeats
+//! until the handshake is complete. A connection buffers at most [`HELD_MAX_BYTES`]. The caller must apply a timeout.
 //!
-//! Rejected: the executor's own thread for what blocks. It has files to rename for the log, and lives on the executor's CPU.
+//! Invariant: the executor never waits for cryptography, which takes up to a millisecond. Handshakes are processed in
+//! order of arrival.
+//!
+//! The executor's own blocking thread is not used, because it renames files for the log and runs on the executor's CPU.
 
 use std::io;
 
@@ -16,7 +18,7 @@ use crate::{
     tls::{HELD_MAX_BYTES, Opened, Session, record_len},
 };
 
-/// The handshakes of an executor. Their thread begins with the first.
+/// Runs an executor's TLS handshakes on a helper thread, which starts with the first handshake.
 #[derive(Debug)]
 pub struct Handshakes(ThreadPool);
 
@@ -26,26 +28,27 @@ impl Default for Handshakes {
     }
 }
 
-/// What it gives back.
+/// The result of one handshake step.
 struct Stage {
     session: Session,
-    /// What it has not understood yet.
+    /// Received bytes that have not been consumed yet.
     received: Vec<u8>,
     outgoing: Vec<u8>,
-    /// What follows the handshake and has come with it.
+    /// Application data that arrived together with the end of the handshake.
     plain: Vec<u8>,
     result: Result<Opened, rustls::Error>,
 }
 
 impl Handshakes {
-    /// Has everything sealed that is sent on `connection` from now on. Nothing else may use it meanwhile. `first` has what was
-    /// received so far.
+    /// Performs the handshake, after which `connection` uses TLS. No other task may use the connection meanwhile.
+    /// `first` holds the bytes received so far.
     ///
     /// # Errors
-    /// When the other side does not speak TLS, or one does not accept the other. It is told, and the connection is to be closed.
+    /// If the peer does not use TLS, or if either side rejects the other. The peer is sent an alert, and the caller
+    /// must close the connection.
     ///
     /// # Cancel safety
-    /// Cancelled, the connection is to be closed.
+    /// If cancelled, the caller must close the connection.
     pub async fn secure(
         &self,
         connection: &Connection,
@@ -75,7 +78,7 @@ impl Handshakes {
                 }
                 let len = received.len() + first.bytes().len();
                 if len > HELD_MAX_BYTES {
-                    return Err(io::Error::other("the handshake does not end"));
+                    return Err(io::Error::other("the TLS handshake exceeds the size limit"));
                 }
                 if !received.is_empty() || record_len(first.bytes()).is_some() {
                     break;

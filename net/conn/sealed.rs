@@ -1,8 +1,10 @@
-//! What stands between a connection and its socket once TLS is spoken.
+//! The TLS layer between a connection and its socket.
 //!
-//! Flow       socket -> `inbox` -> opened -> the caller's buffer;  the connection's outbox -> sealed -> `outbox` -> socket.
-//! Bound      one record or handshake message and what came with it on the way in, [`SEAL_MAX_BYTES`] on the way out.
-//!            Neither keeps memory while nothing is under way.
+//! Bytes from the socket go into `inbox` and are decrypted into the caller's buffer. Bytes from the connection's outbox
+//! are encrypted into `outbox` and sent from there.
+//!
+//! The input side buffers one record or handshake message, plus the bytes that arrived with it. The output side buffers
+//! [`ENCRYPT_MAX_BYTES`]. Neither holds memory while idle.
 
 use std::{
     cell::{RefCell, RefMut},
@@ -17,25 +19,27 @@ use crate::{
     tls::{Opened, Session},
 };
 
-/// Bytes that are sealed before the last ones have left.
+/// Maximum bytes encrypted at once. No more are encrypted until these have been sent.
 const SEAL_MAX_BYTES: usize = 64 * 1024;
 
-/// Opened at once, or the last record that goes beyond: then the caller's block need not grow for small requests.
+/// Decryption stops after the record that reaches this size, so that the caller's block need not grow for small
+/// requests.
 const OPEN_MAX_BYTES: usize = 8 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Sealed {
     session: RefCell<Session>,
-    /// Received and not opened.
+    /// Ciphertext that is received but not yet decrypted.
     pub(super) inbox: RefCell<ReceiveBuffer>,
-    /// Sealed and not sent.
+    /// Ciphertext that is not yet sent.
     outbox: RefCell<ReplyBuffer>,
-    /// Opened and not taken: what came with the handshake, or is more than somebody wanted.
+    /// Plaintext that the caller has not taken yet: it arrived with the handshake or exceeded the requested length.
     pub(super) rest: RefCell<ReceiveBuffer>,
 }
 
 impl Sealed {
-    /// After the handshake, with what was received behind it, sealed and `plain`.
+    /// Creates the layer after the handshake. `inbox` and `plain` hold the ciphertext and plaintext that followed the
+    /// handshake.
     pub(super) fn new(session: Session, inbox: ReceiveBuffer, plain: &[u8]) -> Sealed {
         let pool = inbox.pool();
         let (outbox, mut rest) = (ReplyBuffer::new(pool), ReceiveBuffer::new(pool));
@@ -48,7 +52,8 @@ impl Sealed {
         self.session.borrow().peer_certificates().map(<[_]>::to_vec)
     }
 
-    /// Adds what was received to `plain`: some bytes, or nothing until more is received (`None`), or the end (0).
+    /// Decrypts received bytes into `plain`. Returns their count, `None` if more input is needed, or 0 at the end of
+    /// the stream.
     pub(super) fn open(&self, plain: &mut ReceiveBuffer) -> io::Result<Option<usize>> {
         let (mut inbox, mut outbox) = (self.inbox.borrow_mut(), self.outbox.borrow_mut());
         let mut session = self.session.borrow_mut();
@@ -70,7 +75,7 @@ impl Sealed {
         Ok(Some(count))
     }
 
-    /// What is to be sent, with as much of `plain` as may be on its way.
+    /// Encrypts the next part of `plain` once the previous part has been sent. Returns the ciphertext to send.
     pub(super) fn seal(&self, mut plain: RefMut<'_, ReplyBuffer>) -> io::Result<RefMut<'_, ReplyBuffer>> {
         let mut outbox = self.outbox.borrow_mut();
         if outbox.is_empty() && !plain.is_empty() {
@@ -87,10 +92,10 @@ impl Sealed {
         Ok(outbox)
     }
 
-    /// Tells the peer that nothing follows.
+    /// Queues a `close_notify` alert for the peer.
     pub(super) fn end(&self) {
         let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
-        // With keys that are used up it learns of the end from the socket.
+        // This fails if the keys are exhausted. The peer then sees the socket close instead.
         let _ = self.outbox.borrow_mut().append(|outgoing| session.seal_end(inbox.bytes_mut(), outgoing));
     }
 

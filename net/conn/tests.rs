@@ -1,4 +1,4 @@
-//! Connections over loopback: the peer is a blocking socket on a thread, or a task of the same executor.
+//! Tests of connections over loopback. The peer is a blocking socket on a thread, or a task on the same executor.
 
 use std::{
     io::{Read, Write},
@@ -14,7 +14,7 @@ use proto::record::ReplyHeader;
 use super::*;
 use crate::listener::{ListenAddress, ListenOptions, Listener};
 
-/// Runs `server` with one accepted connection whose other end `client` has on a thread of its own.
+/// Runs `server` with one accepted connection, and `client` with the other end on its own thread.
 fn with_peer<C, R, S, F>(client: C, server: S) -> R
 where
     C: FnOnce(Peer) -> R + Send + 'static,
@@ -92,7 +92,7 @@ fn a_slow_reader_gets_everything_in_order() {
         for _ in 0..1000 {
             flushed = connection.try_flush().unwrap();
         }
-        assert_eq!(flushed, Flushed::Remainder, "more than any socket takes");
+        assert_eq!(flushed, Flushed::Remainder, "the data exceeds any socket buffer");
         let flushing = {
             let connection = Rc::clone(&connection);
             glommio::spawn_local(async move { connection.flush().await.unwrap() })
@@ -113,7 +113,7 @@ fn a_slow_reader_gets_everything_in_order() {
 
 #[test]
 fn close_wakes_the_reader_and_the_writer() {
-    // The peer never reads or writes; it ends when we do.
+    // The peer stays idle at first, then reads until the server closes.
     let client = |mut peer: Peer| {
         thread::sleep(Duration::from_millis(300));
         let mut sink = Vec::new();
@@ -134,7 +134,7 @@ fn close_wakes_the_reader_and_the_writer() {
         connection.close();
         assert_eq!(reader.await.unwrap(), 0);
         assert!(writer.await.is_err());
-        assert!(connection.try_flush().is_err(), "a closed connection takes nothing more");
+        assert!(connection.try_flush().is_err(), "sending on a closed connection fails");
     });
 }
 
@@ -169,7 +169,7 @@ fn a_flood_leaves_room_for_others() {
                 received
             })
         };
-        // Would never end if the reader kept the executor to itself.
+        // This sleep would never return if the reader monopolised the executor.
         glommio::timer::sleep(Duration::from_millis(100)).await;
         connection.close();
         assert!(reader.await > 1 << 20);
@@ -196,7 +196,7 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
 #[test]
 fn the_last_reply_survives_bytes_that_nobody_read() {
     let client = |mut peer: Peer| {
-        // More than one receive takes in, so that plain closing would reset the connection.
+        // Send more than one receive reads, so that a plain close would reset the connection.
         peer.write_all(&vec![0; 200_000]).unwrap();
         thread::sleep(Duration::from_millis(50));
         let mut answer = Vec::new();
@@ -227,7 +227,8 @@ fn finish_does_not_wait_for_a_peer_that_stays() {
 
 #[test]
 fn a_connection_is_small() {
-    // With glommio's poll (about 400 bytes) and the task, this decides what ten thousand idle clients cost.
+    // Together with glommio's poll (about 400 bytes) and the task, these sizes determine the cost of ten thousand idle
+    // clients.
     assert!(size_of::<Connection>() <= 512, "{}", size_of::<Connection>());
     assert!(size_of::<ReceiveBuffer>() <= 64, "{}", size_of::<ReceiveBuffer>());
 }

@@ -1,4 +1,4 @@
-//! Listening on loopback.
+//! Tests of listening on loopback.
 
 use std::{net::TcpStream as Peer, process::Command, thread};
 
@@ -61,7 +61,8 @@ fn a_name_s_addresses_are_all_listened_on_but_those_that_the_host_lacks() {
     });
 }
 
-/// Set in the process that runs out of descriptors, since the limit would hit the other tests of ours too.
+/// Set in the child process that exhausts its file descriptors. Lowering the limit in this process would affect other
+/// tests.
 const CHILD_MARK: &str = "RINGKEEPER_TEST_EXHAUSTED";
 
 #[test]

@@ -1,17 +1,18 @@
-//! The election port: how a server introduces itself, and notifications.
+//! Wire format of the election port: the initial message and notifications.
 //!
-//! Flow       received bytes -> `split_initial` once, then `split_notification` -> a record of wire integers;
-//!            `encode_*` -> bytes to send.
-//! Invariant  what is too short, too long or cut is refused by the rules that Java applies, length by length.
-//! Absent     what the numbers mean (the server's codec and zab), SASL and TLS, which come before the notifications.
+//! Call `split_initial` once on the received bytes, then `split_notification` repeatedly. The `encode_*` functions
+//! produce the bytes to send. Fields are raw wire integers, which the server's codec and zab interpret. SASL and TLS,
+//! which precede the notifications, are handled elsewhere.
+//!
+//! Invariant: short, long and truncated messages are accepted or rejected exactly as in Java, for every length.
 //!
 //! ```text
 //! initial       version i64 (-65536 or -65535), sid i64, length i32 (1..=2048), "host:port|host:port.."
-//!               or, as servers before 3.5 do: sid i64, which is not negative, and nothing else
+//!               or, from servers before 3.5: only a non-negative sid i64
 //! notification  length i32 (1..=524288), then
 //!               state i32, leader i64, zxid i64, round i64, epoch i64, version i32, length i32, configuration
-//! ours          behind the configuration: magic 0x52474B50, capabilities i32, with the bit 2 an ensemble's id i64.
-//!               Java reads no further than the configuration.
+//! extension     after the configuration: magic 0x52474B50, capabilities i32, and ensemble id i64 if flag 2 is set.
+//!               Java does not read past the configuration.
 //! ```
 
 use std::borrow::Cow;
@@ -21,94 +22,94 @@ use crate::error::DecodeError;
 use crate::frame::{self, FrameError, Split};
 use crate::jute::{Reader, Writer};
 
-/// The longest notification, bytes without the length before it.
+/// Maximum length of a notification in bytes, excluding the length prefix.
 pub const NOTIFICATION_LEN_MAX: usize = 512 * 1024;
-/// The longest list of addresses in an initial message, bytes.
+/// Maximum length of the address list in an initial message, in bytes.
 pub const ADDRESSES_LEN_MAX: usize = 2048;
 
-/// What the first long is when one address follows.
+/// Protocol version of an initial message with one address.
 const VERSION_ONE: i64 = -65536;
-/// What it is when several may follow.
+/// Protocol version of an initial message that may have several addresses.
 const VERSION_MANY: i64 = -65535;
 /// Bytes of an initial message before its addresses: version, sid, length.
 const INITIAL_HEADER_LEN: usize = 20;
-/// Notifications without anything behind the round.
+/// Length of a notification that ends after the round.
 const LEN_WITHOUT_EPOCH: usize = 28;
-/// Notifications whose last 4 bytes Java passes over.
+/// Length of a notification whose last 4 bytes Java ignores.
 const LEN_WITHOUT_VERSION: usize = 40;
-/// From this message version on there is a configuration.
+/// The first message version that includes a configuration.
 const VERSION_WITH_CONFIG: i32 = 2;
-/// Before the capabilities of a server of ours.
+/// Precedes the capabilities of a Ringkeeper server.
 const MAGIC: i32 = 0x5247_4B50;
 
-/// The capability bit of a server that names the ensemble whose data it has: the id follows.
+/// Capability flag: the id of the ensemble whose data the server holds follows.
 pub const NAMES_ENSEMBLE: i32 = 2;
 
 /// An address in an initial message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectionAddress {
-    /// Name or number; an IPv6 number without brackets.
+    /// Host name or IP address. An IPv6 address has no brackets.
     pub host: Box<str>,
     /// The election port.
     pub port: u16,
 }
 
-/// How a server introduces itself on a connection that it has made.
+/// The message with which a server identifies itself on a connection that it opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMessage {
-    /// Its number. Negative from nobody; `i64::MAX` from an observer without a number.
+    /// The server id. Valid ids are not negative; an observer without an id sends `i64::MAX`.
     pub sid: i64,
-    /// Where it listens for elections. Empty from servers before 3.5.
+    /// The server's election addresses. Servers before 3.5 send none.
     pub addresses: Vec<ElectionAddress>,
 }
 
-/// Why a connection is closed without an answer.
+/// Why an initial message was rejected. The connection is closed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InitialError {
-    /// A version that nobody has.
+    /// The protocol version is unknown.
     Version(i64),
-    /// A length that no list of addresses has.
+    /// The length of the address list is out of range.
     AddressesLen(i32),
-    /// Something that is no `host:port`.
+    /// An address is not of the form `host:port`.
     Address,
 }
 
 impl fmt::Display for InitialError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            InitialError::Version(raw) => write!(f, "protocol version {raw} of an initial message is unknown"),
+            InitialError::Version(raw) => write!(f, "unknown protocol version {raw} in the initial message"),
             InitialError::AddressesLen(raw) => {
-                write!(f, "{raw} bytes of addresses are not within 1..={ADDRESSES_LEN_MAX}")
+                write!(f, "address list length {raw} is not within 1..={ADDRESSES_LEN_MAX}")
             }
-            InitialError::Address => write!(f, "an address of an initial message is not host:port"),
+            InitialError::Address => write!(f, "an address in the initial message is not of the form host:port"),
         }
     }
 }
 
 impl std::error::Error for InitialError {}
 
-/// What stands at the start of a connection.
+/// The result of parsing the start of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Initial {
-    /// All of it.
+    /// The initial message is complete.
     Whole {
-        /// What it says.
+        /// The decoded message.
         message: InitialMessage,
-        /// How many bytes it took; notifications follow.
+        /// Its length in bytes. Notifications follow it.
         len: usize,
     },
-    /// Not yet. There is more to see when `total_len` bytes are there.
+    /// The message is incomplete. Retry when `total_len` bytes are available.
     Partial {
         /// Bytes needed, from the start.
         total_len: usize,
     },
 }
 
-/// Looks for an initial message at the start of `received`.
+/// Parses an initial message at the start of `received`.
 ///
 /// # Errors
-/// When none can begin like this.
+/// If the bytes cannot be the start of a valid initial message.
 pub fn split_initial(received: &[u8]) -> Result<Initial, InitialError> {
     let mut reader = Reader::new(received);
     let Ok(first) = reader.i64() else { return Ok(Initial::Partial { total_len: 8 }) };
@@ -130,7 +131,7 @@ pub fn split_initial(received: &[u8]) -> Result<Initial, InitialError> {
     Ok(Initial::Whole { message: InitialMessage { sid, addresses }, len })
 }
 
-/// `host:port`, or `[host]:port` where the host has colons.
+/// Parses `host:port`, or `[host]:port` if the host contains colons.
 fn address(text: &str) -> Option<ElectionAddress> {
     let (host, port) = match text.strip_prefix('[') {
         Some(inner) => inner.split_once("]:")?,
@@ -141,11 +142,11 @@ fn address(text: &str) -> Option<ElectionAddress> {
     (!host.is_empty()).then(|| ElectionAddress { host: host.into(), port })
 }
 
-/// Appends an initial message; `has_many` says that multi-address is on, so that there may be several addresses. The whole
-/// of it must leave in one piece, since Java reads once.
+/// Appends an initial message. `has_many` means that multi-address is enabled, so there may be several addresses. The
+/// message must be sent in one piece, because Java reads only once.
 ///
 /// # Panics
-/// When there is no address, or more than fit; the configuration is checked for that.
+/// If there is no address or the addresses are too long. Configuration checks rule that out.
 pub fn encode_initial(message: &InitialMessage, has_many: bool, out: &mut Vec<u8>) {
     let mut text = String::new();
     for (at, ElectionAddress { host, port }) in message.addresses.iter().enumerate() {
@@ -160,33 +161,34 @@ pub fn encode_initial(message: &InitialMessage, has_many: bool, out: &mut Vec<u8
     writer.string(Some(&text));
 }
 
-/// A server's state and vote, as integers of the wire.
+/// A server's state and vote, as raw wire integers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification<'a> {
     /// 0 to 3: looking, following, leading, observing. Java drops other values of voters.
     pub state: i32,
-    /// The sid that is voted for; `i64::MIN` from servers without a vote.
+    /// The sid of the proposed leader, or `i64::MIN` from servers that do not vote.
     pub leader: i64,
-    /// The end of its history.
+    /// The last zxid of the proposed leader.
     pub zxid: i64,
     /// The round of the election (electionEpoch).
     pub round: i64,
-    /// Its epoch (peerEpoch).
+    /// The epoch of the proposed leader (peerEpoch).
     pub epoch: i64,
-    /// Version of the message: 2 today, 0 where none is sent.
+    /// The message version: currently 2, or 0 if the message has none.
     pub version: i32,
     /// The sender's committed configuration. Encoded only from version 2 on.
     pub config: Option<Cow<'a, str>>,
-    /// What a server of ours can do besides; `None` from Java. Encoded only together with a configuration.
+    /// The extensions that a Ringkeeper server supports, or `None` from Java. Encoded only together with a
+    /// configuration.
     pub capabilities: Option<i32>,
-    /// The ensemble whose data it has. Encoded only together with its bit in the capabilities.
+    /// The id of the ensemble whose data the sender holds. Encoded only if its capability flag is set.
     pub ensemble: Option<i64>,
 }
 
-/// Looks for a notification at the start of `received`.
+/// Finds a notification frame at the start of `received`.
 ///
 /// # Errors
-/// When the length is none that a notification has, for which the connection is closed.
+/// If the length is invalid for a notification. The connection must then be closed.
 pub fn split_notification(received: &[u8]) -> Result<Split, FrameError> {
     match frame::split(received, NOTIFICATION_LEN_MAX)? {
         Split::Frame { body_len: 0 } => Err(FrameError { raw: 0, len_max_bytes: NOTIFICATION_LEN_MAX }),
@@ -194,14 +196,14 @@ pub fn split_notification(received: &[u8]) -> Result<Split, FrameError> {
     }
 }
 
-/// Reads a notification, without the length before it.
+/// Decodes the body of a notification, without its length prefix.
 ///
 /// # Errors
-/// When Java would drop it; the connection stays.
+/// If Java would drop the notification. The connection stays open.
 pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError> {
     let mut reader = Reader::new(body);
     let (state, leader, zxid, round) = (reader.i32()?, reader.i64()?, reader.i64()?, reader.i64()?);
-    // The oldest servers mean the epoch of the zxid.
+    // The oldest servers send no epoch, so take it from the zxid.
     let epoch = if body.len() == LEN_WITHOUT_EPOCH { zxid >> 32 } else { reader.i64()? };
     let has_version = !matches!(body.len(), LEN_WITHOUT_EPOCH | LEN_WITHOUT_VERSION);
     let version = if has_version { reader.i32()? } else { 0 };
@@ -217,17 +219,18 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     Ok(Notification { state, leader, zxid, round, epoch, version, config, capabilities, ensemble })
 }
 
-/// What follows the configuration when the sender is one of us. Anything else there is ignored, as Java does.
+/// Reads the capabilities that a Ringkeeper server sends after the configuration. Other trailing bytes are ignored, as
+/// in Java.
 fn trailer(reader: &mut Reader<'_>) -> Option<i32> {
     let is_ours = reader.i32().ok()? == MAGIC;
     reader.i32().ok().filter(|_| is_ours)
 }
 
-/// Appends a notification with the length before it. One without a configuration is encoded as of version 2 with an empty
-/// one, unless its version is older.
+/// Appends a notification with its length prefix. From version 2 on, a missing configuration is encoded as an empty
+/// one.
 ///
 /// # Panics
-/// Above `NOTIFICATION_LEN_MAX`; configurations are shorter.
+/// If the result exceeds `NOTIFICATION_LEN_MAX`. Configurations are shorter than that.
 pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     let at = writer.position();
@@ -248,7 +251,7 @@ pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
             }
         }
     } else {
-        // One of 40 bytes would lose its version.
+        // Pad, because the receiver ignores the version of a 40-byte notification.
         writer.i32(0);
     }
     let len = writer.position() - at - frame::HEADER_LEN;
@@ -256,10 +259,11 @@ pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
     writer.patch_i32(at, len as i32);
 }
 
-/// Reads `bytes` as a connection's, first the initial message and then notifications, and as a single notification.
+/// Fuzz target: parses `bytes` as a single notification, and as a stream of an initial message followed by
+/// notifications.
 ///
 /// # Panics
-/// When what was read is not read again from its own encoding, which is a bug.
+/// If a decoded value does not survive a round trip, which is a bug.
 pub fn fuzz_election(bytes: &[u8]) {
     fuzz_body(bytes);
     let Ok(Initial::Whole { message, len }) = split_initial(bytes) else { return };
@@ -277,7 +281,7 @@ pub fn fuzz_election(bytes: &[u8]) {
 }
 
 fn fuzz_body(body: &[u8]) {
-    // Text that is not UTF-8 becomes longer, so only what is far from the limit is sure to be encoded.
+    // Invalid UTF-8 grows when it is replaced, so only re-encode bodies that are well below the limit.
     let Some(notification) = decode_notification(body).ok().filter(|_| body.len() < NOTIFICATION_LEN_MAX / 4) else {
         return;
     };
@@ -291,8 +295,8 @@ fn fuzz_body(body: &[u8]) {
 mod tests {
     use super::*;
 
-    /// One line of hex each, taken from the wire of an ensemble of ZooKeeper 3.8.0 with servers 1 to 6, of which 5 observes.
-    /// 1, 5 and 6 were played by a script. The election ports are 32031 to 32036.
+    /// Loads one line of hex captured from a ZooKeeper 3.8.0 ensemble with servers 1 to 6, where 5 is an observer.
+    /// Servers 1, 5 and 6 were simulated by a script. The election ports are 32031 to 32036.
     macro_rules! captured {
         ($file:literal) => {
             bytes(include_str!(concat!("testdata/", $file, ".hex")))
@@ -324,7 +328,7 @@ mod tests {
         out
     }
 
-    /// The six servers' list, as all of them sent it.
+    /// The configuration that all six servers sent.
     fn config_of_six() -> String {
         let line = |sid| {
             let role = if sid == 5 { "observer" } else { "participant" };
@@ -348,7 +352,7 @@ mod tests {
         }
     }
 
-    /// Its first `len` bytes without the length, or with zeros behind.
+    /// Encodes the body of a notification, truncated or zero-padded to `len` bytes.
     fn resized(notification: &Notification<'_>, len: usize) -> Vec<u8> {
         let mut body = encoded(notification).split_off(frame::HEADER_LEN);
         body.resize(len, 0);
@@ -357,7 +361,7 @@ mod tests {
 
     #[test]
     fn captured_introductions_are_read_and_written_again() {
-        // Servers 5 (one address, and two) and 2, which dials back server 1 after a knock.
+        // Server 5 (with one address and with two), and server 2 dialling back after server 1 connected to it.
         let five = initial(5, &[at("127.0.0.1", 32035)]);
         let five_twice = initial(5, &[at("127.0.0.1", 32035), at("127.0.0.2", 32035)]);
         let two = initial(2, &[at("127.0.0.1", 32032)]);
@@ -370,7 +374,9 @@ mod tests {
             let len = bytes.len();
             assert_eq!(split_initial(&[&bytes[..], b"more"].concat()), Ok(Initial::Whole { message, len }));
             for cut in 0..len {
-                let Ok(Initial::Partial { total_len }) = split_initial(&bytes[..cut]) else { panic!("cut at {cut}") };
+                let Ok(Initial::Partial { total_len }) = split_initial(&bytes[..cut]) else {
+                    panic!("truncated at {cut}")
+                };
                 assert!(cut < total_len && total_len <= len);
             }
         }
@@ -378,7 +384,7 @@ mod tests {
 
     #[test]
     fn captured_notifications_are_read_and_written_again() {
-        // An observer looks; a follower and the leader, server 4, answer it.
+        // An observer is looking for a leader. A follower and the leader (server 4) respond.
         let min = i64::MIN;
         let looking = Notification {
             state: 0,
@@ -426,7 +432,7 @@ mod tests {
         };
         assert_eq!(split_initial(&(-1i64).to_be_bytes()), Err(InitialError::Version(-1)));
         for len in [i32::MIN, -1, 0, 2049, i32::MAX] {
-            assert_eq!(with(len, b""), Err(InitialError::AddressesLen(len)), "seen before the text has come");
+            assert_eq!(with(len, b""), Err(InitialError::AddressesLen(len)), "rejected before the addresses arrive");
         }
         for text in ["a", "a:", ":1", "a:x", "a:1:2", "a:65536", "a:+1", "[::1]", "[::1:1", "a:1|", "\u{0}"] {
             assert_eq!(with(text.len() as i32, text.as_bytes()), Err(InitialError::Address), "{text}");
@@ -445,18 +451,18 @@ mod tests {
             assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
         }
         let bare = Notification { version: 0, config: None, ..new.clone() };
-        assert_eq!(decode_notification(&resized(&new, 28)).unwrap(), bare, "the epoch is the zxid's");
+        assert_eq!(decode_notification(&resized(&new, 28)).unwrap(), bare, "the epoch comes from the zxid");
         for len in 29..40 {
             assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
         }
-        assert_eq!(decode_notification(&resized(&new, 40)).unwrap(), bare, "the version is passed over");
+        assert_eq!(decode_notification(&resized(&new, 40)).unwrap(), bare, "the version is ignored");
         for len in 41..44 {
             assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
             assert_eq!(decode_notification(&resized(&old, len)).unwrap(), old, "{len}");
         }
         let empty = Notification { config: Some("".into()), ..new.clone() };
         assert_eq!(decode_notification(&resized(&empty, 44)).unwrap(), empty);
-        assert!(decode_notification(&resized(&new, 44)).is_err(), "the configuration is cut");
+        assert!(decode_notification(&resized(&new, 44)).is_err(), "the configuration is truncated");
         assert_eq!(decode_notification(&resized(&old, 99)).unwrap(), old);
         assert_eq!(decode_notification(&resized(&new, 99)).unwrap(), new, "what follows is ignored");
     }
@@ -485,7 +491,7 @@ mod tests {
         assert_eq!(decode_notification(&bytes[4..]).unwrap(), ours);
         assert_eq!(bytes.len(), encoded(&notification()).len() + 8);
         let cut = decode_notification(&bytes[4..bytes.len() - 1]).unwrap();
-        assert_eq!(cut, notification(), "half of it says nothing");
+        assert_eq!(cut, notification(), "a partial trailer is ignored");
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! Why bytes from a peer are not what they claim to be.
+//! Errors from decoding a peer's bytes.
 
 use std::fmt;
 
-/// A record that cannot be decoded. To a client all of these are MARSHALLINGERROR; the variants are for the log.
+/// A record cannot be decoded. Clients get MARSHALLINGERROR for every variant; the details are for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The record goes on where the bytes end.
+    /// The record is truncated.
     Short {
         /// How many bytes the next field needs.
         needed_bytes: usize,
@@ -19,7 +19,7 @@ pub enum DecodeError {
     Null,
     /// A sub-operation, mode or tag that this record does not allow.
     Tag(i32),
-    /// A create inside a multi has no ACL list. Apart from the others because such a multi consumes no zxid.
+    /// A create inside a multi has a null ACL list. This is a separate variant because such a multi consumes no zxid.
     NullAcl,
 }
 
@@ -27,7 +27,7 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DecodeError::Short { needed_bytes, left_bytes } => {
-                write!(f, "record is cut: the next field needs {needed_bytes} bytes, {left_bytes} are left")
+                write!(f, "truncated record: the next field needs {needed_bytes} bytes, but only {left_bytes} are left")
             }
             DecodeError::Length(raw) => write!(f, "negative length {raw}"),
             DecodeError::Null => write!(f, "null where a value is required"),

@@ -1,22 +1,22 @@
-//! Frames: a 4-byte length, which does not count itself, and that many bytes.
+//! Frames: a 4-byte length followed by that many bytes.
 //!
-//! Before the handshake the same 4 bytes may instead be a command such as `ruok`. As lengths those are all far above
-//! any limit, so nothing is ambiguous; after the handshake they are only ever lengths.
+//! Before the handshake, the first 4 bytes may instead be a four-letter command such as `ruok`. Read as a length, every
+//! command is far above any limit, so there is no ambiguity. After the handshake the 4 bytes are always a length.
 
 use std::fmt;
 
-/// Bytes of the length in front of every frame.
+/// Size of the length prefix in bytes.
 pub const HEADER_LEN: usize = 4;
 
-/// The largest frame ZooKeeper accepts unless `jute.maxbuffer` says otherwise. Its own length is the last allowed one.
+/// The largest frame length (inclusive) that ZooKeeper accepts, unless `jute.maxbuffer` overrides it.
 pub const LEN_MAX_DEFAULT: usize = 0xf_ffff;
 
-/// A length that no frame can have. The connection has lost its framing and is closed without a reply.
+/// An invalid frame length. The connection has lost its framing and is closed without a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameError {
-    /// What stood where a length should.
+    /// The length that was received.
     pub raw: i32,
-    /// The limit it broke, unless it is negative.
+    /// The maximum allowed length.
     pub len_max_bytes: usize,
 }
 
@@ -28,15 +28,16 @@ impl fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// What stands at the start of received bytes.
+/// The result of looking for a frame at the start of the received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Split {
-    /// A whole frame: its body is `received[HEADER_LEN..HEADER_LEN + body_len]`.
+    /// A complete frame. Its body is `received[HEADER_LEN..HEADER_LEN + body_len]`.
     Frame {
         /// Length of the body in bytes.
         body_len: usize,
     },
-    /// Not yet a whole frame. It is one when `total_len` bytes are there; `HEADER_LEN` while even the length is cut.
+    /// An incomplete frame that needs `total_len` bytes. This is `HEADER_LEN` while the length prefix itself is
+    /// incomplete.
     Partial {
         /// Bytes needed, header included.
         total_len: usize,
@@ -60,17 +61,17 @@ pub fn split(received: &[u8], len_max_bytes: usize) -> Result<Split, FrameError>
     }
 }
 
-/// The four letters at the start of a connection, if they can be a command: all of them lower-case ASCII letters or
-/// digits. Which of those are commands is the server's knowledge.
+/// Returns the first four bytes if they could be a four-letter command, that is, if they are all lower-case ASCII
+/// letters or digits. The server decides which commands exist.
 pub fn command_word(received: &[u8]) -> Option<[u8; 4]> {
     let word = *received.first_chunk::<4>()?;
     word.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit()).then_some(word)
 }
 
-/// Walks `bytes` frame by frame, as a connection would.
+/// Fuzz target: splits `bytes` into frames, as a connection would.
 ///
 /// # Panics
-/// When a frame reaches beyond the bytes, which is a bug.
+/// If a frame extends beyond the input, which is a bug.
 pub fn fuzz_frame(bytes: &[u8]) {
     let _ = command_word(bytes);
     let mut rest = bytes;

@@ -1,23 +1,26 @@
 //! Jute, ZooKeeper's encoding: big-endian integers, length-prefixed bytes, counted vectors, no tags.
 //!
-//! Flow       bytes -> `Reader` -> a `Record`;  a `Record` -> `Writer` -> the end of a `Vec<u8>`.
-//! Invariant  a length or count is a claim: nothing is reserved for it beyond what the remaining bytes can hold.
-//!            Both directions of a type stand in one `impl`, so they cannot drift apart.
-//! Absent     float and double, which no ZooKeeper record uses, and the limit per string: the frame's limit is smaller.
+//! A `Record` is decoded from a `Reader` and encoded through a `Writer`, which appends to a `Vec<u8>`. Both directions
+//! of a type are in one `impl`, so they cannot drift apart.
+//!
+//! Invariant: lengths and counts are untrusted. No more memory is reserved than the remaining bytes can fill.
+//!
+//! Float and double are not supported, because no ZooKeeper record uses them. There is no per-string limit, because the
+//! frame limit is smaller.
 
 use std::borrow::Cow;
 
 use crate::error::DecodeError;
 
-/// A type that jute can carry. `'a` is the lifetime of the bytes it was decoded from, which it may borrow.
+/// A type with a jute encoding. A decoded value may borrow from the input for `'a`.
 pub trait Record<'a>: Sized {
-    /// The fewest bytes a value takes; bounds what a vector's count may reserve.
+    /// The minimum encoded length in bytes. It limits how much is reserved for a vector's count.
     const LEN_MIN: usize;
 
-    /// Takes one value off the front.
+    /// Decodes one value from `reader`.
     ///
     /// # Errors
-    /// When the bytes are no such value. How much has been consumed is then unspecified.
+    /// If the bytes are not a valid value. The reader's position is then unspecified.
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError>;
 
     /// Appends the value.
@@ -32,14 +35,14 @@ pub fn decode<'a, T: Record<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     T::decode(&mut Reader::new(bytes))
 }
 
-/// The record as bytes of their own. For tests and clients; a server appends to a buffer it has.
+/// Encodes the record into a new vector. For tests and clients; the server appends to an existing buffer.
 pub fn encode<'a, T: Record<'a>>(record: &T) -> Vec<u8> {
     let mut out = Vec::new();
     record.encode(&mut Writer::new(&mut out));
     out
 }
 
-/// Takes values off the front of a slice.
+/// Decodes values from the front of a slice.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -51,15 +54,15 @@ impl<'a> Reader<'a> {
         Reader { rest: bytes }
     }
 
-    /// What has not been read.
+    /// Returns the unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// Takes the next `count_bytes` as they are.
+    /// Reads the next `count_bytes` as raw bytes.
     ///
     /// # Errors
-    /// `Short` when fewer are left.
+    /// `Short` if fewer are left.
     pub fn take(&mut self, count_bytes: usize) -> Result<&'a [u8], DecodeError> {
         match self.rest.split_at_checked(count_bytes) {
             Some((taken, rest)) => {
@@ -80,7 +83,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A `byte`.
+    /// Reads a `byte`.
     ///
     /// # Errors
     /// `Short`.
@@ -88,7 +91,7 @@ impl<'a> Reader<'a> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    /// An `int`.
+    /// Reads an `int`.
     ///
     /// # Errors
     /// `Short`.
@@ -96,7 +99,7 @@ impl<'a> Reader<'a> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// A `long`.
+    /// Reads a `long`.
     ///
     /// # Errors
     /// `Short`.
@@ -104,7 +107,7 @@ impl<'a> Reader<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// A `boolean`: any byte but 0 is true.
+    /// Reads a `boolean`. Any nonzero byte is true.
     ///
     /// # Errors
     /// `Short`.
@@ -112,10 +115,10 @@ impl<'a> Reader<'a> {
         self.u8().map(|byte| byte != 0)
     }
 
-    /// The length of a buffer or string: `None` for null, which is -1.
+    /// Reads the length of a buffer or string. Returns `None` for null (-1).
     ///
     /// # Errors
-    /// `Short`, or `Length` below -1.
+    /// `Short`, or `Length` if the value is below -1.
     pub fn count(&mut self) -> Result<Option<usize>, DecodeError> {
         match self.i32()? {
             -1 => Ok(None),
@@ -123,7 +126,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A `buffer`, `None` when null.
+    /// Reads a `buffer`. Returns `None` for null.
     ///
     /// # Errors
     /// `Short` or `Length`.
@@ -134,7 +137,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A `ustring`, `None` when null. Bytes that are not UTF-8 become U+FFFD, as in ZooKeeper; only then it allocates.
+    /// Reads a `ustring`. Returns `None` for null. Invalid UTF-8 becomes U+FFFD, as in ZooKeeper; only that case
+    /// allocates.
     ///
     /// # Errors
     /// `Short` or `Length`.
@@ -144,8 +148,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The text of bytes that are not all UTF-8, as Java reads it: U+FFFD for what Rust too takes for one broken character,
-/// but only one for a surrogate, which Rust takes for three.
+/// Decodes invalid UTF-8 as Java does. Each invalid sequence becomes U+FFFD, as in Rust, except that an encoded
+/// surrogate yields one replacement character instead of three.
 fn replaced(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let mut rest = bytes;
@@ -178,59 +182,59 @@ impl<'o> Writer<'o> {
         Writer { out }
     }
 
-    /// How long the vector is by now; a place for `patch_i32`.
+    /// Returns the current length of the vector, for use with `patch_i32`.
     pub fn position(&self) -> usize {
         self.out.len()
     }
 
-    /// Bytes as they are, without a length.
+    /// Writes raw bytes without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
-    /// A `byte`.
+    /// Writes a `byte`.
     pub fn u8(&mut self, value: u8) {
         self.out.push(value);
     }
 
-    /// An `int`.
+    /// Writes an `int`.
     pub fn i32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A `long`.
+    /// Writes a `long`.
     pub fn i64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A `boolean`.
+    /// Writes a `boolean`.
     pub fn bool(&mut self, value: bool) {
         self.u8(value.into());
     }
 
-    /// A length or count, -1 for null.
+    /// Writes a length or count, or -1 for null.
     ///
     /// # Panics
-    /// Above `i32::MAX`: nothing that came in through a frame or fits in a reply is that large.
+    /// If `count` exceeds `i32::MAX`. Nothing that arrived in a frame or fits in a reply is that large.
     pub fn count(&mut self, count: Option<usize>) {
         self.i32(count.map_or(-1, |count| i32::try_from(count).expect("a length on the wire is below 2 GiB")));
     }
 
-    /// A `buffer`.
+    /// Writes a `buffer`.
     pub fn buffer(&mut self, bytes: Option<&[u8]>) {
         self.count(bytes.map(<[u8]>::len));
         self.raw(bytes.unwrap_or_default());
     }
 
-    /// A `ustring`.
+    /// Writes a `ustring`.
     pub fn string(&mut self, text: Option<&str>) {
         self.buffer(text.map(str::as_bytes));
     }
 
-    /// Overwrites the `int` at `position`, for a count that is known only afterwards.
+    /// Overwrites the `int` at `position`, for a count that is known only later.
     ///
     /// # Panics
-    /// When no whole int stands there.
+    /// If fewer than 4 bytes follow `position`.
     pub fn patch_i32(&mut self, position: usize, value: i32) {
         self.out[position..position + 4].copy_from_slice(&value.to_be_bytes());
     }
@@ -299,7 +303,8 @@ impl<'a> Record<'a> for Cow<'a, str> {
     }
 }
 
-/// A `vector` that may be null. A count below -1 is an empty vector: ZooKeeper's loop over the items just does not start.
+/// A `vector` that may be null. A count below -1 gives an empty vector, because ZooKeeper's loop over the items never
+/// runs.
 impl<'a, T: Record<'a>> Record<'a> for Option<Vec<T>> {
     const LEN_MIN: usize = 4;
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
@@ -307,7 +312,7 @@ impl<'a, T: Record<'a>> Record<'a> for Option<Vec<T>> {
             -1 => return Ok(None),
             raw => usize::try_from(raw).unwrap_or(0),
         };
-        // A huge count is not refused here: it runs out of bytes below.
+        // A huge count is not rejected here. The loop below fails when the bytes run out.
         let mut items = Vec::with_capacity(count.min(reader.rest.len() / T::LEN_MIN));
         for _ in 0..count {
             items.push(T::decode(reader)?);

@@ -1,56 +1,56 @@
-//! The numbers of the operations (ZooDefs.OpCode).
+//! Operation codes (ZooDefs.OpCode).
 
-/// What a request asks for, or what a transaction did.
+/// The type of a request or transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i32)]
 pub enum OpCode {
-    /// Ends the session. From clients too.
+    /// Closes the session. Clients may send it too.
     CloseSession = -11,
-    /// Begins a session. Never valid as a client's request: the handshake does it.
+    /// Creates a session. Never valid as a client request, because the handshake creates sessions.
     CreateSession = -10,
     /// A transaction that failed, or an error among multi's results.
     Error = -1,
-    /// A watch notification's number; never a request.
+    /// A watch notification. Never a request.
     Notification = 0,
-    /// Creates a node; the answer is its path.
+    /// Creates a node and returns its path.
     Create = 1,
     /// Deletes a node.
     Delete = 2,
-    /// Stat of a node that may be missing.
+    /// Returns the Stat of a node that may not exist.
     Exists = 3,
-    /// Data and Stat.
+    /// Returns a node's data and Stat.
     GetData = 4,
     /// Replaces the data.
     SetData = 5,
-    /// ACL and Stat.
+    /// Returns a node's ACL and Stat.
     GetAcl = 6,
     /// Replaces the ACL.
     SetAcl = 7,
-    /// Names of the children.
+    /// Returns the names of a node's children.
     GetChildren = 8,
-    /// Makes the reads behind it see what was committed before it.
+    /// Makes later reads see everything that was committed before it.
     Sync = 9,
     /// Keeps the session alive.
     Ping = 11,
-    /// Names of the children, and Stat.
+    /// Returns the names of a node's children, and its Stat.
     GetChildren2 = 12,
     /// Compares a version; only inside multi.
     Check = 13,
     /// Several writes as one transaction.
     Multi = 14,
-    /// Create that answers with path and Stat.
+    /// Creates a node and returns its path and Stat.
     Create2 = 15,
     /// Changes the ensemble.
     Reconfig = 16,
-    /// Asks whether a watch is there.
+    /// Checks whether a watch is registered.
     CheckWatches = 17,
-    /// Takes watches away.
+    /// Removes watches.
     RemoveWatches = 18,
-    /// Creates a node that goes when its last child has gone.
+    /// Creates a container node, which is deleted after its last child is deleted.
     CreateContainer = 19,
-    /// Removes such a node; internal.
+    /// Deletes a container node. Internal to the server.
     DeleteContainer = 20,
-    /// Creates a node that goes when it has been left alone for long enough.
+    /// Creates a node that is deleted when it has not been modified within its TTL.
     CreateTtl = 21,
     /// Several reads in one request.
     MultiRead = 22,
@@ -60,15 +60,15 @@ pub enum OpCode {
     SetWatches = 101,
     /// A step of a SASL exchange.
     Sasl = 102,
-    /// Paths of this session's ephemeral nodes.
+    /// Returns the paths of this session's ephemeral nodes.
     GetEphemerals = 103,
-    /// Number of all descendants.
+    /// Returns the number of a node's descendants.
     GetAllChildrenNumber = 104,
-    /// As `SetWatches`, with the persistent ones.
+    /// Like `SetWatches`, including persistent watches.
     SetWatches2 = 105,
     /// Registers a persistent watch.
     AddWatch = 106,
-    /// The connection's identities.
+    /// Returns the connection's identities.
     WhoAmI = 107,
 }
 
@@ -110,7 +110,7 @@ impl OpCode {
         OpCode::WhoAmI,
     ];
 
-    /// The operation with this number, or `None` when ZooKeeper knows none.
+    /// Returns the operation with this number, or `None` if ZooKeeper defines none.
     pub const fn from_wire(raw: i32) -> Option<OpCode> {
         Some(match raw {
             -11 => OpCode::CloseSession,
@@ -150,12 +150,12 @@ impl OpCode {
         })
     }
 
-    /// The number in headers and transactions.
+    /// Returns the number used in headers and transactions.
     pub const fn to_wire(self) -> i32 {
         self as i32
     }
 
-    /// Whether it goes through the transaction pipeline and takes a zxid even when it fails.
+    /// Returns whether the operation goes through the transaction pipeline and consumes a zxid even if it fails.
     pub const fn is_write(self) -> bool {
         matches!(
             self,
@@ -175,9 +175,11 @@ impl OpCode {
         )
     }
 
-    /// Whether a client may send it as a request of its own. The rest is answered UNIMPLEMENTED and the connection is
-    /// closed. ZooKeeper lets clients send `CreateSession` and `DeleteContainer` as well; the one would answer with a
-    /// handshake frame, the other deletes without looking at ACLs, so both count as unknown here.
+    /// Returns whether a client may send this operation as a top-level request. Other operations get UNIMPLEMENTED, and
+    /// the connection is closed.
+    ///
+    /// ZooKeeper also accepts `CreateSession` and `DeleteContainer` from clients. Both are treated as unknown here: the
+    /// first would respond with a handshake frame, and the second deletes without checking ACLs.
     pub const fn is_client_request(self) -> bool {
         !matches!(
             self,

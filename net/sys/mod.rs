@@ -1,11 +1,11 @@
-//! Descriptors that glommio owns or shall own, for system calls it has no method for.
+//! Conversions between glommio sockets and file descriptors, for system calls that glommio does not wrap.
 #![expect(unsafe_code, reason = "glommio's sockets offer only raw descriptors")]
 
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 
 use glommio::net::{TcpListener, TcpStream};
 
-/// The stream's descriptor, for as long as the stream is borrowed.
+/// Borrows the stream's file descriptor.
 pub(crate) fn stream_fd(stream: &TcpStream) -> BorrowedFd<'_> {
     // SAFETY:
     // - open: `stream` owns the descriptor and closes it only when it is dropped, which the returned borrow excludes;
@@ -13,7 +13,7 @@ pub(crate) fn stream_fd(stream: &TcpStream) -> BorrowedFd<'_> {
     unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }
 }
 
-/// Makes a listening socket glommio's. Must be called within an executor.
+/// Converts a listening socket into a glommio listener. Must be called on an executor.
 pub(crate) fn listener_from(socket: OwnedFd) -> TcpListener {
     // SAFETY:
     // - owned: `into_raw_fd` gives up our only handle, so the listener is the sole owner and will close it once;

@@ -1,9 +1,11 @@
-//! The admin port and the metrics port: HTTP servers on a thread of their own.
+//! The admin port and the metrics port: HTTP servers on a dedicated thread.
 //!
-//! `dispatch` handles each request: `route` finds its handler and access level, `caller` authenticates it, and `access` authorizes it.
+//! `dispatch` handles each request: `route` finds its handler and access level, `caller` authenticates it, and `access`
+//! authorizes it.
 //!
-//! Invariant: a request costs the executors one survey, as a four-letter word does. All text is formatted on this thread.
-//! Each port has at most [`CONNECTIONS_MAX`] connections, and closes those that are idle for `admin.idleTimeout`.
+//! Invariant: a request costs the executors one status query, like a four-letter command. All text is formatted on this
+//! thread. Each port has at most [`CONNECTIONS_MAX`] connections, and closes those that are idle for
+//! `admin.idleTimeout`.
 
 mod access;
 mod answers;
@@ -58,17 +60,17 @@ pub use restore::RestoreGate;
 pub use route::routes;
 use secure::{Certificate, Peer, Secure, Stream};
 
-/// Connections of one port.
+/// Maximum number of connections per port.
 const CONNECTIONS_MAX: usize = 64;
-/// How long a server may take to say something of itself.
+/// Timeout for a status query to the server.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Longest life of a connection for metrics and health.
+/// Maximum lifetime of a connection to the metrics port.
 const LIFE_MAX: Duration = Duration::from_secs(600);
-/// The same where somebody may copy a large tree to a slow place.
+/// Maximum lifetime of a connection to the admin port, which may download a large tree over a slow link.
 const COPY_MAX: Duration = Duration::from_secs(6 * 3600);
-/// Between two tries to accept, when there are no descriptors.
+/// Pause before `accept` is retried, for example when file descriptors have run out.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Its commits go first.
+/// The thread's nice value. Commits take priority over HTTP requests.
 const NICENESS: i32 = 10;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -77,51 +79,51 @@ const BYTES: &str = "application/octet-stream";
 const HTML: &str = "text/html;charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What answers are made of.
+/// The state that admin request handlers share.
 pub struct Office {
-    /// The settings.
+    /// The configuration at startup.
     pub config: Config,
-    /// The file that they came from, as it was at the start, without its secrets.
+    /// The text of the configuration file at startup, with secrets removed.
     pub file: Option<String>,
-    /// What has an effect, and where it comes from.
+    /// The effective settings and the origin of each.
     pub settings: Vec<Effective>,
-    /// Where to ask what the server knows.
+    /// Channel for status queries.
     pub desk: Desk<Word, Report>,
-    /// Where to ask for nodes.
+    /// Channel for reading znodes for the web page.
     pub views: Desk<Wish, Result<Shown, Code>>,
-    /// Where to ask for its data.
+    /// Channels for requesting snapshots and log entries.
     pub copies: Copies,
-    /// Settings that have changed since.
+    /// Settings reloaded since startup.
     pub reloads: Reloads,
-    /// What all executors see.
+    /// State shared with all executors.
     pub shared: Arc<Shared>,
-    /// Set when the server is to start again.
+    /// Set to make the server restart.
     pub stop: Stop,
-    /// When somebody had a snapshot last.
+    /// When a snapshot was last requested.
     pub last_snapshot: Mutex<Option<Instant>>,
-    /// When somebody sent one last.
+    /// When a restore was last requested.
     pub last_restore: Mutex<Option<Instant>>,
     /// Orders the response to a restore and the restart.
     pub restore_gate: RestoreGate,
-    /// What the page shows.
+    /// The metric history for the web page.
     pub record: Record,
-    /// TLS of the port with everything.
+    /// TLS settings of the admin port.
     pub secure: Option<Secure>,
 }
 
-/// What a port is for.
+/// The purpose of an HTTP port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Port {
-    /// Everything.
+    /// Serves all routes.
     Admin,
-    /// Metrics and health alone: it may be open to others.
+    /// Serves only metrics and health checks, so it can be exposed more widely.
     Metrics,
 }
 
-/// What is sent, at once or piece by piece.
+/// A response body, either complete or streamed.
 type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
-/// An answer.
+/// An HTTP response.
 struct Answer {
     status: StatusCode,
     kind: &'static str,
@@ -159,7 +161,8 @@ impl Answer {
     }
 }
 
-/// Where this server serves clients, itself among them: with TLS where there is no plain port.
+/// Returns the address at which this server can connect to itself as a client. This is the TLS port if there is no
+/// plaintext port.
 pub fn own_address(local: &Local) -> Address {
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref()).filter(|_| local.client_port == 0);
     let (addresses, port) =
@@ -168,7 +171,7 @@ pub fn own_address(local: &Local) -> Address {
     Address { host: host.into(), port }
 }
 
-/// Listens on the ports that are configured. The server goes on without one that cannot be had.
+/// Listens on the configured ports. If a port cannot be bound, the server continues without it.
 pub fn start(office: Office) {
     let operators = &office.config.local.operators;
     let wished = [(Port::Admin, operators.admin), (Port::Metrics, operators.metrics)];
@@ -205,7 +208,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 fn run(office: Arc<Office>, listeners: Vec<(Port, TcpListener)>) {
-    // Without it this thread is as important as the others, which is no harm.
+    // If this fails, the thread keeps its normal priority, which is harmless.
     let _ = rustix::process::nice(NICENESS);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -225,7 +228,7 @@ fn run(office: Arc<Office>, listeners: Vec<(Port, TcpListener)>) {
             }
         }
         for task in tasks {
-            // It ends with the process.
+            // The tasks run until the process exits.
             let _ = task.await;
         }
     });
@@ -277,7 +280,7 @@ async fn serve(
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(idle);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
-    // Close connections that stop reading, to free their slot. Errors of clients are not worth a log line.
+    // Close connections that stop reading, to free their slot. Client errors are not logged.
     let life_max = if port == Port::Admin { COPY_MAX } else { LIFE_MAX };
     if timeout(life_max, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();
@@ -286,7 +289,10 @@ async fn serve(
 }
 
 fn silent() -> Answer {
-    Answer::text(StatusCode::SERVICE_UNAVAILABLE, "the server does not answer: it starts, ends, or is overloaded")
+    Answer::text(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the server is not responding: it is starting, stopping or overloaded",
+    )
 }
 
 async fn ask(office: &Office, word: Word) -> Option<Report> {

@@ -1,16 +1,19 @@
-//! What one core counts and times, under ZooKeeper's metric names.
+//! The metrics of one core, under ZooKeeper's metric names.
 //!
-//! Three kinds, as in ZooKeeper: counters; summaries (average, minimum, maximum, count, sum); and latencies, which are
-//! summaries with percentiles, here from an HDR histogram instead of a sample of 4096.
+//! As in ZooKeeper there are three kinds: counters, summaries (average, minimum, maximum, count, sum) and latencies,
+//! which are summaries with percentiles. The percentiles come from an HDR histogram instead of ZooKeeper's sample of
+//! 4096 values.
 //!
 //! ```text
-//! names.rs     what there is          figures.rs   values of one kind, and what is shown of them
-//! families.rs  everything by name, for whoever writes it down
-//! interval.rs  what came between two looks        window.rs  what came lately
+//! names      the list of metrics
+//! stats      histograms and their summary statistics
+//! families   all metrics by name, for the exporters
+//! interval   differences between two readings
+//! window     percentiles of the last minutes
 //! ```
 //!
-//! Each core has a `Metrics` of its own and writes it without a lock; [`Metrics::merge`] adds them up when somebody reads.
-//! Absent: gauges. They are facts of the server's state and are asked for when `mntr` is.
+//! Each core has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are read.
+//! Gauges are not stored here: they are read from the server's state when `mntr` runs.
 
 pub mod families;
 mod figures;
@@ -27,28 +30,28 @@ use figures::LATENCY_MAX_US;
 pub use figures::{Figures, RequestLatency, Sizes, Spread, Times, decimal_text};
 pub use names::{Counter, Latency, Summary};
 
-/// Parts of the tree whose refusals by quota are told apart.
+/// Maximum number of top-level znodes whose quota violations are counted separately.
 const NAMESPACES_MAX: usize = 1000;
 
-/// One role's counts and times, on one core.
+/// The metrics of one role on one core.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     counters: Vec<u64>,
     summaries: Vec<Spread>,
     latencies: Vec<Times>,
-    /// How far each learner of this leader was behind: transactions that it had not acknowledged, and ms.
+    /// The lag of each learner of this leader, in unacknowledged transactions and in ms.
     learners: BTreeMap<Sid, [Spread; 2]>,
-    /// Requests refused by a hard quota, by the first part of the path.
+    /// Requests rejected by a hard quota, by the first path component.
     over_quota: BTreeMap<Box<str>, u64>,
-    /// Frames read, four-letter words included.
+    /// Frames read, including four-letter commands.
     pub packets_received: u64,
     /// Frames written.
     pub packets_sent: u64,
     /// Latency of requests, for `srvr`.
     pub requests: RequestLatency,
-    /// Of replies.
+    /// Sizes of replies.
     pub responses: Sizes,
-    /// Of this leader's proposals.
+    /// Sizes of this leader's proposals.
     pub proposals: Sizes,
 }
 
@@ -59,7 +62,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Nothing counted yet.
+    /// Creates empty metrics.
     pub fn new() -> Metrics {
         Metrics {
             counters: vec![0; Counter::NAMES.len()],
@@ -75,29 +78,29 @@ impl Metrics {
         }
     }
 
-    /// Counts `by` more of `counter`.
+    /// Increases `counter` by `by`.
     pub fn count(&mut self, counter: Counter, by: u64) {
         self.counters[counter as usize] = self.counters[counter as usize].saturating_add(by);
     }
 
-    /// How many of `counter` there were.
+    /// Returns the value of `counter`.
     pub fn counted(&self, counter: Counter) -> u64 {
         self.counters[counter as usize]
     }
 
-    /// Notes one `value` of `summary`.
+    /// Records one `value` of `summary`.
     pub fn note(&mut self, summary: Summary, value: u64) {
         self.summaries[summary as usize].add(value);
     }
 
-    /// Notes how far a learner is behind.
+    /// Records a learner's lag.
     pub fn behind(&mut self, learner: Sid, txns: u64, ms: u64) {
         let [size, time] = self.learners.entry(learner).or_default();
         size.add(txns);
         time.add(ms);
     }
 
-    /// Counts a request for `path` that was refused by a hard quota.
+    /// Counts a request for `path` that was rejected by a hard quota.
     pub fn over_quota(&mut self, path: &str) {
         let namespace = path.split('/').nth(1).unwrap_or_default();
         if self.over_quota.len() < NAMESPACES_MAX || self.over_quota.contains_key(namespace) {
@@ -105,40 +108,40 @@ impl Metrics {
         }
     }
 
-    /// Notes one duration of `latency`.
+    /// Records one duration of `latency`.
     pub fn time(&mut self, latency: Latency, took: Duration) {
         self.time_many(latency, took, 1);
     }
 
-    /// Notes that `count` requests took `took` each: those of one batch share a clock reading.
+    /// Records `count` requests that each took `took`. The requests of one batch share a clock reading.
     pub fn time_many(&mut self, latency: Latency, took: Duration, count: u64) {
         let us = took.as_micros().min(u128::from(LATENCY_MAX_US)) as u64;
         self.latencies[latency as usize].add(us, count);
     }
 
-    /// Notes `count` requests answered after `took`, for `srvr`'s latencies.
+    /// Records `count` requests answered after `took`, for the latencies in `srvr`.
     pub fn answered(&mut self, took: Duration, count: u64) {
         self.requests.add(took.as_millis() as u64, count);
     }
 
-    /// Notes one reply of `bytes`, header included.
+    /// Records one reply of `bytes`, including the header.
     pub fn responded(&mut self, bytes: u32) {
         self.responses.add(bytes as usize);
         self.count(Counter::ResponseBytes, u64::from(bytes));
     }
 
-    /// Notes a proposal that learners are sent `len` bytes of.
+    /// Records a proposal of `len` bytes, as sent to learners.
     pub fn proposed(&mut self, len: usize) {
         self.proposals.add(len);
         self.count(Counter::Proposals, 1);
     }
 
-    /// Forgets everything, as `srst` asks.
+    /// Resets all metrics, for `srst`.
     pub fn reset(&mut self) {
         *self = Metrics::new();
     }
 
-    /// Adds another core's numbers to these.
+    /// Adds another core's metrics to these.
     pub fn merge(&mut self, other: &Metrics) {
         for (mine, theirs) in self.counters.iter_mut().zip(&other.counters) {
             *mine = mine.saturating_add(*theirs);

@@ -1,9 +1,13 @@
-//! Frontend: one serving core's connections. Takes frames, answers reads, hands writes to the replica, tells watchers.
+//! The serve role: the client connections of one serving core. It parses requests, answers reads, forwards writes to
+//! the replica and notifies watchers.
 //!
-//! Flow       bytes -> frames -> `dispatch` -> read answered | write posted;  `mail`: commit -> apply -> watches -> replies.
-//! Invariant  a reply is built when its turn in its connection's queue has come, from the tree as it is then; the
-//!            notifications of a transaction enter an outbox before any reply that reflects it.
-//! Absent     waiting. Every method here runs to its end; the tasks in `connections` and `core` do the awaiting.
+//! `dispatch` handles each received frame by answering a read or posting a write. `from_replica` handles commits: it
+//! applies the transaction, fires watches and sends replies.
+//!
+//! Invariant: a reply is built when its request reaches the head of its connection's queue, from the tree at that time.
+//! A transaction's notifications enter an outbox before any reply that reflects it.
+//!
+//! No method here waits. The tasks in `connections` and on the executor do all the awaiting.
 
 pub mod answer;
 pub mod auth;
@@ -50,34 +54,34 @@ use limits::budget::Budget;
 use queue::Backlog;
 use settings::ServeSettings;
 
-/// Bytes of answers that may wait for a client before its requests are no longer read.
+/// Unsent reply bytes above which a client's requests are no longer read.
 const OUTBOX_HIGH_BYTES: usize = 1 << 20;
 
-/// Requests of one connection that may wait. Beyond `globalOutstandingLimit`, because requests with an xid that is not
-/// positive do not count there.
+/// Maximum queued requests per connection. This is needed in addition to `globalOutstandingLimit`, which counts only
+/// requests with a positive xid.
 const QUEUE_MAX: usize = 4096;
 
-/// Length of a connection's first frame: a ConnectRequest has 45 bytes, and whoever has not said who he is gets no more
-/// memory than he needs for it.
+/// Maximum length of a connection's first frame. A ConnectRequest has 45 bytes, and a client without a session should
+/// get no more memory than it needs.
 const FIRST_FRAME_MAX: usize = 1024;
 
-/// Bytes of notifications that may wait for a client that does not read. It is disconnected then, and asks with
-/// setWatches for what it missed when it comes back.
+/// Maximum bytes of unsent notifications for a client that does not read. Beyond this it is disconnected. It recovers
+/// missed events with setWatches when it reconnects.
 const NOTIFIED_MAX_BYTES: usize = 8 << 20;
 
-/// Connections that are sent to in one turn: some 1 ms.
+/// Maximum connections flushed in one turn: about 1 ms of work.
 const FLUSH_TURN_MAX: usize = 128;
 
-/// What the task that reads a connection does next.
+/// What a connection's reader task does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next {
     /// Receive more bytes.
     Receive,
-    /// Nothing may be read now: wait for the bell.
+    /// Reading is paused. Wait for the connection's `resume` notification.
     Wait,
-    /// Send what is left, then close.
+    /// Send the remaining replies, then close.
     Finish,
-    /// Close.
+    /// Close immediately.
     Close,
 }
 
@@ -86,19 +90,19 @@ struct Slot {
     conn: Option<Conn>,
 }
 
-/// One serving core.
+/// The state of one serving core.
 pub struct Frontend {
-    /// Its number.
+    /// The core's index.
     core: u16,
     settings: Rc<ServeSettings>,
     tree: Rc<RefCell<Tree>>,
     to_replica: Outlet<ToReplica>,
     shared: Arc<Shared>,
-    /// What this server is to clients.
+    /// The server's current mode, which determines how clients are served.
     mode: Mode,
-    /// Clients can connect, and this core is the one that tells the log as what they are served.
+    /// The client port is open, and this core is the one that logs mode changes.
     is_open: bool,
-    /// `globalOutstandingLimit` and the like count for the server: this core's part of them is one of so many.
+    /// The number of serving cores. Server-wide limits such as `globalOutstandingLimit` are divided among them.
     serve_cores: usize,
     slots: Vec<Slot>,
     free: Vec<u32>,
@@ -106,59 +110,59 @@ pub struct Frontend {
     connections: usize,
     watches: Watches,
     effects: Effects,
-    /// Requests of this turn that have to wait.
+    /// Copies the requests of this turn that have to wait.
     kept: Kept,
-    /// Connections with answers to send at the end of the turn, or of one soon.
+    /// Connections with replies to send at the end of this turn or a following one.
     dirty: Vec<ConnId>,
-    /// Connections whose answers a task of their own sends.
+    /// Connections whose replies are being sent by a separate flush task.
     sending: Vec<ConnId>,
-    /// What is in the queues of all connections.
+    /// Totals over the queues of all connections.
     waiting: Rc<Cell<Backlog>>,
-    /// Part of `globalOutstandingLimit` that is this core's.
+    /// This core's share of `globalOutstandingLimit`.
     in_process_max: usize,
-    /// Connections that are not read.
+    /// Connections whose reading is paused.
     lines: Lines,
-    /// What connections hold in memory.
+    /// Tracks the memory that connections use.
     budget: Budget,
-    /// Connections whose first entry is an answer that takes many turns, oldest first.
+    /// Connections whose first queued request has a reply that takes several turns, oldest first.
     long_answers: Vec<ConnId>,
-    /// What handshakes cost.
+    /// The rate limit for handshakes.
     handshakes: limits::throttle::HandshakeBucket,
-    /// Who came and was no client.
+    /// Throttles warnings about peers that use the wrong protocol.
     strangers: connection::wrong_protocol::Strangers,
-    /// Who shows tickets of Kerberos.
+    /// Verifies Kerberos tickets.
     pub tickets: auth::tickets::Tickets,
-    /// Whose certificates and passwords were refused.
+    /// Throttles warnings about rejected certificates and passwords.
     troubles: Troubles,
-    /// Rung when `long_answers` gets its first entry.
+    /// Notified when `long_answers` gets its first entry.
     pub listing_work: Rc<Notify>,
-    /// Rung when a turn ends with connections still in `dirty`.
+    /// Notified when a turn ends with connections still in `dirty`.
     pub flush_work: Rc<Notify>,
-    /// Rung when the replica has said its last: the server stops.
+    /// Notified after the replica's last message, when the server stops.
     pub ended: Rc<Notify>,
-    /// Rung when a survey begins, which is not waited for without end.
+    /// Notified when a status query starts, so that a task can enforce its timeout.
     pub survey_work: Rc<Notify>,
-    /// What it counts and times.
+    /// This core's metrics.
     pub metrics: Metrics,
-    /// Requests since the start, for whoever shares the executor.
+    /// The number of requests since startup, shared with the other roles on the executor.
     pub requests: Rc<Cell<u64>>,
-    /// Reads that this turn has answered.
+    /// Reads answered in this turn.
     reads: u64,
     slow: inspect::slow::SlowLog,
     audit: auth::audit::Auditor,
-    /// Since when this server is to clients what it is.
+    /// When the server entered its current mode.
     stands_since: Millis,
     surveys: inspect::survey::Surveys,
-    /// Who asks most, and for what.
+    /// Samples requests to find the busiest clients and paths.
     heavy: Heavy,
     /// The digest after each transaction whose zxid is a multiple of 128, oldest first.
     digests: VecDeque<(Zxid, u64)>,
-    /// How often another tree has taken the place of the present one.
+    /// How often the tree has been replaced.
     trees: u64,
 }
 
 impl Frontend {
-    /// A core without connections.
+    /// Creates a core with no connections.
     pub fn new(
         (core, serve_cores): (u16, usize),
         settings: Rc<ServeSettings>,
@@ -216,7 +220,7 @@ impl Frontend {
         }
     }
 
-    /// Handles everything that `inbox` holds, as far as the connection may be read now.
+    /// Handles all frames in `inbox`, or as many as backpressure allows.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> Next {
         let mut turn = self.leave_line(id);
         let next = self.take_frames(id, inbox, &mut turn, now);
@@ -255,13 +259,13 @@ impl Frontend {
         }
     }
 
-    /// How far the connection has come, when its next frame may be handled.
+    /// Returns the connection's phase if its next frame may be handled, or otherwise what its reader must do.
     fn may_read(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: &mut Turn, now: Now) -> Result<Phase, Next> {
         let Some(conn) = self.conn(id) else { return Err(Next::Close) };
         let phase = conn.phase;
         match phase {
             Phase::Finished => return Err(Next::Finish),
-            // Whoever closed it may have found its task waiting for something else than the socket.
+            // The connection may have been closed while its task was waiting for something other than the socket.
             _ if conn.link.is_closed() => return Err(Next::Close),
             Phase::Closing | Phase::Establishing => return Err(Next::Wait),
             _ if matches!(conn.login, Login::Away) => return Err(Next::Wait),
@@ -283,19 +287,20 @@ impl Frontend {
         Err(self.hold(id, cause, *turn, now))
     }
 
-    /// Whether more is in process than `globalOutstandingLimit` lets this core have.
+    /// Returns whether this core exceeds its share of `globalOutstandingLimit`.
     fn is_over_limit(&self) -> bool {
         self.waiting.get().requests > self.in_process_max
     }
 
-    /// Whether nothing may be written for now. What is on its way to the log counts too: nobody there knows of it yet.
+    /// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not
+    /// know about yet.
     fn is_held_up(&self) -> bool {
         self.shared.log_is_behind()
             || self.to_replica.is_full()
             || self.waiting.get().held_bytes > self.settings.log_behind_bytes
     }
 
-    /// The end of a turn: sends answers to clients and messages to the replica.
+    /// Ends a turn: sends replies to clients and messages to the replica.
     pub fn end_turn(&mut self) {
         self.flush_dirty(FLUSH_TURN_MAX);
         self.note_reads();
@@ -308,7 +313,7 @@ impl Frontend {
         let reads = std::mem::take(&mut self.reads);
         if reads > 0 {
             self.metrics.note(Summary::ReadsIssued, reads);
-            // In ZooKeeper they pass the same queue as writes, where there is one.
+            // ZooKeeper counts reads in these write-path queues too, on servers that have them.
             if matches!(self.mode, Mode::Standalone | Mode::Leader) {
                 self.metrics.count(Counter::PrepQueued, reads);
                 self.metrics.count(Counter::SyncQueued, reads);
@@ -316,10 +321,11 @@ impl Frontend {
         }
     }
 
-    /// Sends what was answered, one system call a connection, to so many of them at most. When ten thousand watchers are
-    /// told at once most have to wait for later turns: what came last goes first, so that the answers of those turns do not
-    /// wait behind them. Nobody is overtaken for long: before more is committed everything is sent (see `take`), so that
-    /// the notifications of one batch are all that can wait here.
+    /// Flushes up to `connections_max` connections, with one system call each.
+    ///
+    /// When ten thousand watchers are notified at once, most must wait for later turns. The newest connections go
+    /// first, so that replies of those later turns do not wait for the backlog. No connection starves: everything is
+    /// flushed before the next commit is applied (see `take`), so the backlog is at most one batch of notifications.
     fn flush_dirty(&mut self, connections_max: usize) {
         self.audit.write();
         if self.dirty.is_empty() {
@@ -336,7 +342,7 @@ impl Frontend {
         self.metrics.time(Latency::StageFlush, started.elapsed());
     }
 
-    /// Whether there are answers that a turn has left to the next.
+    /// Returns whether replies are left over for the next turn.
     pub fn has_unsent(&self) -> bool {
         !self.dirty.is_empty()
     }
@@ -355,13 +361,14 @@ impl Frontend {
                 self.sending.push(id);
                 self.weigh(id);
             }
-            // The task that reads it learns it too, and cleans up.
+            // The reader task will notice too, and clean up.
             Err(_broken) => conn.link.close(),
         }
     }
 
     fn mark_dirty(&mut self, id: ConnId) {
-        // Turns touch few connections several times in a row, so looking at the last one finds most repeats.
+        // A turn tends to touch the same connection several times in a row, so checking the last entry catches most
+        // duplicates.
         if self.dirty.last() != Some(&id) {
             self.dirty.push(id);
         }
@@ -371,7 +378,7 @@ impl Frontend {
         Origin { core: self.core, conn: id }
     }
 
-    /// Names the connection's next request to the replica.
+    /// Allocates the id of the connection's next request to the replica.
     fn ask(&mut self, id: ConnId) -> Option<Asked> {
         let origin = self.origin(id);
         let conn = self.conn(id)?;
@@ -384,12 +391,12 @@ impl Frontend {
         place.conn.as_mut().filter(|_| place.generation == id.generation)
     }
 
-    /// Every connection, for reports.
+    /// Iterates over all connections, for reports.
     fn all(&self) -> impl Iterator<Item = &Conn> {
         self.slots.iter().filter_map(|place| place.conn.as_ref())
     }
 
-    /// The client's end of a connection, for logs.
+    /// Returns the client's address, for logs.
     fn peer(&mut self, id: ConnId) -> Option<SocketAddr> {
         self.conn(id).map(|conn| conn.link.peer_addr())
     }

@@ -1,9 +1,10 @@
-//! Finds the packets in what was received, though nothing says in advance how long one is.
+//! Incremental decoder for quorum packets, which have no length prefix.
 //!
-//! Flow       `decode` looks at what came since its last call, no byte twice -> a packet, or `needed_len` to wait for.
-//! Invariant  a length is a claim: it is held against its limit at once, and nothing is reserved for it. Where the packets
-//!            are cut does not change what comes out.
-//! Absent     memory of its own: the received bytes are the caller's, from the start of the packet under way.
+//! `decode` examines only the bytes that arrived since its last call. It either returns a packet or updates
+//! `needed_len`. The decoder has no buffer: the caller keeps the received bytes, from the start of the current packet.
+//!
+//! Invariant: lengths are untrusted. Each is checked against its limit immediately, and no memory is reserved for it.
+//! The result does not depend on how the input is split.
 
 use std::fmt;
 use std::ops::Range;
@@ -13,49 +14,49 @@ use bytes::Bytes;
 use super::packet::{RawPacket, encode};
 use crate::jute::Reader;
 
-/// Type, zxid and the data's length.
+/// Length of the header: type, zxid and data length.
 const HEAD_LEN: usize = 16;
 
-/// Identities of one request. A client gets one per `auth` packet.
+/// Maximum number of identities per request. A client gains one per `auth` packet.
 const IDENTITIES_MAX: usize = 16 * 1024;
 
-/// The least that ZooKeeper lets `jute.maxbuffer.extrasize` be.
+/// ZooKeeper's minimum for `jute.maxbuffer.extrasize`.
 const EXTRA_MIN: usize = 1024;
 
-/// How long a packet's parts may be.
+/// Size limits for the parts of a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Bytes of the data, and again of all identities together.
+    /// Maximum length of the data in bytes. The same limit applies separately to all identities together.
     pub data_len_max: usize,
 }
 
 impl Limits {
-    /// As ZooKeeper's members limit each other: `jute.maxbuffer` and again as much, or what
-    /// `zookeeper.jute.maxbuffer.extrasize` says.
+    /// Returns ZooKeeper's limit between members: `jute.maxbuffer` plus `zookeeper.jute.maxbuffer.extrasize`, which
+    /// defaults to `jute.maxbuffer`.
     pub fn from_settings(jute_max_buffer: usize, extra_size: Option<usize>) -> Limits {
         let extra = extra_size.unwrap_or(jute_max_buffer).max(EXTRA_MIN);
         Limits { data_len_max: jute_max_buffer.saturating_add(extra) }
     }
 }
 
-/// Bytes that are no packet. Nothing behind them can be understood any more.
+/// The bytes are not a valid packet. The rest of the stream cannot be parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum FramingError {
-    /// A length or count that no packet of ours or ZooKeeper's has.
+    /// A length or count is out of range.
     Length {
-        /// Whose it is.
+        /// The part of the packet that the length belongs to.
         of: &'static str,
-        /// The packet's type, as it claims.
+        /// The packet's type field.
         kind: i32,
-        /// What stood there.
+        /// The value that was received.
         raw: i32,
-        /// The largest that is allowed.
+        /// The maximum allowed value.
         max: usize,
     },
     /// An identity without a scheme or without an id.
     NullIdentity {
-        /// The packet's type, as it claims.
+        /// The packet's type field.
         kind: i32,
     },
 }
@@ -64,7 +65,7 @@ impl fmt::Display for FramingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FramingError::Length { of, kind, raw, max } => {
-                write!(f, "a packet of type {kind} claims {raw} for the length of its {of}, {max} is the most")
+                write!(f, "invalid {of} length {raw} in a packet of type {kind}: the maximum is {max}")
             }
             FramingError::NullIdentity { kind } => write!(f, "a packet of type {kind} has a null identity"),
         }
@@ -73,67 +74,67 @@ impl fmt::Display for FramingError {
 
 impl std::error::Error for FramingError {}
 
-/// What is looked at next.
+/// The part of the packet to parse next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Head,
     IdentityCount,
-    /// Lengths of the strings of identities, two each.
+    /// The strings of the identities, two per identity.
     Strings {
         left: usize,
     },
 }
 
-/// Finds packets, one after the other. Of one connection in one direction.
+/// Decodes the consecutive packets of one direction of a connection.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
     stage: Stage,
-    /// Where the stage's own bytes begin, counted from the packet's.
+    /// Offset of the current stage from the start of the packet.
     at: usize,
-    /// The packet cannot be complete before so many of its bytes are there.
+    /// A lower bound for the packet's length. Parsing resumes when this many bytes are available.
     needed_len: usize,
     kind: i32,
-    /// Where the data stands; `None` when it is null.
+    /// The range of the data, or `None` if it is null.
     data: Option<Range<usize>>,
-    /// Where the identities begin and how many they are; `None` when they are null.
+    /// The offset and count of the identities, or `None` if they are null.
     identities: Option<(usize, usize)>,
 }
 
 impl Decoder {
-    /// At the start of a packet.
+    /// Creates a decoder positioned at the start of a packet.
     pub fn new(limits: Limits) -> Decoder {
         Decoder { limits, stage: Stage::Head, at: 0, needed_len: HEAD_LEN, kind: 0, data: None, identities: None }
     }
 
-    /// How many bytes of the packet under way have to be there before another `decode` can find more than the last one
-    /// did. Less than it will be in the end, never more than the limits allow at once.
+    /// Returns how many bytes of the current packet must be available before `decode` can make progress. This is a
+    /// lower bound for the packet's length and never exceeds what the limits allow.
     pub fn needed_len(&self) -> usize {
         self.needed_len
     }
 
-    /// The packet at the start of `received`, its data copied, and its length; `None` until it is whole. Between two
-    /// packets `received` must begin with the same bytes each time.
+    /// Returns the packet at the start of `received`, with a copy of its data, and its length. Returns `None` while the
+    /// packet is incomplete. Until a packet is returned, `received` must start with the same bytes on every call.
     ///
     /// # Errors
-    /// When this is no packet. The decoder is of no use after that.
+    /// If the bytes are not a valid packet. The decoder cannot be used after that.
     pub fn decode(&mut self, received: &[u8]) -> Result<Option<(RawPacket, usize)>, FramingError> {
         let Some(packet_len) = self.scan(received)? else { return Ok(None) };
         let data = self.data.clone().map(|range| Bytes::copy_from_slice(&received[range]));
         Ok(Some((self.finish(received, data), packet_len)))
     }
 
-    /// As [`Decoder::decode`], with data that points into `received` and keeps all of it in memory.
+    /// Like [`Decoder::decode`], but the data points into `received` and keeps all of it in memory.
     ///
     /// # Errors
-    /// As there.
+    /// Same as [`Decoder::decode`].
     pub fn decode_shared(&mut self, received: &Bytes) -> Result<Option<(RawPacket, usize)>, FramingError> {
         let Some(packet_len) = self.scan(received)? else { return Ok(None) };
         let data = self.data.clone().map(|range| received.slice(range));
         Ok(Some((self.finish(received, data), packet_len)))
     }
 
-    /// Goes on where the last call stopped, until the packet's length is known.
+    /// Resumes parsing where the last call stopped. Returns the packet's length once it is complete.
     fn scan(&mut self, received: &[u8]) -> Result<Option<usize>, FramingError> {
         while received.len() >= self.needed_len {
             match self.stage {
@@ -172,7 +173,7 @@ impl Decoder {
     }
 
     fn go_on_with_strings(&mut self, at: usize, left: usize) {
-        // Each has at least a length, so those of all that are left are needed at once.
+        // Every remaining string has at least a length field, so wait for all of those at once.
         self.go_on(Stage::Strings { left }, at, 4 * left);
     }
 
@@ -180,7 +181,7 @@ impl Decoder {
         (self.stage, self.at, self.needed_len) = (stage, at, at + len);
     }
 
-    /// A length, `None` for null.
+    /// Validates a length. Returns `None` for null.
     fn length(&self, of: &'static str, raw: i32, max: usize) -> Result<Option<usize>, FramingError> {
         match usize::try_from(raw) {
             Ok(len) if len <= max => Ok(Some(len)),
@@ -189,9 +190,9 @@ impl Decoder {
         }
     }
 
-    /// The packet, which lies whole in `received`; then the next one is under way.
+    /// Builds the packet, which is complete in `received`, and resets the decoder for the next one.
     fn finish(&mut self, received: &[u8], data: Option<Bytes>) -> RawPacket {
-        let zxid = i64::from_be_bytes(*received[4..].first_chunk().expect("the head was seen"));
+        let zxid = i64::from_be_bytes(*received[4..].first_chunk().expect("the header was parsed"));
         let packet = RawPacket { kind: self.kind, zxid, data, identities: self.identities(&received[..self.at]) };
         *self = Decoder::new(self.limits);
         packet
@@ -201,7 +202,7 @@ impl Decoder {
         let (first_at, count) = self.identities?;
         let mut reader = Reader::new(&packet[first_at..]);
         let mut string = || -> Box<str> {
-            let text = reader.string().expect("lengths were seen and are within the packet");
+            let text = reader.string().expect("the lengths were checked and are within the packet");
             text.expect("null was refused").into()
         };
         Some((0..count).map(|_| (string(), string())).collect())
@@ -209,14 +210,14 @@ impl Decoder {
 }
 
 fn int_at(bytes: &[u8], at: usize) -> i32 {
-    i32::from_be_bytes(*bytes[at..].first_chunk().expect("as many bytes as are needed are there"))
+    i32::from_be_bytes(*bytes[at..].first_chunk().expect("needed_len bytes are available"))
 }
 
-/// Decodes `bytes` as a connection's, whole and in small pieces. Both must come to the same, and what decodes must decode
-/// again from its own encoding.
+/// Fuzz target: decodes `bytes` as a stream, both at once and in small pieces. The results must be equal, and every
+/// packet must survive a round trip.
 ///
 /// # Panics
-/// When they do not, which is a bug.
+/// If either check fails, which is a bug.
 pub fn fuzz_quorum(bytes: &[u8]) {
     let limits = Limits::from_settings(4096, None);
     let whole = Bytes::copy_from_slice(bytes);
@@ -229,7 +230,7 @@ pub fn fuzz_quorum(bytes: &[u8]) {
             if !matches!(outcome, Ok(None)) || end == bytes.len() {
                 break outcome;
             }
-            assert!(start + pieces.needed_len() > end, "what is needed is not yet there");
+            assert!(start + pieces.needed_len() > end, "the decoder waits only for bytes that are missing");
             end = (end + 3).min(bytes.len());
         };
         assert_eq!(packet, piecewise);
@@ -237,7 +238,7 @@ pub fn fuzz_quorum(bytes: &[u8]) {
         super::payload::fuzz_payload(&packet);
         let mut again = Vec::new();
         encode(&packet, &mut again);
-        // Text that is no UTF-8 grows when it is replaced, perhaps beyond the limit.
+        // Invalid UTF-8 grows when it is replaced, possibly beyond the limit.
         if again.len() == packet_len {
             assert_eq!(Decoder::new(limits).decode(&again), Ok(Some((packet, packet_len))));
         }

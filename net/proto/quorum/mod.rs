@@ -1,14 +1,16 @@
-//! What members of an ensemble send each other on the quorum port, as bytes.
+//! Wire format of the packets that members exchange on the quorum port. Packets follow each other directly:
 //!
 //! ```text
-//! type i32, zxid i64, data buffer, authinfo vector of (scheme ustring, id ustring)      one packet after the other
+//! type i32, zxid i64, data buffer, authinfo vector of (scheme ustring, id ustring)
 //! ```
 //!
-//! Flow       received bytes -> `decode::Decoder` -> [`RawPacket`] -> `payload` takes its data apart;
-//!            `payload` -> data -> [`encode`], or [`encode_head`] and [`encode_tail`] around data that stays where it is.
-//! Invariant  a packet has no length in front: where it ends shows while it is read, and whatever lengths it claims are
-//!            bounded before their bytes are waited for.
-//! Absent     which packet may come when, and what it means. The stream behind SNAP, which is no packet.
+//! `decode::Decoder` turns received bytes into [`RawPacket`]s, and `payload` decodes and encodes their data. To send a
+//! packet, use [`encode`], or put [`encode_head`] and [`encode_tail`] around the data to avoid copying it.
+//!
+//! Invariant: a packet has no length prefix, so its end is found while parsing. Each length field is checked against
+//! its limit before the decoder waits for that many bytes.
+//!
+//! The meaning and order of packets are handled elsewhere, as is the stream after SNAP, which is not a packet.
 
 pub mod decode;
 pub mod packet;

@@ -1,44 +1,44 @@
-//! A packet of the quorum port: its types' numbers, its parts, its bytes.
+//! Quorum packets: their type numbers, fields and encoding.
 //!
-//! Invariant  null data and empty data are different, and so are no identities and an empty list of them.
+//! Invariant: null data is distinct from empty data, and null identities are distinct from an empty list.
 
 use bytes::Bytes;
 
 use crate::jute::Writer;
 
-/// The numbers of the packets. A learner is a follower or an observer.
+/// Packet type numbers. A learner is a follower or an observer.
 pub mod kind {
     /// Learner to leader: a client's write, or sync.
     pub const REQUEST: i32 = 1;
-    /// Leader to follower: log this.
+    /// Leader to follower: log this transaction.
     pub const PROPOSAL: i32 = 2;
-    /// Learner to leader: logged.
+    /// Learner to leader: the transaction is logged.
     pub const ACK: i32 = 3;
-    /// Leader to follower: apply.
+    /// Leader to follower: apply the transaction.
     pub const COMMIT: i32 = 4;
-    /// Leader to learner, and back with the sessions that were heard of.
+    /// Leader to learner: heartbeat. The response lists the sessions that were active.
     pub const PING: i32 = 5;
-    /// Learner to leader: does this session live; and back.
+    /// Learner to leader: check whether a session is still valid. Also used for the response.
     pub const REVALIDATE: i32 = 6;
-    /// Leader to learner: a forwarded sync is through.
+    /// Leader to learner: a forwarded sync has completed.
     pub const SYNC: i32 = 7;
     /// Leader to observer: log and apply.
     pub const INFORM: i32 = 8;
     /// Leader to follower: apply a new configuration.
     pub const COMMIT_AND_ACTIVATE: i32 = 9;
-    /// Leader to learner: the history ends here.
+    /// Leader to learner: the leader's history has been sent completely.
     pub const NEW_LEADER: i32 = 10;
-    /// Follower to leader: hello.
+    /// Follower to leader: the first packet, which identifies the follower.
     pub const FOLLOWER_INFO: i32 = 11;
-    /// Leader to learner: serve.
+    /// Leader to learner: start serving clients.
     pub const UP_TO_DATE: i32 = 12;
-    /// Leader to learner: keep what you have, more follows.
+    /// Leader to learner: keep the current log; the missing transactions follow.
     pub const DIFF: i32 = 13;
-    /// Leader to learner: forget the end.
+    /// Leader to learner: truncate the log.
     pub const TRUNC: i32 = 14;
-    /// Leader to learner: a whole state follows.
+    /// Leader to learner: a full snapshot follows.
     pub const SNAP: i32 = 15;
-    /// Observer to leader: hello.
+    /// Observer to leader: the first packet, which identifies the observer.
     pub const OBSERVER_INFO: i32 = 16;
     /// Leader to learner: the new epoch.
     pub const LEADER_INFO: i32 = 17;
@@ -47,16 +47,17 @@ pub mod kind {
     /// Leader to observer: log and apply a new configuration.
     pub const INFORM_AND_ACTIVATE: i32 = 19;
 
-    /// Leader to learner, both of our make: send no more requests; and back, when none follows.
+    /// Ringkeeper extension, leader to learner: stop forwarding requests. The learner sends it back after its last
+    /// request.
     pub const PAUSE: i32 = 0x100;
-    /// Leader to learner, both of our make: another member leads next.
+    /// Ringkeeper extension, leader to learner: another member takes over as leader.
     pub const HAND_OVER: i32 = 0x101;
-    /// Leader to learner, both of our make: a session is used from elsewhere now.
+    /// Ringkeeper extension, leader to learner: a session has moved to another member.
     pub const DISMISS: i32 = 0x102;
-    /// Leader to learner, both of our make: which ensemble this is.
+    /// Ringkeeper extension, leader to learner: the ensemble id.
     pub const ENSEMBLE: i32 = 0x103;
 
-    /// ZooKeeper's word for a type, or ours.
+    /// Returns the name of a packet type, as ZooKeeper spells it where it defines one.
     pub const fn name(kind: i32) -> Option<&'static str> {
         Some(match kind {
             REQUEST => "REQUEST",
@@ -87,23 +88,23 @@ pub mod kind {
     }
 }
 
-/// A packet whose parts are told apart and not yet understood.
+/// A packet that is split into its fields, with the data not yet decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RawPacket {
-    /// Its type, one of [`kind`] if the peer means well.
+    /// The packet type, normally one of [`kind`]. It is not validated.
     pub kind: i32,
-    /// A transaction's place, an epoch's beginning, or a number that the type gives no meaning.
+    /// A transaction's zxid or the first zxid of an epoch. Unused by some types.
     pub zxid: i64,
-    /// What it carries.
+    /// The payload.
     pub data: Option<Bytes>,
-    /// Who the client is whose request this is: scheme and id. No other packet has any.
+    /// The identities (scheme and id) of the client that sent a request. Other packet types have none.
     pub identities: Option<Vec<(Box<str>, Box<str>)>>,
 }
 
-/// Appends a whole packet.
+/// Appends a complete packet.
 ///
 /// # Panics
-/// When the data is 2 GiB or longer: the sender's own limits are far below.
+/// If the data is 2 GiB or longer. The sender's own limits are far below that.
 pub fn encode(packet: &RawPacket, out: &mut Vec<u8>) {
     encode_head(packet.kind, packet.zxid, packet.data.as_ref().map(Bytes::len), out);
     out.extend_from_slice(packet.data.as_deref().unwrap_or_default());
@@ -111,10 +112,11 @@ pub fn encode(packet: &RawPacket, out: &mut Vec<u8>) {
     encode_tail(identities.map(|list| list.iter().map(|(scheme, id)| (&**scheme, &**id))), out);
 }
 
-/// Appends what stands before the data; `None` for null data. The caller sends `data_len` bytes, then the tail.
+/// Appends the fields that precede the data. `data_len` is `None` for null data. The caller then sends `data_len`
+/// bytes, followed by the tail.
 ///
 /// # Panics
-/// As [`encode`].
+/// Same as [`encode`].
 pub fn encode_head(kind: i32, zxid: i64, data_len: Option<usize>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.i32(kind);
@@ -122,7 +124,7 @@ pub fn encode_head(kind: i32, zxid: i64, data_len: Option<usize>, out: &mut Vec<
     writer.count(data_len);
 }
 
-/// Appends what stands behind the data.
+/// Appends the fields that follow the data.
 pub fn encode_tail<'i>(identities: Option<impl ExactSizeIterator<Item = (&'i str, &'i str)>>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.count(identities.as_ref().map(ExactSizeIterator::len));

@@ -1,23 +1,25 @@
-//! The data of those packets that have a layout of their own.
+//! Payloads of the quorum packets that have their own layout.
 //!
 //! ```text
 //! FOLLOWERINFO, OBSERVERINFO   sid i64, protocol version i32, config version i64, [trailer]
 //! LEADERINFO                   protocol version i32, [trailer]
-//! trailer                      "RNGK", capabilities u32, with the bit 2 an ensemble's id i64: only Ringkeeper writes it
+//! trailer (Ringkeeper only)    "RNGK", capabilities u32, and ensemble id i64 if flag 2 is set
 //! ACKEPOCH                     current epoch i32, or -1
-//! PING, answered               any number of (session i64, timeout i32 ms)
-//! REVALIDATE                   session i64, timeout i32 ms;  answered: session i64, valid u8
+//! PING response                any number of (session i64, timeout i32 ms)
+//! REVALIDATE                   session i64, timeout i32 ms;  response: session i64, valid u8
 //! REQUEST                      session i64, cxid i32, opcode i32, the client's record
 //! COMMITANDACTIVATE            designated leader i64
 //! INFORMANDACTIVATE            designated leader i64, transaction
 //! HANDOVER                     the next leader i64
 //! DISMISS                      session i64
-//! ENSEMBLE                     nothing, or: decided u8, the ensemble's id i64
+//! ENSEMBLE                     empty, or: decided u8, ensemble id i64
 //! ```
 //!
-//! Invariant  ZooKeeper ignores what follows a hello's 20 bytes, so a learner can say there that it is one of us. A leader
-//!            says so only to a learner that did: what follows LEADERINFO's 4 bytes no other member ever sees.
-//! Absent     transactions, and the configuration in NEWLEADER: those are all of their packet's data.
+//! Invariant: ZooKeeper ignores everything after the first 20 bytes of FOLLOWERINFO and OBSERVERINFO, so a Ringkeeper
+//! learner can identify itself there. A leader adds its trailer only for a learner that did so. Other members never see
+//! more than the 4 bytes of LEADERINFO.
+//!
+//! Transactions and the configuration in NEWLEADER are not handled here, because each is the entire data of its packet.
 
 use bytes::Bytes;
 
@@ -28,10 +30,10 @@ use crate::jute::{Reader, Writer};
 /// The protocol version that every ZooKeeper since 3.4 speaks.
 pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 
-/// What a hello that does not say its version means: the protocol before 3.4.
+/// The version assumed for a learner that sends none: the protocol before 3.4.
 const PROTOCOL_VERSION_UNSAID: i32 = 1;
 
-/// Before the capabilities.
+/// Precedes the capabilities.
 const TRAILER_MAGIC: i32 = i32::from_be_bytes(*b"RNGK");
 
 /// Bytes of a trailer.
@@ -40,16 +42,16 @@ const TRAILER_LEN: usize = 8;
 /// Bytes of a session in a touch table.
 const TOUCH_LEN: usize = 12;
 
-/// What a member of our make can do beyond ZooKeeper's protocol. A bit that a reader doesn't know means nothing.
+/// The protocol extensions that a Ringkeeper member supports. Unknown bits are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Capabilities(pub u32);
 
 impl Capabilities {
-    /// It keeps the id of its ensemble.
+    /// The member stores its ensemble id.
     pub const KEEPS_ENSEMBLE: u32 = 1;
-    /// It has one, which follows.
+    /// The member has an ensemble id, which follows the capabilities.
     pub const NAMES_ENSEMBLE: u32 = 2;
-    /// That one is decided.
+    /// That ensemble id is decided.
     pub const IS_DECIDED: u32 = 4;
 
     /// Whether all of these bits are set.
@@ -71,26 +73,26 @@ impl Capabilities {
     }
 }
 
-/// A learner's hello.
+/// The payload of FOLLOWERINFO and OBSERVERINFO, a learner's first packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LearnerInfo {
-    /// Its id.
+    /// The learner's server id.
     pub sid: i64,
-    /// [`PROTOCOL_VERSION`], or another's.
+    /// The learner's protocol version, normally [`PROTOCOL_VERSION`].
     pub protocol_version: i32,
     /// Version of its committed configuration.
     pub config_version: i64,
-    /// Of a learner of our make.
+    /// Sent only by a Ringkeeper learner.
     pub capabilities: Option<Capabilities>,
-    /// The ensemble whose data it has. Encoded only together with its bit in the capabilities.
+    /// The id of the ensemble whose data the learner holds. Encoded only if its capability flag is set.
     pub ensemble: Option<i64>,
 }
 
 impl LearnerInfo {
-    /// Old learners send only the first 8 bytes, or 12.
+    /// Decodes the payload. Old learners send only the first 8 or 12 bytes.
     ///
     /// # Errors
-    /// When there are fewer than 8.
+    /// If there are fewer than 8 bytes, or a field is truncated.
     pub fn decode(data: &[u8]) -> Result<LearnerInfo, DecodeError> {
         let mut reader = Reader::new(data);
         let sid = reader.i64()?;
@@ -102,7 +104,7 @@ impl LearnerInfo {
         Ok(LearnerInfo { sid, protocol_version, config_version, capabilities, ensemble })
     }
 
-    /// Appends it.
+    /// Appends the encoded payload.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.i64(self.sid);
@@ -117,26 +119,26 @@ impl LearnerInfo {
     }
 }
 
-/// A leader's answer to it.
+/// The payload of LEADERINFO, the leader's response to a [`LearnerInfo`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderInfo {
     /// [`PROTOCOL_VERSION`].
     pub protocol_version: i32,
-    /// Of a leader of our make, to a learner of our make.
+    /// Sent only by a Ringkeeper leader to a Ringkeeper learner.
     pub capabilities: Option<Capabilities>,
 }
 
 impl LeaderInfo {
-    /// Takes it apart.
+    /// Decodes the payload.
     ///
     /// # Errors
-    /// When it is cut.
+    /// If the data is truncated.
     pub fn decode(data: &[u8]) -> Result<LeaderInfo, DecodeError> {
         let mut reader = Reader::new(data);
         Ok(LeaderInfo { protocol_version: reader.i32()?, capabilities: Capabilities::read(&mut reader)? })
     }
 
-    /// Appends it.
+    /// Appends the encoded payload.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut writer = Writer::new(out);
         writer.i32(self.protocol_version);
@@ -146,18 +148,18 @@ impl LeaderInfo {
     }
 }
 
-/// The current epoch in ACKEPOCH; -1 when it doesn't count.
+/// Decodes the current epoch in ACKEPOCH. -1 means that the acknowledgement does not count towards a quorum.
 ///
 /// # Errors
-/// When it is cut.
+/// If the data is truncated.
 pub fn decode_epoch(data: &[u8]) -> Result<i32, DecodeError> {
     Reader::new(data).i32()
 }
 
-/// The sessions in the answer to a PING, each with its timeout in ms.
+/// Decodes the sessions in a PING response, each with its timeout in ms.
 ///
 /// # Errors
-/// When the last one is cut.
+/// If the last entry is truncated.
 pub fn decode_touched(data: &[u8]) -> Result<Vec<(i64, i32)>, DecodeError> {
     let mut reader = Reader::new(data);
     let mut touched = Vec::with_capacity(data.len() / TOUCH_LEN);
@@ -167,48 +169,48 @@ pub fn decode_touched(data: &[u8]) -> Result<Vec<(i64, i32)>, DecodeError> {
     Ok(touched)
 }
 
-/// Appends a session to the answer to a PING; by itself it is the data of a REVALIDATE.
+/// Appends a session to a PING response. A single such entry is also the payload of REVALIDATE.
 pub fn encode_touched(session: i64, timeout_ms: i32, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.i64(session);
     writer.i32(timeout_ms);
 }
 
-/// Session and timeout in ms of a REVALIDATE.
+/// Decodes the session and its timeout in ms from a REVALIDATE request.
 ///
 /// # Errors
-/// When it is cut.
+/// If the data is truncated.
 pub fn decode_revalidate(data: &[u8]) -> Result<(i64, i32), DecodeError> {
     let mut reader = Reader::new(data);
     Ok((reader.i64()?, reader.i32()?))
 }
 
-/// Session and verdict of the answer to a REVALIDATE.
+/// Decodes the session and whether it is valid from a REVALIDATE response.
 ///
 /// # Errors
-/// When it is cut.
+/// If the data is truncated.
 pub fn decode_revalidated(data: &[u8]) -> Result<(i64, bool), DecodeError> {
     let mut reader = Reader::new(data);
     Ok((reader.i64()?, reader.bool()?))
 }
 
-/// Appends the answer to a REVALIDATE.
+/// Appends the payload of a REVALIDATE response.
 pub fn encode_revalidated(session: i64, is_valid: bool, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.i64(session);
     writer.bool(is_valid);
 }
 
-/// A client's request, on its way to the leader.
+/// A client request that is forwarded to the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestData {
-    /// Whose.
+    /// The client's session id.
     pub session: i64,
-    /// The client's number for it.
+    /// The client's number for the request.
     pub cxid: i32,
-    /// What it asks for.
+    /// The operation code.
     pub opcode: i32,
-    /// Its record, as the client sent it.
+    /// The request record, as the client sent it.
     pub body: Bytes,
 }
 
@@ -216,10 +218,10 @@ pub struct RequestData {
 const REQUEST_HEAD_LEN: usize = 16;
 
 impl RequestData {
-    /// Takes it apart; the body points into `data`.
+    /// Decodes the payload. The body points into `data`.
     ///
     /// # Errors
-    /// When it is cut before the body.
+    /// If the header is truncated.
     pub fn decode(data: &Bytes) -> Result<RequestData, DecodeError> {
         let mut reader = Reader::new(data);
         let (session, cxid, opcode) = (reader.i64()?, reader.i32()?, reader.i32()?);
@@ -227,7 +229,7 @@ impl RequestData {
     }
 }
 
-/// Appends what stands before a request's body.
+/// Appends the header that precedes a request's body.
 pub fn encode_request_head(session: i64, cxid: i32, opcode: i32, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.i64(session);
@@ -235,20 +237,20 @@ pub fn encode_request_head(session: i64, cxid: i32, opcode: i32, out: &mut Vec<u
     writer.i32(opcode);
 }
 
-/// The designated leader, and what follows it: a transaction in INFORMANDACTIVATE, nothing in COMMITANDACTIVATE. The data
-/// of HANDOVER and DISMISS is such a number, too.
+/// Decodes the designated leader and returns it with the remaining data: a transaction in INFORMANDACTIVATE, nothing in
+/// COMMITANDACTIVATE. Also decodes the single number in HANDOVER and DISMISS.
 ///
 /// # Errors
-/// When it is cut.
+/// If the data is truncated.
 pub fn decode_designated(data: &Bytes) -> Result<(i64, Bytes), DecodeError> {
     let sid = Reader::new(data).i64()?;
     Ok((sid, data.slice(8..)))
 }
 
-/// An ensemble's id, and whether it is decided; `None` when it has none yet.
+/// Decodes whether the ensemble id is decided, and the id. Returns `None` if the ensemble has no id yet.
 ///
 /// # Errors
-/// When it is cut.
+/// If the data is truncated.
 pub fn decode_ensemble(data: &[u8]) -> Result<Option<(bool, i64)>, DecodeError> {
     if data.is_empty() {
         return Ok(None);
@@ -257,14 +259,14 @@ pub fn decode_ensemble(data: &[u8]) -> Result<Option<(bool, i64)>, DecodeError> 
     Ok(Some((reader.bool()?, reader.i64()?)))
 }
 
-/// Appends an ensemble's id.
+/// Appends the payload of ENSEMBLE.
 pub fn encode_ensemble(is_decided: bool, id: i64, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.bool(is_decided);
     writer.i64(id);
 }
 
-/// Takes any packet's data apart as each of these; what comes out must be the same after encoding it.
+/// Decodes a packet's data as every payload type and checks that the results survive a round trip.
 pub(super) fn fuzz_payload(packet: &RawPacket) {
     let Some(data) = &packet.data else { return };
     let mut out = Vec::new();

@@ -1,6 +1,7 @@
-//! Captured packets: what ZooKeeper 3.8.0 sent on its quorum port, and what it took for its own. One line of hex each.
+//! Captured packets that ZooKeeper 3.8.0 sent or accepted on its quorum port, one line of hex each.
 //!
-//! `q..` were exchanged between a leader of ZooKeeper's and a learner, `j..` were sent by ZooKeeper as a learner.
+//! The `q..` packets were exchanged between a ZooKeeper leader and a learner. The `j..` packets were sent by a
+//! ZooKeeper learner.
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits = hex.trim().as_bytes();
@@ -11,7 +12,7 @@ macro_rules! captured {
     ($($file:literal),* $(,)?) => { [$(($file, include_str!(concat!("../testdata/", $file, ".hex")))),*] };
 }
 
-/// Every captured packet by its name.
+/// Returns every captured packet with its name.
 pub(super) fn packets() -> Vec<(&'static str, Vec<u8>)> {
     let all = captured![
         "q01_OBSERVERINFO",
@@ -49,7 +50,7 @@ pub(super) fn packets() -> Vec<(&'static str, Vec<u8>)> {
     all.map(|(name, hex)| (name, bytes(hex))).to_vec()
 }
 
-/// The packet whose name starts like this.
+/// Returns the packet whose name begins with `start`.
 pub(super) fn packet(start: &str) -> Vec<u8> {
     let (_, bytes) = packets().into_iter().find(|(name, _)| name.starts_with(start)).unwrap();
     bytes

@@ -1,4 +1,4 @@
-//! Captured packets, cut packets, and lengths that lie.
+//! Tests with captured packets, truncated packets and invalid lengths.
 
 use bytes::Bytes;
 
@@ -60,7 +60,7 @@ fn what_is_needed_is_said_as_soon_as_it_is_known() {
     assert_eq!((decoder.decode(&bytes[..16]), decoder.needed_len()), (Ok(None), bytes.len()));
     let (shared, len) = decoder.decode_shared(&Bytes::from(bytes.clone())).unwrap().unwrap();
     assert_eq!((shared, len), (decoded(&bytes), bytes.len()));
-    assert_eq!(decoder.needed_len(), 16, "the next packet is under way");
+    assert_eq!(decoder.needed_len(), 16, "the decoder is ready for the next packet");
 }
 
 #[test]
@@ -104,14 +104,14 @@ fn hellos_say_who_and_perhaps_what_make() {
     let mut bytes = Vec::new();
     ours.encode(&mut bytes);
     assert_eq!(bytes.len(), 28);
-    assert_eq!(bytes[..20], hello, "all that ZooKeeper reads of it");
+    assert_eq!(bytes[..20], hello, "the part that ZooKeeper reads");
     assert_eq!(LearnerInfo::decode(&bytes), Ok(ours));
     let named = LearnerInfo { capabilities: Some(Capabilities(7)), ensemble: Some(-9), ..java };
     let mut longer = Vec::new();
     named.encode(&mut longer);
     assert_eq!((longer.len(), LearnerInfo::decode(&longer)), (36, Ok(named)));
     bytes[20] = b'X';
-    assert_eq!(LearnerInfo::decode(&bytes), Ok(java), "another's trailer says nothing");
+    assert_eq!(LearnerInfo::decode(&bytes), Ok(java), "an unknown trailer is ignored");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn captured_requests_hold_the_clients_own_bytes() {
     }
 }
 
-/// Cuts the captures everywhere and flips each of their bits: the fuzz target's smoke test.
+/// Smoke test of the fuzz target: truncates the captures at every position and flips each of their bits.
 #[test]
 fn damaged_packets_do_no_harm() {
     for (_, bytes) in packets() {

@@ -6,17 +6,17 @@ use super::stat::Stat;
 use crate::jute::records;
 
 records! {
-    /// One entry of an ACL: what somebody may do.
+    /// An ACL entry: the permissions granted to one identity.
     Acl<'a> {
         /// Permission bits: READ 1, WRITE 2, CREATE 4, DELETE 8, ADMIN 16. Others are kept.
         perms: i32,
-        /// Who.
+        /// The identity that the permissions apply to.
         id: Id<'a>,
     }
 
-    /// Somebody, in the words of one scheme. Null in either half is an error that preparing gives, not decoding.
+    /// An identity in an authentication scheme. A null field decodes, and is rejected when the request is prepared.
     Id<'a> {
-        /// How identities of this kind are told: world, auth, digest, ip, x509, sasl.
+        /// The authentication scheme: world, auth, digest, ip, x509 or sasl.
         scheme: Option<Cow<'a, str>>,
         /// The identity in that scheme.
         id: Option<Cow<'a, str>>,
@@ -28,11 +28,11 @@ records! {
         path: Cow<'a, str>,
     }
 
-    /// Answers getACL.
+    /// The response to getACL.
     GetAclResponse<'a> {
-        /// The node's, masked for callers without ADMIN.
+        /// The node's ACL, masked for callers without ADMIN.
         acl: Vec<Acl<'a>>,
-        /// The node's.
+        /// The node's Stat.
         stat: Stat,
     }
 
@@ -42,13 +42,13 @@ records! {
         path: Option<Cow<'a, str>>,
         /// The new ACL; null and empty are refused when the request is prepared.
         acl: Option<Vec<Acl<'a>>>,
-        /// The ACL version it must have; -1 for any.
+        /// The expected ACL version, or -1 for any.
         version: i32,
     }
 
-    /// Answers setACL.
+    /// The response to setACL.
     SetAclResponse {
-        /// After the change.
+        /// The node's Stat after the change.
         stat: Stat,
     }
 }
@@ -59,7 +59,7 @@ impl<'a> Acl<'a> {
         Acl { perms, id: Id { scheme: Some(Cow::Borrowed(scheme)), id: Some(Cow::Borrowed(id)) } }
     }
 
-    /// Everybody may do everything.
+    /// Returns the entry that grants all permissions to `world:anyone`.
     pub fn open() -> Acl<'static> {
         Acl::new(31, "world", "anyone")
     }

@@ -13,21 +13,21 @@ records! {
     GetChildrenRequest<'a> {
         /// The parent.
         path: Cow<'a, str>,
-        /// Leave a child watch.
+        /// Whether to set a child watch.
         watch: bool,
     }
 
-    /// Answers getChildren.
+    /// The response to getChildren.
     GetChildrenResponse<'a> {
-        /// Names, not paths, in no order.
+        /// The children's names (not paths), unordered.
         children: Vec<Cow<'a, str>>,
     }
 
-    /// Answers getChildren2.
+    /// The response to getChildren2.
     GetChildren2Response<'a> {
-        /// Names, not paths, in no order.
+        /// The children's names (not paths), unordered.
         children: Vec<Cow<'a, str>>,
-        /// The parent's.
+        /// The parent's Stat.
         stat: Stat,
     }
 
@@ -37,7 +37,7 @@ records! {
         path: Cow<'a, str>,
     }
 
-    /// Answers getAllChildrenNumber.
+    /// The response to getAllChildrenNumber.
     GetAllChildrenNumberResponse {
         /// Descendants, not counting the node itself.
         total_number: i32,
@@ -45,11 +45,11 @@ records! {
 
     /// getEphemerals.
     GetEphemeralsRequest<'a> {
-        /// What the paths must start with; null, blank and "/" mean all.
+        /// The path prefix to match. Null, blank and "/" match all paths.
         prefix_path: Option<Cow<'a, str>>,
     }
 
-    /// Answers getEphemerals.
+    /// The response to getEphemerals.
     GetEphemeralsResponse<'a> {
         /// Paths of this session's ephemeral nodes, in no order.
         ephemerals: Vec<Cow<'a, str>>,

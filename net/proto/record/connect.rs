@@ -1,7 +1,7 @@
 //! The handshake: the first frame in each direction, which has no header.
 //!
-//! Clients up to 3.3 do not know the readOnly byte. They leave it out of the request and expect it not to be in the
-//! response, so here it is an `Option` whose presence is taken from the bytes.
+//! Clients up to 3.3 do not know the readOnly byte. They omit it from the request and do not expect it in the response.
+//! The field is therefore an `Option`, which is `Some` if the byte is present.
 
 use crate::{
     error::DecodeError,
@@ -18,13 +18,13 @@ pub struct ConnectRequest<'a> {
     pub protocol_version: i32,
     /// The highest zxid this client has seen in any reply.
     pub last_zxid_seen: i64,
-    /// The session timeout it asks for, in milliseconds.
+    /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,
     /// 0 for a new session.
     pub session_id: i64,
-    /// `PASSWORD_LEN` bytes, unless the peer has other ideas; null happens for new sessions.
+    /// Normally `PASSWORD_LEN` bytes, but the length is not validated here. May be null for a new session.
     pub password: Option<&'a [u8]>,
-    /// Whether a read-only server will do; `None` when the client is too old to say.
+    /// Whether the client accepts a read-only server. `None` if the client is too old to send the flag.
     pub read_only: Option<bool>,
 }
 
@@ -63,12 +63,12 @@ pub struct ConnectResponse<'a> {
     pub session_id: i64,
     /// `PASSWORD_LEN` bytes, zeros when refused.
     pub password: Option<&'a [u8]>,
-    /// Whether this server is read-only. Sent only to clients that said theirs.
+    /// Whether this server is read-only. Sent only if the client's request had the flag.
     pub read_only: Option<bool>,
 }
 
 impl ConnectResponse<'static> {
-    /// The session is gone. `read_only` is `None` exactly when the request's was.
+    /// Creates the response for an expired session. `read_only` must be `None` exactly if it was `None` in the request.
     pub fn refused(read_only: Option<bool>) -> ConnectResponse<'static> {
         ConnectResponse {
             protocol_version: 0,
@@ -106,11 +106,11 @@ fn trailing_bool(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError> {
     if reader.rest().is_empty() { Ok(None) } else { reader.bool().map(Some) }
 }
 
-/// Decodes `bytes` as each half of a handshake; what decodes must decode again from its own encoding, and no bytes but
-/// those of an old peer may lack the readOnly byte.
+/// Fuzz target: decodes `bytes` as both handshake messages. Decoded messages must survive a round trip, and `read_only`
+/// may be `None` only if the input ends before that byte.
 ///
 /// # Panics
-/// When it does not, which is a bug.
+/// If a check fails, which is a bug.
 pub fn fuzz_connect(bytes: &[u8]) {
     if let Ok(request) = decode::<ConnectRequest<'_>>(bytes) {
         let again = encode(&request);
@@ -154,7 +154,7 @@ mod tests {
         assert!(bytes.iter().enumerate().all(|(at, byte)| *byte == if at == 19 { 16 } else { 0 }));
         assert_eq!(encode(&ConnectResponse::refused(None)).len(), 36);
     }
-    /// Flips every bit of every kind of handshake, cuts it everywhere and adds to it: the fuzz target's smoke test.
+    /// Smoke test of the fuzz target: truncates and extends every kind of handshake and flips each of its bits.
     #[test]
     fn damaged_handshakes_do_no_harm() {
         let requests = [None, Some(false), Some(true)].map(|read_only| encode(&request(read_only)));

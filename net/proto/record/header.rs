@@ -1,12 +1,12 @@
-//! What precedes every record: the headers of requests, replies and the parts of a multi.
+//! The headers of requests, replies and the operations of a multi.
 
 use crate::jute::records;
 
-/// Request numbers with a meaning of their own.
+/// Reserved request numbers.
 pub mod xid {
     /// A watch notification, from the server only.
     pub const NOTIFICATION: i32 = -1;
-    /// A ping and its answer. The answer carries it whatever the request carried.
+    /// A ping and its reply. The reply always has this xid, regardless of the request's.
     pub const PING: i32 = -2;
     /// An auth packet, as the Java client sends it. Echoed.
     pub const AUTH: i32 = -4;
@@ -23,9 +23,9 @@ records! {
         op: i32,
     }
 
-    /// Precedes a reply's record, which is there only when `err` is 0.
+    /// Precedes a reply's record, which is present only if `err` is 0.
     ReplyHeader {
-        /// The request's, or one of `xid`.
+        /// The request's xid, or a constant from `xid`.
         xid: i32,
         /// The last zxid this server had applied when it built the reply.
         zxid: i64,
@@ -37,7 +37,7 @@ records! {
     MultiHeader {
         /// An `OpCode`'s number; -1 for an error result and for the end.
         op: i32,
-        /// Nothing follows.
+        /// Marks the end of the multi.
         done: bool,
         /// 0 or an error code in results; -1 and without meaning in requests.
         err: i32,

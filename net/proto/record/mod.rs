@@ -1,8 +1,8 @@
 //! The records of the client protocol, one file per family. Each can be encoded and decoded: the server needs one
-//! direction, clients, tests and the load generator the other.
+//! direction, and clients, tests and the load generator need the other.
 //!
-//! Fields have jute's names in our spelling and stand in wire order. A `Cow<str>` or `Vec` refuses null; where null has
-//! a meaning, or an error of its own that only a later stage can give, the field is an `Option`.
+//! Fields have jute's names in snake case and are in wire order. A `Cow<str>` or `Vec` field rejects null. A field is
+//! an `Option` if null has a meaning, or if a later stage must report a specific error for it.
 
 mod acl;
 mod children;

@@ -1,8 +1,8 @@
-//! Multi and multiRead: several operations in one request, each with a header of its own.
+//! Multi and multiRead: several operations in one request, each with its own header.
 //!
-//! Invariant  a multi holds writes only, a multiRead reads only; a request that mixes them does not decode. Neither does
-//!            a multi with a create whose flags or null ACL ZooKeeper's decoder (`MultiOperationRecord`) trips over. The
-//!            first error in the order of the bytes counts, because by its kind the multi consumes a zxid or not.
+//! Invariant: a multi contains only writes and a multiRead only reads. A mixed request fails to decode. So does a multi
+//! with a create whose flags or null ACL ZooKeeper's decoder (`MultiOperationRecord`) rejects. The first error in byte
+//! order is returned, because the kind of error determines whether the multi consumes a zxid.
 
 use super::{
     children::{GetChildrenRequest, GetChildrenResponse},
@@ -19,7 +19,7 @@ use crate::{
     opcode::OpCode,
 };
 
-/// Names the operations of one kind of multi once and derives both directions from that list.
+/// Defines the operations of one kind of multi and derives encoding and decoding from that list.
 macro_rules! operations {
     ($(#[$doc:meta])* $ops:ident { $($(#[$variant_doc:meta])* $variant:ident($record:ty),)* }) => {
         $(#[$doc])*
@@ -29,14 +29,15 @@ macro_rules! operations {
         }
 
         impl<'a> $ops<'a> {
-            /// Its number.
+            /// Returns the operation code.
             pub fn op(&self) -> OpCode {
                 match self {
                     $($ops::$variant(_) => OpCode::$variant,)*
                 }
             }
 
-            /// The operation behind a header. `None` when `op` is none of these; nothing is taken then.
+            /// Decodes the operation that follows a header. Returns `None` and consumes nothing if `op` is not in this
+            /// list.
             fn decode(op: i32, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
                 match OpCode::from_wire(op) {
                     $(Some(OpCode::$variant) => Record::decode(reader).map($ops::$variant).map(Some),)*
@@ -87,7 +88,7 @@ operations! {
 /// multi: all of its operations take effect or none does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MultiRequest<'a> {
-    /// In order.
+    /// The operations, in order.
     pub ops: Vec<MultiOp<'a>>,
 }
 
@@ -96,7 +97,7 @@ impl<'a> Record<'a> for MultiRequest<'a> {
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let mut ops = Vec::new();
-        // ZooKeeper's decoder lets reads pass as long as no write is among them; they fail when they are prepared.
+        // ZooKeeper's decoder accepts reads if the multi has no writes. They fail later, when they are prepared.
         let mut read = None;
         loop {
             let header = MultiHeader::decode(reader)?;
@@ -125,7 +126,8 @@ impl<'a> Record<'a> for MultiRequest<'a> {
 }
 
 impl MultiOp<'_> {
-    /// What ZooKeeper's decoder asks of the creates without a TTL field. createTTL is judged when it is prepared.
+    /// Applies the checks that ZooKeeper's decoder makes on creates without a TTL field. createTTL is validated when it
+    /// is prepared.
     fn check(&self) -> Result<(), DecodeError> {
         const FLAGS_MAX: i32 = 6;
         const TTL_FLAGS: [i32; 2] = [5, 6];
@@ -143,10 +145,10 @@ impl MultiOp<'_> {
 }
 
 impl<'a> MultiReadOp<'a> {
-    /// The next operation of a multiRead; `None` behind the last.
+    /// Decodes the next operation of a multiRead. Returns `None` after the last one.
     ///
     /// # Errors
-    /// When there is none, and no end either.
+    /// If the bytes are neither a read operation nor the end marker.
     pub fn next(reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
         let header = MultiHeader::decode(reader)?;
         if header.done {
@@ -156,10 +158,10 @@ impl<'a> MultiReadOp<'a> {
     }
 }
 
-/// multiRead: each of its operations succeeds or fails for itself.
+/// multiRead: each operation succeeds or fails independently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MultiReadRequest<'a> {
-    /// In order.
+    /// The operations, in order.
     pub ops: Vec<MultiReadOp<'a>>,
 }
 
@@ -180,12 +182,12 @@ impl<'a> Record<'a> for MultiReadRequest<'a> {
     }
 }
 
-/// What came of one operation. A server encodes these one by one and closes with `encode_multi_end`.
+/// The result of one operation. The server encodes these one by one and ends with `encode_multi_end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultiResult<'a> {
     /// create.
     Create(CreateResponse<'a>),
-    /// Every other create, whatever its number was.
+    /// create2, createContainer or createTTL.
     Create2(Create2Response<'a>),
     /// delete.
     Delete,
@@ -202,7 +204,7 @@ pub enum MultiResult<'a> {
 }
 
 impl<'a> MultiResult<'a> {
-    /// The number in the result's header.
+    /// Returns the operation code for the result's header.
     pub fn op(&self) -> OpCode {
         match self {
             MultiResult::Create(_) => OpCode::Create,
@@ -246,10 +248,10 @@ impl<'a> MultiResult<'a> {
     }
 }
 
-/// Answers multi and multiRead.
+/// The response to multi and multiRead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MultiResponse<'a> {
-    /// In the order of the operations.
+    /// One result per operation, in the same order.
     pub results: Vec<MultiResult<'a>>,
 }
 
@@ -273,15 +275,15 @@ impl<'a> Record<'a> for MultiResponse<'a> {
     }
 }
 
-/// Closes a multi's results.
+/// Appends the end marker after a multi's results.
 pub fn encode_multi_end(writer: &mut Writer<'_>) {
     MultiHeader::END.encode(writer);
 }
 
-/// Decodes `bytes` as every half of a multi; what decodes must decode again from its own encoding.
+/// Fuzz target: decodes `bytes` as each multi request and response type. Decoded values must survive a round trip.
 ///
 /// # Panics
-/// When it does not, which is a bug.
+/// If they do not, which is a bug.
 pub fn fuzz_multi(bytes: &[u8]) {
     if let Ok(request) = crate::jute::decode::<MultiRequest<'_>>(bytes) {
         assert_eq!(crate::jute::decode(&crate::jute::encode(&request)), Ok(request));

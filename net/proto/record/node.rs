@@ -1,4 +1,4 @@
-//! One znode: create, delete, exists, getData, setData, and multi's check.
+//! Operations on one znode: create, delete, exists, getData, setData, and multi's check.
 
 use std::borrow::Cow;
 
@@ -28,21 +28,21 @@ records! {
         acl: Option<Vec<Acl<'a>>>,
         /// The create mode, 0 to 6.
         flags: i32,
-        /// How long it lives unchanged and without children, in milliseconds.
+        /// How long the node may remain unmodified and childless before it is deleted, in milliseconds.
         ttl_ms: i64,
     }
 
-    /// Answers create.
+    /// The response to create.
     CreateResponse<'a> {
         /// The final path, suffix included.
         path: Cow<'a, str>,
     }
 
-    /// Answers the other creates.
+    /// The response to create2, createContainer and createTTL.
     Create2Response<'a> {
         /// The final path, suffix included.
         path: Cow<'a, str>,
-        /// The new node's.
+        /// The new node's Stat.
         stat: Stat,
     }
 
@@ -50,7 +50,7 @@ records! {
     DeleteRequest<'a> {
         /// The node. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,
-        /// The version it must have; -1 for any.
+        /// The expected version, or -1 for any.
         version: i32,
     }
 
@@ -58,13 +58,13 @@ records! {
     ExistsRequest<'a> {
         /// The node, which may be missing.
         path: Cow<'a, str>,
-        /// Leave a data watch, also when it is missing.
+        /// Whether to set a data watch, even if the node does not exist.
         watch: bool,
     }
 
-    /// Answers exists.
+    /// The response to exists.
     ExistsResponse {
-        /// The node's.
+        /// The node's Stat.
         stat: Stat,
     }
 
@@ -72,15 +72,15 @@ records! {
     GetDataRequest<'a> {
         /// The node.
         path: Cow<'a, str>,
-        /// Leave a data watch.
+        /// Whether to set a data watch.
         watch: bool,
     }
 
-    /// Answers getData and reconfig.
+    /// The response to getData and reconfig.
     GetDataResponse<'a> {
         /// The node's data, null if it was created with null.
         data: Option<&'a [u8]>,
-        /// Taken together with the data.
+        /// The node's Stat, read atomically with the data.
         stat: Stat,
     }
 
@@ -90,13 +90,13 @@ records! {
         path: Option<Cow<'a, str>>,
         /// The new data.
         data: Option<&'a [u8]>,
-        /// The version it must have; -1 for any.
+        /// The expected version, or -1 for any.
         version: i32,
     }
 
-    /// Answers setData.
+    /// The response to setData.
     SetDataResponse {
-        /// After the change.
+        /// The node's Stat after the change.
         stat: Stat,
     }
 
@@ -104,7 +104,7 @@ records! {
     CheckVersionRequest<'a> {
         /// The node. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,
-        /// The version it must have; -1 for any.
+        /// The expected version, or -1 for any.
         version: i32,
     }
 }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn every_cut_is_an_error() {
         for len in 0..CREATE.len() {
-            assert!(decode::<CreateRequest<'_>>(&CREATE[..len]).is_err(), "cut at {len}");
+            assert!(decode::<CreateRequest<'_>>(&CREATE[..len]).is_err(), "truncated at {len}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Any client request, by its opcode.
+//! An enum of all client requests, dispatched by opcode.
 
 use super::{
     AddWatchRequest, AuthPacket, CheckWatchesRequest, CreateRequest, CreateTtlRequest, DeleteRequest, ExistsRequest,
@@ -12,7 +12,7 @@ use crate::{
     opcode::OpCode,
 };
 
-/// Names every request a client may send once and derives the dispatch in both directions from that list.
+/// Lists every client request once and derives encoding and decoding from that list.
 macro_rules! requests {
     ($($(#[$doc:meta])* $name:ident $(($record:ident $(<$lifetime:lifetime>)?))?,)*) => {
         /// A client's request, borrowing from its frame.
@@ -22,17 +22,17 @@ macro_rules! requests {
         }
 
         impl<'a> Request<'a> {
-            /// Its number.
+            /// Returns the operation code.
             pub fn op(&self) -> OpCode {
                 match self {
                     $(requests!(@pattern $name $($record)?) => OpCode::$name,)*
                 }
             }
 
-            /// Decodes the record behind a request header. `None` when `op` is nothing a client may ask.
+            /// Decodes the record that follows a request header. Returns `None` if `op` is not a client request.
             ///
             /// # Errors
-            /// When `body` is no such record; the client gets MARSHALLINGERROR and keeps its connection.
+            /// If `body` is not a valid record for `op`. The client gets MARSHALLINGERROR and keeps its connection.
             pub fn decode(op: OpCode, body: &'a [u8]) -> Option<Result<Request<'a>, DecodeError>> {
                 #[allow(unused_mut)]
                 let mut reader = Reader::new(body);
@@ -69,7 +69,7 @@ requests! {
     CloseSession,
     /// Creates a node; its type follows from the flags.
     Create(CreateRequest<'a>),
-    /// The same, answered with a Stat.
+    /// Like `Create`, and also returns the Stat.
     Create2(CreateRequest<'a>),
     /// Creates a container.
     CreateContainer(CreateRequest<'a>),
@@ -77,25 +77,25 @@ requests! {
     CreateTtl(CreateTtlRequest<'a>),
     /// Deletes a node.
     Delete(DeleteRequest<'a>),
-    /// Stat of a node that may be missing.
+    /// Returns the Stat of a node that may not exist.
     Exists(ExistsRequest<'a>),
-    /// Data and Stat.
+    /// Returns a node's data and Stat.
     GetData(GetDataRequest<'a>),
     /// Replaces the data.
     SetData(SetDataRequest<'a>),
-    /// ACL and Stat.
+    /// Returns a node's ACL and Stat.
     GetAcl(GetAclRequest<'a>),
     /// Replaces the ACL.
     SetAcl(SetAclRequest<'a>),
-    /// Names of the children.
+    /// Returns the names of a node's children.
     GetChildren(GetChildrenRequest<'a>),
-    /// Names of the children, and Stat.
+    /// Returns the names of a node's children, and its Stat.
     GetChildren2(GetChildrenRequest<'a>),
-    /// Number of all descendants.
+    /// Returns the number of a node's descendants.
     GetAllChildrenNumber(GetAllChildrenNumberRequest<'a>),
-    /// Paths of this session's ephemeral nodes.
+    /// Returns the paths of this session's ephemeral nodes.
     GetEphemerals(GetEphemeralsRequest<'a>),
-    /// Reads behind it see everything committed before it.
+    /// Makes later reads see everything that was committed before it.
     Sync(SyncRequest<'a>),
     /// Keeps the session alive.
     Ping,
@@ -105,13 +105,13 @@ requests! {
     MultiRead(MultiReadRequest<'a>),
     /// Changes the ensemble.
     Reconfig(ReconfigRequest<'a>),
-    /// Asks whether a watch is there.
+    /// Checks whether a watch is registered.
     CheckWatches(CheckWatchesRequest<'a>),
-    /// Takes watches away.
+    /// Removes watches.
     RemoveWatches(RemoveWatchesRequest<'a>),
     /// Registers watches again after a reconnect.
     SetWatches(SetWatches<'a>),
-    /// As `SetWatches`, with the persistent ones.
+    /// Like `SetWatches`, including persistent watches.
     SetWatches2(SetWatches2<'a>),
     /// Registers a persistent watch.
     AddWatch(AddWatchRequest<'a>),
@@ -119,14 +119,15 @@ requests! {
     Auth(AuthPacket<'a>),
     /// A step of a SASL exchange.
     Sasl(SaslRequest<'a>),
-    /// The connection's identities.
+    /// Returns the connection's identities.
     WhoAmI,
 }
 
-/// Takes the first byte as an opcode and decodes the rest; what decodes must decode again from its own encoding.
+/// Fuzz target: uses the first byte to select an opcode and decodes the rest. A decoded request must survive a round
+/// trip.
 ///
 /// # Panics
-/// When it does not, which is a bug.
+/// If it does not, which is a bug.
 pub fn fuzz_request(bytes: &[u8]) {
     let Some((selector, body)) = bytes.split_first() else { return };
     let op = OpCode::ALL[usize::from(*selector) % OpCode::ALL.len()];

@@ -1,17 +1,17 @@
-//! Who the client is: auth packets, SASL tokens, whoAmI.
+//! Authentication records: auth packets, SASL tokens and whoAmI.
 
 use std::borrow::Cow;
 
 use crate::jute::records;
 
 records! {
-    /// auth: one more identity for this connection.
+    /// auth: adds an identity to this connection.
     AuthPacket<'a> {
         /// Always 0, and ignored.
         auth_type: i32,
-        /// Which provider shall look at it.
+        /// The authentication scheme, which selects the provider.
         scheme: Option<Cow<'a, str>>,
-        /// What that provider wants to see, such as `user:password`.
+        /// The credentials, such as `user:password`.
         auth: Option<&'a [u8]>,
     }
 
@@ -21,7 +21,7 @@ records! {
         token: Option<&'a [u8]>,
     }
 
-    /// Answers `SaslRequest`.
+    /// The response to `SaslRequest`.
     SaslResponse<'a> {
         /// The server's token, null when it has none.
         token: Option<&'a [u8]>,
@@ -31,13 +31,13 @@ records! {
     ClientInfo<'a> {
         /// Its scheme.
         auth_scheme: Cow<'a, str>,
-        /// The user, without what is secret.
+        /// The user name, without any secret.
         user: Cow<'a, str>,
     }
 
-    /// Answers whoAmI.
+    /// The response to whoAmI.
     WhoAmIResponse<'a> {
-        /// In no order.
+        /// The connection's identities, unordered.
         client_info: Vec<ClientInfo<'a>>,
     }
 }

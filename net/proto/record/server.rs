@@ -1,4 +1,4 @@
-//! What concerns the server rather than a znode: sync, reconfig, bare error codes.
+//! Records that do not concern a znode: sync, reconfig and bare error codes.
 
 use std::borrow::Cow;
 
@@ -7,13 +7,13 @@ use crate::jute::records;
 records! {
     /// sync.
     SyncRequest<'a> {
-        /// Not used; echoed, null too.
+        /// Unused. Echoed in the response, even if null.
         path: Option<Cow<'a, str>>,
     }
 
-    /// Answers sync.
+    /// The response to sync.
     SyncResponse<'a> {
-        /// The request's.
+        /// The path from the request.
         path: Option<Cow<'a, str>>,
     }
 
@@ -21,15 +21,15 @@ records! {
     ReconfigRequest<'a> {
         /// Servers to add or change, separated by commas.
         joining_servers: Option<Cow<'a, str>>,
-        /// Ids of servers to take out, separated by commas.
+        /// Ids of servers to remove, separated by commas.
         leaving_servers: Option<Cow<'a, str>>,
-        /// The whole new membership instead.
+        /// The complete new membership, as an alternative to the two lists above.
         new_members: Option<Cow<'a, str>>,
-        /// The configuration this change is meant for; -1 for any.
+        /// The expected version of the current configuration, or -1 for any.
         cur_config_id: i64,
     }
 
-    /// A code as a record: an error among multi's results, or 0 to answer addWatch.
+    /// An error code as a record: an error among a multi's results, or 0 in the response to addWatch.
     ErrorResponse {
         /// The code.
         err: i32,

@@ -1,18 +1,18 @@
-//! Watches: registering, asking, removing, and the notification itself.
+//! Records that add, check and remove watches, and the watch notification.
 //!
-//! Absent     what null paths and lists mean: they decode, and the server answers each as ZooKeeper does.
+//! Null paths and lists decode successfully. The server handles each case as ZooKeeper does.
 
 use std::borrow::Cow;
 
 use crate::jute::records;
 
-/// Paths to watch. With a null list, ZooKeeper carries out the lists before it and fails there.
+/// Paths to watch. If a list is null, ZooKeeper processes the lists before it and then fails.
 pub type WatchList<'a> = Option<Vec<Option<Cow<'a, str>>>>;
 
 records! {
     /// addWatch.
     AddWatchRequest<'a> {
-        /// The node, which need not exist; null is a path of its own.
+        /// The node, which need not exist. Null is treated as a distinct path.
         path: Option<Cow<'a, str>>,
         /// 0 persistent, 1 persistent and recursive.
         mode: i32,
@@ -20,7 +20,7 @@ records! {
 
     /// checkWatches.
     CheckWatchesRequest<'a> {
-        /// Exactly this path; null is a path of its own.
+        /// The exact path of the watch. Null is treated as a distinct path.
         path: Option<Cow<'a, str>>,
         /// 1 children, 2 data, 3 any, 4 persistent, 5 persistent recursive.
         watcher_type: i32,
@@ -28,7 +28,7 @@ records! {
 
     /// removeWatches.
     RemoveWatchesRequest<'a> {
-        /// Exactly this path; null is a path of its own.
+        /// The exact path of the watch. Null is treated as a distinct path.
         path: Option<Cow<'a, str>>,
         /// As in `CheckWatchesRequest`.
         watcher_type: i32,
@@ -38,11 +38,11 @@ records! {
     SetWatches<'a> {
         /// The last zxid the client had seen.
         relative_zxid: i64,
-        /// Left by getData, and by exists on a node that was there.
+        /// Watches set by getData, or by exists on an existing node.
         data_watches: WatchList<'a>,
-        /// Left by exists on a node that was missing.
+        /// Watches set by exists on a missing node.
         exist_watches: WatchList<'a>,
-        /// Left by the listings.
+        /// Watches set by getChildren and getChildren2.
         child_watches: WatchList<'a>,
     }
 
@@ -56,15 +56,16 @@ records! {
         exist_watches: WatchList<'a>,
         /// As in `SetWatches`.
         child_watches: WatchList<'a>,
-        /// Left by addWatch with mode 0.
+        /// Watches set by addWatch with mode 0.
         persistent_watches: WatchList<'a>,
-        /// Left by addWatch with mode 1.
+        /// Watches set by addWatch with mode 1.
         persistent_recursive_watches: WatchList<'a>,
     }
 
     /// A watch has fired. Follows a reply header with `xid::NOTIFICATION`.
     WatcherEvent<'a> {
-        /// 1 created, 2 deleted, 3 data changed, 4 children changed. Clients make more of them for themselves (-1 and 5 to 7).
+        /// 1 created, 2 deleted, 3 data changed, 4 children changed. Clients generate further types locally (-1 and 5
+        /// to 7).
         event: i32,
         /// Always `STATE_SYNC_CONNECTED` from a server.
         state: i32,
@@ -77,7 +78,7 @@ impl<'a> WatcherEvent<'a> {
     /// The only connection state a server reports.
     pub const STATE_SYNC_CONNECTED: i32 = 3;
 
-    /// The event of this number on `path`.
+    /// Creates an event of type `event` for `path`.
     pub fn new(event: i32, path: &'a str) -> WatcherEvent<'a> {
         WatcherEvent { event, state: WatcherEvent::STATE_SYNC_CONNECTED, path: Cow::Borrowed(path) }
     }

@@ -1,8 +1,8 @@
 //! Authorization on the admin port: whether a caller may use a route.
 //!
-//! Invariant: a caller that the client port would reject reads and changes no data here. The exception is an administrator,
-//! who has a credential that this server's configuration or root ACL names. Kerberos has no HTTP form here, so a server that
-//! requires it could not be backed up otherwise.
+//! Invariant: a caller that the client port would reject cannot read or change data here. The exception is an
+//! administrator, whose credentials are named in this server's configuration or root ACL. Kerberos is not supported
+//! over HTTP, so a server that requires it could not be backed up otherwise.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(super) enum Denied {
          ringkeeper.admin.hostNames"
     )]
     UnknownHost,
-    #[error("a request that another web site caused cannot change anything: enter the address yourself")]
+    #[error("cross-site requests cannot make changes: enter the URL directly")]
     CrossSite,
     #[error("admin.needClientAuth=true requires a client certificate for this request: use HTTPS with one")]
     NoAdminCertificate,
@@ -65,7 +65,7 @@ pub(super) enum Denied {
          the super user's password (superDigest)"
     )]
     NoEnforcedScheme(String),
-    #[error("the server does not answer")]
+    #[error("the server is not responding")]
     Unavailable,
 }
 
@@ -73,7 +73,7 @@ impl Denied {
     pub(super) fn status(&self, access: Access) -> StatusCode {
         match self {
             Denied::NoRootPermission | Denied::CrossSite => StatusCode::FORBIDDEN,
-            // On the root routes a password of an administrator overcomes it.
+            // On root routes, an administrator's password overrides this check, so those return 401.
             Denied::UnknownHost if access != Access::Root => StatusCode::FORBIDDEN,
             Denied::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::UNAUTHORIZED,
@@ -86,7 +86,7 @@ impl Denied {
     }
 }
 
-/// The parts of a request that decide about its access.
+/// The parts of a request that determine its access.
 pub(super) struct Attempt<'r> {
     pub peer: &'r Peer,
     pub caller: &'r Caller,
@@ -139,7 +139,7 @@ pub(super) async fn authorize(
 /// Checks the `Host` header, which browsers always send.
 fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
     let Some(host) = headers.get(HOST).map(|host| host.to_str().unwrap_or_default()) else { return true };
-    // Health checks of containers use their service name. No site on the internet can have such a name.
+    // Container health checks use the service name, a single label. No internet site can have such a name.
     host_name::is_known(host, config) || access == Access::Status && host_name::is_single_label(host)
 }
 

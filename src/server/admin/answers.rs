@@ -1,4 +1,4 @@
-//! What each command of the AdminServer answers, field by field as ZooKeeper 3.9 does.
+//! The response of each AdminServer command, with the same fields as in ZooKeeper 3.9.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use crate::serve::four_letter::{environment as host_environment, mntr, watch_tot
 
 const DIGEST_VERSION: i32 = 2;
 
-/// An answer's fields, or what is wrong.
+/// The fields of a response, or an error message.
 pub(super) type Fields = Result<Value, String>;
 
 pub(super) fn configuration(office: &Office, _: &Report) -> Fields {
@@ -51,7 +51,7 @@ pub(super) fn connections(_: &Office, report: &Report) -> Fields {
     Ok(by_port(report, true))
 }
 
-/// Connections without TLS, and those with it.
+/// Lists plaintext and TLS connections separately.
 fn by_port(report: &Report, is_full: bool) -> Value {
     let (secure, plain): (Vec<&ConnFacts>, Vec<_>) = all_connections(report).partition(|conn| conn.is_secure);
     let list =
@@ -122,7 +122,7 @@ pub(super) fn environment(_: &Office, _: &str) -> Fields {
     Ok(host_environment().into_iter().collect())
 }
 
-/// Those of the JVM's that say something of the host.
+/// Returns the JVM system properties that describe the host.
 pub(super) fn system_properties(_: &Office, _: &str) -> Fields {
     let is_one = |name: &str| name.starts_with("os.") && !name.starts_with("os.memory") || name.starts_with("user.");
     let all = host_environment().into_iter().filter(|(name, _)| is_one(name));
@@ -156,7 +156,7 @@ pub(super) fn is_read_only(_: &Office, report: &Report) -> Fields {
 }
 
 pub(super) fn last_snapshot(office: &Office, _: &Report) -> Fields {
-    // In one directory of several, of which the others hold logs or are about to go.
+    // Search all subdirectories. One holds the snapshots; the others hold logs or are about to be deleted.
     let dirs = fs::read_dir(DataPaths::new(&office.config).base).into_iter().flatten().flatten();
     let files = dirs.flat_map(|dir| fs::read_dir(dir.path()).into_iter().flatten().flatten());
     let found = files.filter_map(|file| Some((storage::snapshot::seq_of(file.file_name().to_str()?)?, file.path())));
@@ -289,7 +289,7 @@ pub(super) fn watches_by_path(_: &Office, report: &Report) -> Fields {
     Ok(json!({ "path_to_session_ids": all }))
 }
 
-/// As Java writes its MultipleAddresses. Which of them can be reached is not looked at.
+/// Formats the addresses as Java serializes `MultipleAddresses`. Reachability is not checked.
 fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
     let all: Vec<String> = member.addresses.iter().map(|each| format!("{}:{}", each.host, port(each))).collect();
     let (one, ports) = (all.first(), member.addresses.iter().map(port));

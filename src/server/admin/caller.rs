@@ -40,7 +40,7 @@ pub(super) struct Caller {
     /// The peer's address, or the one in `X-Forwarded-For` if the server trusts that header.
     pub address: IpAddr,
     pub header: Header,
-    /// Includes an `ip` identity only if the header asks for it.
+    /// Includes an `ip` identity only if the header requests it.
     pub identities: Vec<Identity>,
     /// `user:password` of a `digest` or `Basic` header.
     pub password: Option<String>,
@@ -72,9 +72,9 @@ impl Caller {
         self.identities.iter().any(|identity| &*identity.scheme == scheme)
     }
 
-    /// The caller's identities and address for logs, without password hashes.
+    /// Formats the caller's identities and address for logs, without password hashes.
     ///
-    /// Each name has its scheme in front, because any caller can choose a `digest` name such as `super`.
+    /// Each name is prefixed with its scheme, because any caller can choose a `digest` name such as `super`.
     pub(super) fn names(&self, with_digest_users: bool) -> String {
         let names = self.identities.iter().filter_map(|Identity { scheme, id }| match &**scheme {
             "digest" => with_digest_users.then(|| format!("digest:{}", id.split(':').next().unwrap_or_default())),

@@ -27,11 +27,11 @@ const fn command(names: &'static [&'static str], access: Access, make: Make) -> 
 }
 
 enum Make {
-    /// Of what is known here; the text is what stands behind the question mark.
+    /// Built from the admin thread's own state. The string is the URL query.
     Here(fn(&Office, &str) -> Fields),
-    /// Of what a serving core says, if it serves.
+    /// Built from a status query. Fails if the server is not serving.
     Asked(Word, fn(&Office, &Report) -> Fields),
-    /// Of the same, also without a leader.
+    /// Built from a status query, even if the member has no leader.
     AskedAlways(Word, fn(&Office, &Report) -> Fields),
 }
 
@@ -70,7 +70,7 @@ pub(super) static ALL: &[Command] = &[
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
-/// The page with all commands.
+/// Returns the HTML page that lists all commands.
 pub(super) fn list(url: &str) -> String {
     let mut names: Vec<&str> = ALL.iter().map(|command| command.names[0]).chain(["restore", "snapshot"]).collect();
     names.sort_unstable();

@@ -1,4 +1,4 @@
-//! One admin request: find its route, authorize the caller, run the handler, and log what must be logged.
+//! Handles an admin request: finds its route, authorizes the caller, runs the handler and logs the outcome.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -16,11 +16,11 @@ use super::{Answer, HTML, Office, PROMETHEUS, Port, ask, commands, log, page, pr
 use crate::mailbox::messages::Mode;
 use crate::serve::four_letter::word::Word;
 
-/// One HTTP connection, as its requests see it.
+/// The state that the requests of one HTTP connection share.
 pub(super) struct Connection {
     port: Port,
     peer: Peer,
-    /// The last log request that was logged as a success. A following backup repeats it every second.
+    /// The last `/log` request that was logged as a success. A continuous backup repeats it every second.
     logged: Mutex<Option<Entry>>,
     /// Delays the server's restart until this connection has sent its response to a restore.
     pending_reply: Mutex<Option<PendingReply>>,
@@ -31,7 +31,7 @@ impl Connection {
         Connection { port, peer, logged: Mutex::default(), pending_reply: Mutex::default() }
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub(super) async fn answer(&self, office: &Office, request: Request<Incoming>) -> Answer {
         let reloaded = office.reloads.latest();
         let config = reloaded.as_deref().unwrap_or(&office.config);

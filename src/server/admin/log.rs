@@ -1,16 +1,18 @@
-//! `GET /log?after=ZXID`: committed transactions, as a ZooKeeper log file.
+//! `GET /log?after=ZXID`: returns committed transactions as a ZooKeeper log file.
 //!
 //! ```text
 //! after=0x5      the last transaction that the caller has
 //! sync=true      sync with the leader first. The response has `synced_at`: every write acknowledged before that time (ms since
 //!                1970) is at or below `last_zxid`
-//! backup=7       identifies the caller, for whom the log from `after` on is kept
+//! backup=7       identifies the caller; the log from `after` on is retained for it
 //! ```
 //!
-//! One response is as long as a batch for a learner. The caller repeats the request until it has reached `last_zxid`. If the
-//! caller is ahead, a member adds its current `epoch`, which reveals a restore that no write has followed yet.
+//! A response is limited to the size of a learner's batch. The caller repeats the request until it has reached
+//! `last_zxid`. If the caller is ahead, a member adds its current `epoch`, which reveals a restore that no write has
+//! followed yet.
 //!
-//! Invariant  a member without a leader returns 503: its log is stale, and may end with transactions that were never committed.
+//! Invariant: a member without a leader returns 503, because its log is stale and may end with uncommitted
+//! transactions.
 
 use std::time::Duration;
 
@@ -26,12 +28,12 @@ use crate::mailbox::messages::Mode;
 use crate::serve::four_letter::word::Word;
 use crate::task::clock::Now;
 
-/// Timeout of a sync, unless a tick is longer: a leader hears from an idle Java follower only twice a tick.
+/// Timeout of a sync, unless a tick is longer. A leader hears from an idle Java follower only twice per tick.
 const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Timeout for reading a part of the log.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Answers an authorized request.
+/// Handles an authorized request.
 pub(super) async fn answer(office: &Office, query: &str) -> Answer {
     respond(office, query).await.unwrap_or_else(|refusal| refusal)
 }
@@ -49,7 +51,8 @@ async fn respond(office: &Office, query: &str) -> Result<Answer, Answer> {
         if after < upto { office.copies.log.ask(Part { after, upto }).await } else { Some(Some(Vec::new())) }
     };
     let entries = timeout(READ_TIMEOUT, read).await.ok().flatten().ok_or_else(silent)?;
-    let entries = entries.ok_or_else(|| Answer::text(StatusCode::GONE, "the log does not reach back so far"))?;
+    let entries = entries
+        .ok_or_else(|| Answer::text(StatusCode::GONE, "the log no longer contains the transactions after this zxid"))?;
     let mut body = log_header().to_vec();
     entries.iter().for_each(|(_, entry)| push_log_entry(entry, &mut body));
     let mut headers = vec![("last_zxid", format!("0x{:x}", upto.to_u64()))];

@@ -1,9 +1,10 @@
-//! The operators' web page, at `/` of the admin port.
+//! The admin web page, served at `/` on the admin port.
 //!
-//! Flow       `page/` has markup, style and script as files of their own -> one response. Its script asks `/page/now` once a second,
-//!            and for the rest when somebody looks at it.
-//! Invariant  the browser runs this script and no other, makes no markup of texts, and asks no other server: the policy in front
-//!            says so.
+//! The markup, style and scripts are separate files in `page/` and are combined into one response. The script polls
+//! `/page/now` once a second and fetches other data when the user views it.
+//!
+//! Invariant: the content security policy allows only this script, forbids turning text into markup, and blocks
+//! requests to other servers.
 
 mod change;
 mod connections;
@@ -31,14 +32,14 @@ use super::caller::{self, Caller};
 use super::{Answer, HTML, JSON, Office, PATIENCE, ask, host_name, silent};
 use crate::serve::four_letter::word::Word;
 
-/// Longest question, bytes: data of the length that a node may have by default, with an escape for every other byte.
+/// Maximum request body in bytes: enough for node data of the default maximum size with every second byte escaped.
 const QUESTION_LEN_MAX: usize = 2 << 20;
-/// What requests of the script have, and no form and no link.
+/// A header that the page's script sends. Forms and links cannot set it.
 const OWN_HEADER: &str = "ringkeeper-page";
 
 const MARKUP: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
-/// In this order they are one module.
+/// The scripts, concatenated in this order into one module.
 const SCRIPTS: [&str; 9] = [
     include_str!("page/words.js"),
     include_str!("page/record.js"),
@@ -51,7 +52,7 @@ const SCRIPTS: [&str; 9] = [
     include_str!("page/main.js"),
 ];
 
-/// The page and its policy.
+/// The page's HTML and its content security policy.
 struct Page {
     html: String,
     policy: String,
@@ -84,7 +85,7 @@ pub(super) enum PageRoute {
     Change,
 }
 
-/// Answers an authorized request.
+/// Handles an authorized request.
 pub(super) async fn answer(office: &Office, route: PageRoute, caller: &Caller, request: Request<Incoming>) -> Answer {
     let answer = run(office, route, caller, request).await.unwrap_or_else(|refusal| refusal);
     answer
@@ -109,7 +110,10 @@ async fn run(office: &Office, route: PageRoute, caller: &Caller, request: Reques
         PageRoute::Change => {
             let change = question(request).await?;
             if !office.config.local.operators.is_page_writable {
-                return Err(Answer::text(StatusCode::FORBIDDEN, "ringkeeper.page.writable=true allows it"));
+                return Err(Answer::text(
+                    StatusCode::FORBIDDEN,
+                    "changes from the web page are disabled: set ringkeeper.page.writable=true to allow them",
+                ));
             }
             change::make(office, caller, change).await
         }
@@ -117,8 +121,8 @@ async fn run(office: &Office, route: PageRoute, caller: &Caller, request: Reques
     Ok(Answer::new(StatusCode::OK, JSON, value.to_string()))
 }
 
-/// What a script of this page has sent. Those of other sites may not send this header: their browser asks us first, and is not
-/// answered.
+/// Parses a JSON request from the page's script. Scripts of other sites cannot send the required header, because their
+/// browser makes a CORS preflight request first, which is not granted.
 async fn question<Q: DeserializeOwned>(request: Request<Incoming>) -> Result<Q, Answer> {
     let wrong = |text: &str| Answer::text(StatusCode::BAD_REQUEST, text);
     if !request.headers().contains_key(OWN_HEADER)
@@ -126,7 +130,7 @@ async fn question<Q: DeserializeOwned>(request: Request<Incoming>) -> Result<Q, 
     {
         return Err(Answer::text(
             StatusCode::FORBIDDEN,
-            "only the page itself may ask this: JSON, with the header ringkeeper-page",
+            "this endpoint is for the web page only: it requires a JSON body and the ringkeeper-page header",
         ));
     }
     let body = timeout(PATIENCE, Limited::new(request.into_body(), QUESTION_LEN_MAX).collect());
@@ -142,14 +146,14 @@ fn warnings() -> Value {
     recent::warnings().into_iter().map(one).collect()
 }
 
-/// As `check-config` shows them.
+/// Returns the settings as `check-config` prints them.
 fn settings(office: &Office) -> Value {
     let one = |Effective { key, value, origin }: &Effective| json!({ "key": key, "value": value, "origin": origin.to_string(), "is_default": *origin == Origin::Default });
     let latest = office.reloads.latest_settings();
     latest.as_deref().unwrap_or(&office.settings).iter().map(one).collect()
 }
 
-/// Reads anything as what a browser asks; for the fuzzer, which looks for panics.
+/// Fuzz target: parses arbitrary bytes as each kind of browser input, to find panics.
 pub fn fuzz_page(bytes: &[u8]) {
     static CONFIG: LazyLock<Config> = LazyLock::new(|| {
         let proxied = config::Define::parse("zookeeper.IPAuthenticationProvider.usexforwardedfor=true");
@@ -158,7 +162,7 @@ pub fn fuzz_page(bytes: &[u8]) {
     drop(serde_json::from_slice::<node::Question>(bytes));
     drop(serde_json::from_slice::<change::Change>(bytes));
     let host = String::from_utf8_lossy(bytes);
-    assert!(host.contains(host_name::without_port(&host)), "a name is a part of the header");
+    assert!(host.contains(host_name::without_port(&host)), "the host name is a substring of the header");
     node::data(bytes);
     caller::fuzz(bytes, &CONFIG.local.auth);
 }
@@ -171,10 +175,10 @@ mod tests {
     fn the_page_is_whole() {
         let html = &PAGE.html;
         assert!(html.contains(STYLE) && SCRIPTS.iter().all(|script| html.contains(script)));
-        // An end in the middle would let the rest be text.
+        // A closing tag inside the style or script would turn the rest into text.
         assert_eq!((html.matches("</style").count(), html.matches("</script").count()), (1, 1));
         for word in ["http:", "https:", "//cdn", "innerHTML", "url("] {
-            assert!(!html.replace("http://www.w3.org/2000/svg", "").contains(word), "{word} has no place in the page");
+            assert!(!html.replace("http://www.w3.org/2000/svg", "").contains(word), "the page must not contain {word}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics in Prometheus's text format, under the names and of the kinds that ZooKeeper's own provider gives them.
+//! Metrics in Prometheus's text format, with the same names and types as ZooKeeper's own provider.
 //!
 //! ```text
 //! # HELP znode_count znode_count
@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use crate::serve::four_letter::known::Report;
 use crate::serve::four_letter::samples::{Decimal, Group, groups, labels};
 
-/// Everything.
+/// Formats all metrics.
 pub fn text(report: &Report) -> String {
     let mut out = String::new();
     for Group { name, kind, samples } in groups(&report.gauges, &report.metrics) {

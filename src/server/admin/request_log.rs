@@ -20,7 +20,7 @@ pub(super) struct Entry {
     operation: &'static str,
     address: String,
     user: String,
-    /// The audit settings, and the user as they want it named.
+    /// The audit settings, and the user name formatted according to them.
     audit: Option<(Audit, String)>,
 }
 

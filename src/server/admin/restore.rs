@@ -35,7 +35,7 @@ use crate::serve::four_letter::word::Word;
 const COMMAND: &str = "restore";
 const UPLOAD_NAME: &str = "received";
 
-/// Orders a restore's response between the end of serving and the restart.
+/// Ensures that a restore's response is sent after the server stops serving and before it restarts.
 #[derive(Clone, Default)]
 pub struct RestoreGate {
     /// Held by the restore that is in progress.
@@ -48,7 +48,7 @@ pub struct RestoreGate {
 pub(super) type PendingReply = watch::Receiver<bool>;
 
 impl RestoreGate {
-    /// Reports that the server no longer serves, and waits a few seconds at most until a restore's response is sent.
+    /// Signals that the server has stopped serving, and waits up to a few seconds until a restore's response is sent.
     pub fn on_stopped(&self) {
         self.stopped.send_replace(true);
         let deadline = Instant::now() + PATIENCE;
@@ -75,7 +75,7 @@ enum RestoreError {
     Failed(String),
 }
 
-/// Answers an authorized request. The connection keeps `pending_reply` until it closes.
+/// Handles an authorized request. The connection keeps `pending_reply` until it closes.
 pub(super) async fn answer(
     office: &Office,
     entry: Entry,
@@ -85,7 +85,7 @@ pub(super) async fn answer(
     let mut stopped = office.restore_gate.stopped.subscribe();
     match restore(office, &entry, body).await {
         Ok(zxid) => {
-            // The office owns the sender, so this cannot fail.
+            // `AdminState` owns the sender, so this cannot fail.
             let _ = stopped.wait_for(|has_stopped| *has_stopped).await;
             *pending_reply.lock().unwrap_or_else(PoisonError::into_inner) = Some(stopped);
             commands::success(COMMAND, json!({ "last_zxid": zxid.to_wire() })).with_header("connection", "close")
@@ -112,7 +112,7 @@ async fn restore(office: &Office, entry: &Entry, body: Incoming) -> Result<Zxid,
     let idle_max = Duration::from_millis(office.config.local.operators.idle_timeout_ms.into());
     receive(&upload.path, body, idle_max).await.map_err(RestoreError::Failed)?;
     let report = ask(office, Word::Srvr).await;
-    let reached = report.ok_or_else(|| RestoreError::Failed("the server does not answer".to_owned()))?.summary.zxid;
+    let reached = report.ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?.summary.zxid;
     let (config, stop, entry) = (office.config.clone(), office.stop.clone(), entry.clone());
     let (sender, result) = oneshot::channel();
     // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
@@ -132,7 +132,7 @@ async fn restore(office: &Office, entry: &Entry, body: Incoming) -> Result<Zxid,
     result.await.unwrap_or_else(|_| Err("the restore thread failed".to_owned())).map_err(RestoreError::Failed)
 }
 
-/// Checks that a restore may begin, and excludes others.
+/// Checks that a restore may begin, and takes the lock that excludes other restores.
 fn admit(office: &Office) -> Result<OwnedMutexGuard<()>, RestoreError> {
     let operators = &office.config.local.operators;
     if !operators.restore_enabled {
@@ -161,7 +161,7 @@ struct Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        // The next upload overwrites a file that stays.
+        // If this fails, the next upload overwrites the file.
         let _ = fs::remove_file(&self.path);
     }
 }

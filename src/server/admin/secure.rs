@@ -14,9 +14,9 @@ use tokio_rustls::server::TlsStream;
 
 use crate::security::certificates::Certificates;
 
-/// How long a handshake may take.
+/// Timeout of a TLS handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// As much of a first message as is looked at.
+/// Maximum number of bytes of the first message that are inspected.
 const HELLO_LEN_MAX: usize = 2048;
 
 /// The other end of a connection.
@@ -31,33 +31,34 @@ pub(super) struct Peer {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Certificate {
     None,
-    /// The client port would reject it, so it gives no identity. Otherwise the members' authority could issue any client's name.
+    /// The client port would reject this certificate, so it gives no identity. Otherwise the members' CA could issue a
+    /// certificate for any client name.
     AdminPortOnly,
     /// Its subject is an `x509` identity.
     Identity(String),
 }
 
-/// How a port speaks TLS.
+/// The TLS settings of the admin port.
 pub struct Secure {
-    /// What the configuration says.
+    /// The configured TLS options.
     pub rules: OperatorsTls,
-    /// Who we are, and whom we trust.
+    /// The key store and trust store.
     pub certificates: Certificates,
     /// The stores of the client port, if it has TLS.
     pub client_port: Option<Certificates>,
 }
 
-/// Somebody who has connected.
+/// An accepted connection, with or without TLS.
 pub(super) enum Stream {
     Plain(TcpStream),
     Sealed(Box<TlsStream<TcpStream>>),
 }
 
 impl Secure {
-    /// Speaks TLS with somebody who begins with it.
+    /// Performs the TLS handshake if the peer starts one.
     ///
     /// # Errors
-    /// When he does not, and has to; or when the handshake fails.
+    /// If TLS is required and the peer sends plaintext, or if the handshake fails.
     pub(super) async fn greet(&self, stream: TcpStream) -> io::Result<Stream> {
         let mut first = [0; HELLO_LEN_MAX];
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);

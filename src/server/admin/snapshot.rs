@@ -22,7 +22,7 @@ use crate::serve::four_letter::word::Word;
 
 const COMMAND: &str = "snapshot";
 
-/// Answers an authorized request.
+/// Handles an authorized request.
 pub(super) async fn answer(office: &Office, query: &str) -> Answer {
     if ask(office, Word::Ruok).await.is_none_or(|report| matches!(report.mode, Mode::Idle | Mode::ReadOnly)) {
         let reason = "this member has no leader, so its data may be stale or uncommitted: ask another member, or stop this \
@@ -84,7 +84,7 @@ fn open(path: &Path) -> Result<Copy, SnapshotError> {
 impl Copy {
     /// Converts the file chunk by chunk, as the caller reads it.
     fn body(self) -> super::Body {
-        let file = SnapshotFile::begin(Vec::new()).expect("memory takes everything");
+        let file = SnapshotFile::begin(Vec::new()).expect("writing to a Vec cannot fail");
         let pieces = stream::try_unfold((self, Some(file)), |(mut copy, file)| async move {
             let Some(mut file) = file else { return Ok(None) };
             let next = copy.reader.next_chunk()?.map(|chunk| file.write(chunk));

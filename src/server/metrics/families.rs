@@ -1,7 +1,7 @@
-//! All counts and times by name: ZooKeeper's, of which several may show what is one figure here, and ours.
+//! All metrics by name: ZooKeeper's and Ringkeeper's own. Several ZooKeeper names may map to one value here.
 //!
-//! Absent     names of what only threads of a JVM, Netty, or a part of ZooKeeper's have that there is none of here. They are left
-//!            out: a 0 would say that there is nothing to fear.
+//! Metrics of JVM threads, Netty and ZooKeeper components that have no equivalent here are omitted. Reporting 0 would
+//! wrongly suggest that all is well.
 
 use std::fmt::Write as _;
 
@@ -9,31 +9,32 @@ use super::Metrics;
 use super::figures::{Figures, Times, decimal_text};
 use super::names::{Counter, Latency, Summary};
 
-/// Everything of one name.
+/// A named metric.
 #[derive(Debug)]
 pub struct Family<'m> {
-    /// Without what stands before and behind it in `mntr`.
+    /// The name, without the prefixes that `mntr` adds.
     pub name: &'static str,
-    /// What it is of, where there are several: label and value.
+    /// The learner or namespace, for a metric that has one value for each.
     pub key: Option<String>,
-    /// What is known.
+    /// The metric's value.
     pub value: Value<'m>,
 }
 
-/// What is known of a name.
+/// The value of a metric.
 #[derive(Debug)]
 pub enum Value<'m> {
-    /// So many.
+    /// A counter.
     Count(u64),
-    /// Average and extremes.
+    /// A summary: average, minimum and maximum.
     Summary(Figures),
-    /// The same with percentiles.
+    /// A summary with percentiles.
     Latency(Figures),
-    /// One of our stages, us.
+    /// The latency of a Ringkeeper pipeline stage, in us.
     Stage(Figures, &'m Times),
 }
 
-/// ZooKeeper's names for what it times in several parts, and we in one: in ms, with percentiles or without.
+/// ZooKeeper latencies that are aliases of a single latency here: the name, the source, and whether it has percentiles.
+/// Reported in ms.
 const SAME_TIME: [(&str, Latency, bool); 11] = [
     ("commit_propagation_latency", Latency::Propagation, true),
     ("prep_process_time", Latency::StagePrepare, false),
@@ -48,7 +49,8 @@ const SAME_TIME: [(&str, Latency, bool); 11] = [
     ("read_commitproc_time_ms", Latency::Read, true),
 ];
 
-/// All families of numbers that were merged: only those are complete.
+/// Returns all metrics, sorted by name. `metrics` must be the result of a merge; otherwise the latest values are
+/// missing.
 pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
     let plain = |name, value| Family { name, key: None, value };
     let counts = Counter::NAMES.iter().zip(&metrics.counters).map(|(name, count)| plain(*name, Value::Count(*count)));
@@ -65,7 +67,7 @@ pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
         let figures = if Latency::NAMES[same as usize].ends_with("_us") { figures.in_ms() } else { figures };
         all.push(plain(name, if has_percentiles { Value::Latency(figures) } else { Value::Summary(figures) }));
     }
-    // Of a sync that a batch waits for, both are the whole of it.
+    // A batch waits for the whole sync, so its queue flush time equals the fsync time.
     let sync = summaries[Summary::Fsync as usize];
     all.push(plain("sync_processor_queue_flush_time_ms", Value::Latency(sync)));
     for (learner, [txns, ms]) in &metrics.learners {
@@ -81,12 +83,12 @@ pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
     all
 }
 
-/// Writes every counter, summary and latency as `mntr` lines. Of numbers that were merged: only those are complete.
+/// Writes every counter, summary and latency as `mntr` lines. `metrics` must be the result of a merge.
 pub fn write_mntr(metrics: &Metrics, out: &mut String) {
     write(families(metrics), out);
 }
 
-/// The stages alone.
+/// Writes only the stage latencies.
 pub fn write_stages(metrics: &Metrics, out: &mut String) {
     write(families(metrics).into_iter().filter(|family| matches!(family.value, Value::Stage(..))), out);
 }
@@ -116,7 +118,7 @@ fn summary_lines(out: &mut String, name: &str, figures: &Figures) {
     line(out, "sum_", name, figures.sum);
 }
 
-/// One `mntr` line: `zk_<label><name><tab><value>`.
+/// Writes one `mntr` line: `zk_<label><name><tab><value>`.
 pub fn line(out: &mut String, label: &str, name: &str, value: impl std::fmt::Display) {
     // Writing into a String cannot fail.
     let _ = writeln!(out, "zk_{label}{name}\t{value}");

@@ -1,30 +1,30 @@
-//! What one name stands for: values and durations as summaries with percentiles, sizes as extremes.
+//! The data behind a metric: histograms of values and durations, their summary statistics, and message sizes.
 
 use hdrhistogram::Histogram;
 
-/// Longest time a latency histogram tells apart; longer ones count as this.
+/// The longest duration that a latency histogram distinguishes. Longer ones are recorded as this value.
 pub(super) const LATENCY_MAX_US: u64 = 3_600_000_000;
 
-/// Greatest value of a summary that is told apart.
+/// The largest value that a summary's histogram distinguishes.
 const SPREAD_MAX: u64 = u32::MAX as u64;
 
-/// The parts of all values that percentiles are shown for.
+/// The quantiles that are reported.
 pub const QUANTILES: [f64; 6] = [0.5, 0.9, 0.95, 0.99, 0.999, 1.0];
 
-/// Everything that is shown of values of one kind, in the unit of their name.
+/// The summary statistics of one metric, in that metric's unit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
-    /// How many.
+    /// The number of values.
     pub count: u64,
-    /// How many the quantiles are of.
+    /// The number of values that the quantiles cover.
     pub recent: u64,
-    /// All of them added up.
+    /// The sum of all values.
     pub sum: u64,
-    /// The smallest.
+    /// The smallest value.
     pub min: u64,
-    /// The largest.
+    /// The largest value.
     pub max: u64,
-    /// What these [`QUANTILES`] stay below.
+    /// The value at each of the [`QUANTILES`].
     pub at: [u64; QUANTILES.len()],
 }
 
@@ -34,16 +34,16 @@ impl Figures {
         Figures { count, recent: histogram.len(), sum, min, max, at: quantiles(histogram).map(|value| value / unit) }
     }
 
-    /// What so large a part of them stays below: one of [`QUANTILES`].
+    /// Returns the value at `quantile`.
     ///
     /// # Panics
-    /// For another one.
+    /// If `quantile` is not one of [`QUANTILES`].
     pub fn quantile(&self, quantile: f64) -> u64 {
         let at = QUANTILES.iter().position(|known| *known == quantile);
-        self.at[at.expect("a constant of the caller's")]
+        self.at[at.expect("the quantile is one of QUANTILES")]
     }
 
-    /// Microseconds as milliseconds.
+    /// Converts the values from microseconds to milliseconds.
     #[must_use]
     pub fn in_ms(self) -> Figures {
         let ms = |us: u64| us / 1000;
@@ -51,17 +51,18 @@ impl Figures {
     }
 }
 
-/// As large as its values want it: all are copied for whoever asks, on a core that has clients.
+/// Creates an auto-resizing histogram. It stays small because every status query copies all histograms on a core that
+/// serves clients.
 fn growing(digits: u8) -> Histogram<u64> {
-    Histogram::new(digits).expect("the digits are constants that hdrhistogram takes")
+    Histogram::new(digits).expect("the precision is a constant that hdrhistogram accepts")
 }
 
 fn note(histogram: &mut Histogram<u64>, value: u64, count: u64) {
-    // It grows up to the greatest value that its callers let through.
+    // Cannot fail: the histogram resizes, and callers clamp the value.
     let _ = histogram.record_n(value, count);
 }
 
-/// All quantiles in one walk.
+/// Computes all quantiles in one pass.
 fn quantiles(histogram: &Histogram<u64>) -> [u64; QUANTILES.len()] {
     let mut found = [0; QUANTILES.len()];
     let (mut next, mut seen) = (0, 0);
@@ -102,21 +103,21 @@ impl Extremes {
     }
 }
 
-/// Latency of requests as `srvr` shows it: whole milliseconds since start or reset.
+/// Request latency as `srvr` reports it: in whole milliseconds, since startup or the last reset.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct RequestLatency {
-    /// Fastest, ms; 0 before the first.
+    /// The minimum in ms, or 0 before the first request.
     pub min_ms: u64,
-    /// Slowest, ms.
+    /// The maximum in ms.
     pub max_ms: u64,
-    /// All of them added up, ms.
+    /// The sum in ms.
     pub sum_ms: u64,
-    /// How many.
+    /// The number of requests.
     pub count: u64,
 }
 
 impl RequestLatency {
-    /// Notes `count` more of `ms` each.
+    /// Records `count` requests of `ms` each.
     pub fn add(&mut self, ms: u64, count: u64) {
         if count == 0 {
             return;
@@ -127,7 +128,7 @@ impl RequestLatency {
         self.count += count;
     }
 
-    /// Average in ms with at most four decimals and at least one, as ZooKeeper prints it.
+    /// Formats the average in ms with one to four decimals, as ZooKeeper prints it.
     pub fn average_text(&self) -> String {
         if self.count == 0 {
             return "0.0".to_owned();
@@ -136,7 +137,7 @@ impl RequestLatency {
     }
 }
 
-/// A number as ZooKeeper prints its averages: at most four decimals, rounded half up, at least one.
+/// Formats a number as ZooKeeper prints averages: one to four decimals, rounded half up.
 pub fn decimal_text(value: f64) -> String {
     let mut text = format!("{:.4}", (value * 10_000.0).round() / 10_000.0);
     while text.ends_with('0') && !text.ends_with(".0") {
@@ -145,7 +146,7 @@ pub fn decimal_text(value: f64) -> String {
     text
 }
 
-/// Values of one kind. Half of them are at most the median, to a tenth.
+/// The distribution of a summary's values. Quantiles are accurate to 10%.
 #[derive(Clone, Debug)]
 pub struct Spread {
     extremes: Extremes,
@@ -159,7 +160,7 @@ impl Default for Spread {
 }
 
 impl Spread {
-    /// All of them added up.
+    /// Returns the sum of all values.
     pub(super) fn sum(&self) -> u64 {
         self.extremes.sum
     }
@@ -171,26 +172,27 @@ impl Spread {
 
     pub(super) fn merge(&mut self, other: &Spread) {
         self.extremes.merge(&other.extremes);
-        // Both grow, so that nothing can fail to fit.
+        // Cannot fail, because the histogram resizes.
         let _ = self.histogram.add(&other.histogram);
     }
 
-    /// What is shown of them.
+    /// Returns the summary statistics.
     pub fn figures(&self) -> Figures {
         Figures::new(&self.extremes, &self.histogram, 1)
     }
 }
 
-/// Durations of one kind.
+/// The distribution of a latency's durations.
 #[derive(Clone, Debug)]
 pub struct Times {
     /// For exact sums and minima.
     extremes: Extremes,
     pub(super) histogram: Histogram<u64>,
-    /// The last one in us and how often it came in a row, not yet in the others: requests of one turn take the same.
+    /// The latest duration in us and how often it repeated, not yet added to the fields above. Requests of one turn
+    /// have the same duration.
     last_us: u64,
     repeats: u64,
-    /// Of what is shown.
+    /// The reporting unit, in us.
     unit_us: u64,
 }
 
@@ -199,19 +201,19 @@ impl Times {
         Times { extremes: Extremes::default(), histogram: growing(2), last_us: 0, repeats: 0, unit_us }
     }
 
-    /// What is shown of them, in their unit. Of durations that were merged: only those are complete.
+    /// Returns the summary statistics in the reporting unit. The latest durations are included only after a merge.
     pub fn figures(&self) -> Figures {
         Figures::new(&self.extremes, &self.histogram, self.unit_us)
     }
 
-    /// How many took no longer.
+    /// Returns the number of durations of at most `us`.
     pub fn up_to(&self, us: u64) -> u64 {
         self.histogram.count_between(0, us)
     }
 
     pub(super) fn merge(&mut self, other: &Times) {
         self.extremes.merge(&other.extremes);
-        // Both grow, so that nothing can fail to fit.
+        // Cannot fail, because the histogram resizes.
         let _ = self.histogram.add(&other.histogram);
         self.add(other.last_us, other.repeats);
         self.settle();
@@ -225,7 +227,7 @@ impl Times {
         self.repeats += count;
     }
 
-    /// Takes the last ones in.
+    /// Adds the buffered repeats of the latest duration to the histogram.
     fn settle(&mut self) {
         let count = std::mem::take(&mut self.repeats);
         if count == 0 {
@@ -238,14 +240,15 @@ impl Times {
     }
 }
 
-/// Bytes of messages of one kind: the last, the smallest and the largest. -1 before the first, as in ZooKeeper.
+/// The last, smallest and largest size of one kind of message, in bytes. Each is -1 before the first message, as in
+/// ZooKeeper.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
-    /// Of any core's, where several have some.
+    /// The size of the last message. With several cores, it is from any one of them.
     pub last: i64,
-    /// Since start or reset.
+    /// The smallest size since startup or the last reset.
     pub min: i64,
-    /// Since start or reset.
+    /// The largest size since startup or the last reset.
     pub max: i64,
 }
 

@@ -1,32 +1,33 @@
-//! What happened between two looks: differences of numbers that only grow.
+//! Differences between two readings of the metrics.
 //!
-//! Invariant  after a reset everything that is there counts as new, so that no difference is negative.
+//! Invariant: after a reset, all current values count as new, so a difference is never negative.
 
 use super::{Counter, Latency, Metrics, Summary};
 
-/// Durations of one kind in an interval.
+/// The statistics of one latency over an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Interval {
-    /// How many.
+    /// The number of durations.
     pub count: u64,
-    /// Half took no longer, us.
+    /// The median, in us.
     pub p50_us: u64,
-    /// Of a hundred, one took longer, us.
+    /// The 99th percentile, in us.
     pub p99_us: u64,
 }
 
 impl Metrics {
-    /// How many of `counter` there were since `before`.
+    /// Returns the increase of `counter` since `before`.
     pub fn counted_since(&self, before: &Metrics, counter: Counter) -> u64 {
         grown(self.counted(counter), before.counted(counter))
     }
 
-    /// What was noted of `summary` since `before`, added up.
+    /// Returns the sum of the values of `summary` recorded since `before`.
     pub fn noted_since(&self, before: &Metrics, summary: Summary) -> u64 {
         grown(self.summaries[summary as usize].sum(), before.summaries[summary as usize].sum())
     }
 
-    /// What was timed of `latency` since `before`; `None` if that is nothing. Of numbers that were merged: only those are complete.
+    /// Returns the statistics of `latency` since `before`, or `None` if nothing was recorded. Both readings must be the
+    /// result of a merge.
     pub fn timed_since(&self, before: &Metrics, latency: Latency) -> Option<Interval> {
         let (now, before) =
             (&self.latencies[latency as usize].histogram, &before.latencies[latency as usize].histogram);

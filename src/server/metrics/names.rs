@@ -1,4 +1,4 @@
-//! What is counted, noted and timed, by ZooKeeper's names. Those that it lacks are ours.
+//! The names of all counters, summaries and latencies. They are ZooKeeper's, plus a few that only Ringkeeper has.
 
 macro_rules! names {
     ($(#[$doc:meta])* $kind:ident { $($(#[$vdoc:meta])* $variant:ident = $name:literal,)* }) => {
@@ -12,7 +12,7 @@ macro_rules! names {
 }
 
 names! {
-    /// Things that only ever grow in number.
+    /// Monotonic counters.
     Counter {
         /// Bytes read from clients.
         BytesReceived = "bytes_received_count",
@@ -30,39 +30,39 @@ names! {
         ConnectionDrop = "connection_drop_count",
         /// Connections that never finished their handshake.
         SessionlessExpired = "sessionless_connections_expired",
-        /// Connections to a port with TLS on which no handshake came to its end.
+        /// Connections to a TLS port whose handshake did not complete.
         UnsuccessfulHandshake = "unsuccessful_handshake",
-        /// Those that were closed because too many were at it.
+        /// Connections closed because too many TLS handshakes were in progress.
         TlsHandshakeExceeded = "tls_handshake_exceeded",
-        /// Sessions that fell silent.
+        /// Sessions that expired.
         StaleSessionsExpired = "stale_sessions_expired",
-        /// Requests of clients at who prepares writes: a leader, or a server alone.
+        /// Client requests at the server that prepares writes: the leader or a standalone server.
         PrepQueued = "prep_processor_request_queued",
-        /// Snapshots that operators did not get.
+        /// Failed snapshot requests on the admin port.
         SnapshotErrors = "snapshot_error_count",
-        /// Those that came too soon behind the last one.
+        /// Snapshot requests rejected by the rate limit.
         SnapshotsLimited = "snapshot_rate_limited_count",
         /// Restores that failed.
         RestoreErrors = "restore_error_count",
-        /// As above.
+        /// Restore requests rejected by the rate limit, or because another restore was running.
         RestoresLimited = "restore_rate_limited_count",
-        /// Transactions given to the log.
+        /// Transactions submitted to the log.
         SyncQueued = "sync_processor_request_queued",
-        /// Syncs of the log for which its whole thread waited.
+        /// Log syncs that blocked the whole thread.
         SyncsBlocking = "syncs_blocking_count",
-        /// Syncs of the log beside which its thread went on.
+        /// Log syncs during which the thread kept running.
         SyncsAsync = "syncs_async_count",
         /// Transactions that this leader has committed.
         Commits = "commit_count",
-        /// Transactions committed at a member, whoever leads.
+        /// Transactions committed at this member, under any leader.
         CommitsApplied = "request_commit_queued",
-        /// Nodes that prepared transactions will change.
+        /// Node changes in prepared transactions.
         ChangesQueued = "outstanding_changes_queued",
-        /// Those of them that are changed.
+        /// Prepared node changes that have been applied.
         ChangesRemoved = "outstanding_changes_removed",
         /// Transactions that this leader has proposed.
         Proposals = "proposal_count",
-        /// Proposals of the leader that this member follows.
+        /// Proposals received from the leader.
         LearnerProposals = "learner_proposal_received_count",
         /// Transactions committed by the leader that this member follows or observes.
         LearnerCommits = "learner_commit_received_count",
@@ -70,7 +70,7 @@ names! {
         Looking = "looking_count",
         /// Learners that this leader has brought up to date without a snapshot.
         DiffSyncs = "diff_count",
-        /// Sessions that learners have asked this leader about.
+        /// Session revalidations that learners have requested from this leader.
         Revalidations = "revalidate_count",
         /// Learners that this leader has brought up to date by a snapshot.
         SnapSyncs = "snap_count",
@@ -80,31 +80,31 @@ names! {
         StaleRequestsDropped = "stale_requests_dropped",
         /// Requests that waited longer than their session's timeout.
         StaleRequests = "stale_requests",
-        /// Answers that came later than their session's timeout.
+        /// Replies that took longer than their session's timeout.
         StaleReplies = "stale_replies",
-        /// Times a connection was not read because too much was under way.
+        /// Times that reading a connection was paused by backpressure.
         ThrottleWait = "request_throttle_wait_count",
-        /// Connections closed because memory was short.
+        /// Connections closed because of the memory limit.
         ConnectionsLetGo = "connections_let_go",
         /// Requests refused for their size.
         LargeRequestsRejected = "large_requests_rejected",
-        /// Transactions whose digest was not the tree's.
+        /// Transactions whose digest did not match the tree's.
         DigestMismatches = "digest_mismatches_count",
-        /// Writes refused because the disk has no room.
+        /// Writes rejected because the disk is full.
         WritesRefusedNoSpace = "writes_refused_no_space_count",
-        /// Errors after which the server cannot go on.
+        /// Errors from which the server cannot recover.
         UnrecoverableErrors = "unrecoverable_error_count",
         /// Ensemble authentications that passed.
         EnsembleAuthSuccess = "ensemble_auth_success",
         /// Ensemble authentications that failed.
         EnsembleAuthFail = "ensemble_auth_fail",
-        /// Ensemble authentications without a name, of the client or of the server's.
+        /// Ensemble authentications skipped because the client or the server had no ensemble name.
         EnsembleAuthSkip = "ensemble_auth_skip",
     }
 }
 
 names! {
-    /// Sizes and times of which the extremes and the average matter.
+    /// Metrics that are reported as average, minimum and maximum.
     Summary {
         /// Milliseconds of one sync of the log.
         Fsync = "fsynctime",
@@ -112,107 +112,107 @@ names! {
         Snapshot = "snapshottime",
         /// Milliseconds to load the data at start.
         DbInit = "dbinittime",
-        /// Milliseconds of that for the snapshot.
+        /// Milliseconds to load the snapshot at start.
         SnapLoad = "startup_snap_load_time",
-        /// Milliseconds of that for the log.
+        /// Milliseconds to replay the log at start.
         TxnsLoad = "startup_txns_load_time",
         /// Transactions read from the log at start.
         TxnsLoaded = "startup_txns_loaded",
-        /// Writes that waited for the log when it took the first of a batch.
+        /// Writes waiting for the log at the start of a batch.
         SyncQueue = "sync_processor_queue_size",
         /// Transactions in one sync.
         SyncBatch = "sync_processor_batch_size",
-        /// Milliseconds from entering an election to its end, at members that vote.
+        /// Duration of an election in milliseconds, at voting members.
         Election = "election_time",
-        /// Milliseconds that clients were not served, from the loss of a leader or the start on.
+        /// Milliseconds during which clients were not served, after startup or the loss of a leader.
         Unavailable = "unavailable_time",
-        /// The same, at who leads then.
+        /// Like `Unavailable`, at the member that then becomes leader.
         LeaderUnavailable = "leader_unavailable_time",
-        /// Milliseconds from the leader's word how this follower is brought up to date until it serves.
+        /// Milliseconds from the leader's choice of sync method until this follower serves.
         FollowerSync = "follower_sync_time",
-        /// The same of an observer.
+        /// Like `FollowerSync`, for an observer.
         ObserverSync = "observer_sync_time",
-        /// Watchers told by one creation.
+        /// Watchers notified of one creation.
         NodeCreated = "node_created_watch_count",
-        /// Watchers told by one deletion.
+        /// Watchers notified of one deletion.
         NodeDeleted = "node_deleted_watch_count",
-        /// Watchers told by one change of data.
+        /// Watchers notified of one change of data.
         NodeChanged = "node_changed_watch_count",
-        /// Watchers told by one change of children.
+        /// Watchers notified of one change of children.
         NodeChildren = "node_children_watch_count",
-        /// Tokens a handshake lacked.
+        /// Tokens that a handshake was short of in the connection throttle.
         ConnectionTokenDeficit = "connection_token_deficit",
-        /// Messages that the replica took at once.
+        /// Messages that the replica received in one batch.
         PrepQueue = "prep_processor_queue_size",
-        /// Sessions with requests that waited when a batch was committed.
+        /// Sessions with queued requests when a batch was committed.
         PendingSessions = "pending_session_queue_size",
-        /// Requests that each of them had waiting.
+        /// Queued requests per such session.
         SessionQueue = "requests_in_session_queue",
-        /// Sessions of which nothing waited any more behind the batch.
+        /// Sessions whose queue was empty after the batch.
         SessionsDrained = "session_queues_drained",
-        /// Reads that had waited for a write of their session, answered behind the batch.
+        /// Reads that had waited for a write of their session and were answered after the batch.
         ReadsReleased = "reads_issued_from_session_queue",
-        /// The same for each transaction of the batch.
+        /// Like `ReadsReleased`, per transaction in the batch.
         ReadsPerWrite = "reads_after_write_in_session_queue",
-        /// Reads that waited when a batch was committed.
+        /// Queued reads when a batch was committed.
         ReadsWaiting = "read_commit_proc_req_queued",
-        /// Writes that did.
+        /// Queued writes when a batch was committed.
         WritesWaiting = "write_commit_proc_req_queued",
         /// Transactions in the batch.
         CommitsWaiting = "commit_commit_proc_req_queued",
-        /// Writes of clients here that it has answered.
+        /// Writes of this server's clients that the batch completed.
         WritesIssued = "write_commit_proc_issued",
         /// Reads answered in one turn.
         ReadsIssued = "read_commit_proc_issued",
-        /// Learners that were being sent a snapshot, whenever that began or ended for one.
+        /// Learners receiving a snapshot, recorded whenever a transfer starts or ends.
         SnapsInFlight = "inflight_snap_count",
-        /// Learners that were being sent what they lacked of the log.
+        /// Learners receiving the transactions that they lack.
         DiffsInFlight = "inflight_diff_count",
     }
 }
 
 names! {
-    /// Times with percentiles. Those of ZooKeeper are in milliseconds; the stages are ours, in microseconds.
+    /// Latencies with percentiles. ZooKeeper's are in milliseconds; Ringkeeper's stage latencies are in microseconds.
     Latency {
         /// From receiving a read to its reply, ms.
         Read = "readlatency",
         /// From receiving a write to its reply, ms.
         Update = "updatelatency",
-        /// How long held-back requests waited to be read, ms.
+        /// How long requests paused by backpressure waited to be read, ms.
         ThrottleQueue = "request_throttle_queue_time_ms",
-        /// From a transaction's making, at whoever leads, to its place in the tree here, ms by the clocks of both.
+        /// From a transaction's creation on the leader until it is applied here, ms. Compares the two members' clocks.
         Propagation = "propagation_latency",
-        /// From a transaction's making to a quorum's word that it is on disk, at the leader, ms.
+        /// From a transaction's creation until a quorum has acknowledged it, on the leader, ms.
         QuorumAck = "quorum_ack_latency",
-        /// From its making to its arrival here, at a learner, ms by the clocks of both.
+        /// From a transaction's creation until it arrives at this learner, ms. Compares the two members' clocks.
         ProposalArrival = "proposal_latency",
-        /// From its making until this member's disk has it, ms by the clocks of both.
+        /// From a transaction's creation until it is durable on this member, ms. Compares the two members' clocks.
         AckCreation = "proposal_ack_creation_latency",
-        /// Preparing the end of a session, ms.
+        /// Time to prepare the closing of a session, ms.
         ClosePrep = "close_session_prep_time",
-        /// From preparing a write, or its arrival, to its commit, ms.
+        /// From preparing or receiving a write until its commit, ms.
         WriteCommit = "write_commitproc_time_ms",
-        /// From preparing a transaction, or its arrival, to the beginning of the sync that has it, ms.
+        /// From preparing or receiving a transaction until the start of the sync that includes it, ms.
         LogWait = "sync_processor_queue_time_ms",
         /// How long the oldest write of a batch waited to be prepared, ms.
         PrepWait = "prep_processor_queue_time_ms",
-        /// One turn of reading a connection: framing and dispatch of everything that had arrived, reads answered, us.
+        /// One turn of reading a connection: framing and dispatching all received requests and answering reads, us.
         StageDecode = "stage_decode_us",
-        /// One write's checks and encoding, us.
+        /// Validating and encoding one write, us.
         StagePrepare = "stage_prepare_us",
-        /// From a transaction's append to the disk's word, or to its commit where other members were faster, us.
+        /// From appending a transaction until it is durable, or until its commit if other members were faster, us.
         StageSync = "stage_sync_us",
-        /// From our disk's word to the commit: what the other members take longer, us.
+        /// From local durability until the commit, that is, the extra wait for other members, us.
         StageQuorum = "stage_quorum_us",
-        /// One batch of transactions applied, replies built, watches fired, us.
+        /// Applying one batch of transactions, including building replies and firing watches, us.
         StageApply = "stage_apply_us",
-        /// One batch's replies handed to the kernel, us.
+        /// Writing one batch's replies to the sockets, us.
         StageFlush = "stage_flush_us",
     }
 }
 
 impl Latency {
-    /// Of each: ZooKeeper's own are milliseconds, the names of others promise microseconds.
+    /// Returns the unit of each latency in us: microseconds for names that end in `_us`, otherwise milliseconds.
     pub(super) fn units_us() -> impl Iterator<Item = u64> {
         Latency::NAMES.iter().map(|name| if name.ends_with("_us") { 1 } else { 1000 })
     }

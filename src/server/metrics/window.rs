@@ -1,8 +1,8 @@
-//! Percentiles of the last ten minutes, as Prometheus's provider of ZooKeeper's shows them: an alert on the median shall hear of a disk that
-//! gets slow after a year, and of its recovery.
+//! Percentiles over the last ten minutes, as ZooKeeper's Prometheus provider reports them. With a window, an alert on
+//! the median detects a disk that becomes slow after a year of uptime, and also its recovery.
 //!
-//! Flow       each answer with all numbers -> [`Window::recent`] -> what is kept of earlier answers is taken off.
-//! Bound      [`KEPT_MAX`] answers are kept. Who asks rarely gets what came since the last time.
+//! [`Window::recent`] subtracts an earlier reading from the cumulative histograms. At most [`READINGS_MAX`] readings
+//! are kept. If scrapes are infrequent, the window extends back to the previous scrape.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,24 +12,24 @@ use hdrhistogram::Histogram;
 use super::Metrics;
 
 const SPAN: Duration = Duration::from_secs(600);
-/// Between two that are kept.
+/// Minimum time between two stored readings.
 const STEP: Duration = Duration::from_secs(300);
 const KEPT_MAX: usize = 3;
 
-/// Earlier answers, oldest first.
+/// Earlier readings, oldest first.
 #[derive(Debug, Default)]
 pub struct Window(VecDeque<(Instant, Metrics)>);
 
 impl Window {
-    /// None yet.
+    /// Creates an empty window.
     pub const fn new() -> Window {
         Window(VecDeque::new())
     }
 
-    /// The same numbers with the percentiles of the last minutes alone.
+    /// Returns a copy of `all` whose percentiles cover only the last minutes.
     pub fn recent(&mut self, all: &Metrics, now: Instant) -> Metrics {
         let age = |kept: &(Instant, Metrics)| now.saturating_duration_since(kept.0);
-        // The newest of those that are old enough is what counts.
+        // The baseline is the newest reading that is at least `SPAN` old.
         while self.0.get(1).is_some_and(|next| age(next) >= SPAN) {
             self.0.pop_front();
         }
@@ -48,7 +48,7 @@ impl Window {
 }
 
 impl Metrics {
-    /// Without what the histograms of `before` hold. After a reset everything is new.
+    /// Subtracts the histograms of `before`. After a reset, all values count as new.
     fn less(&self, before: &Metrics) -> Metrics {
         let take = |histogram: &mut Histogram<u64>, before: &Histogram<u64>| {
             let mut left = histogram.clone();
@@ -91,7 +91,7 @@ mod tests {
         let slow = sync(&window.recent(&metrics, at(12)));
         assert!(slow.recent == 3 && slow.quantile(0.5) >= 40, "{slow:?}");
         assert_eq!(window.0.len(), KEPT_MAX);
-        // Somebody has reset them.
+        // Simulate a reset of the metrics.
         let mut fresh = Metrics::new();
         fresh.note(Summary::Fsync, 7);
         assert_eq!(sync(&window.recent(&fresh, at(13))).recent, 1);

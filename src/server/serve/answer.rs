@@ -1,7 +1,7 @@
-//! Answers: from a result to a frame in the outbox, with the counting that every answer needs.
+//! Builds replies: encodes a result as a frame in the outbox and updates the statistics.
 //!
-//! Invariant  the zxid of a reply is the last one applied here when it is built (a refusal before the pipeline carries 0,
-//!            an unknown operation -1); with another code than 0 nothing follows the header.
+//! Invariant: a reply carries the last zxid applied here when it is built. The exceptions are 0 for a rejection before
+//! the pipeline, and -1 for an unknown operation. If the error code is not 0, nothing follows the header.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::metrics::{Counter, Latency};
 use crate::task::clock::Now;
 
 impl Frontend {
-    /// Answers with whatever `build` adds behind the header, or with the code it fails with.
+    /// Replies with the record that `build` writes after the header, or with the error code that it returns.
     pub(super) fn answer(
         &mut self,
         question: Question,
@@ -52,7 +52,7 @@ impl Frontend {
         }
     }
 
-    /// Answers with a code and nothing else.
+    /// Replies with only an error code.
     pub(super) fn refuse(&mut self, question: Question, zxid: i64, code: Code, now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         link.outbox().reply_header(ReplyHeader { xid: question.xid, zxid, err: code.to_i32() });
@@ -60,7 +60,7 @@ impl Frontend {
         self.forget_refused_write(question);
     }
 
-    /// Refuses with the zxid that the pipeline has reached.
+    /// Replies with an error code and the last applied zxid.
     pub(super) fn refuse_in_turn(&mut self, question: Question, code: Code, now: Now) {
         let zxid = self.tree.borrow().last_zxid().to_wire();
         self.refuse(question, zxid, code, now);
@@ -92,7 +92,8 @@ impl Frontend {
         }
     }
 
-    /// An answer is stale when its session could have expired since the question. The end of a session never is.
+    /// A reply is stale if its session could have expired since the request arrived. A reply to closeSession is never
+    /// stale.
     fn count_if_stale(&mut self, question: Question, took: Duration) {
         let Some(timeout_ms) = self.conn(question.conn).map(|conn| conn.timeout_ms.unsigned_abs()) else { return };
         if question.op != Some(OpCode::CloseSession) && took > Duration::from_millis(timeout_ms.into()) {
@@ -100,13 +101,13 @@ impl Frontend {
         }
     }
 
-    /// The answer before the end of a connection: nothing that comes after it is read.
+    /// Sends a last reply and ends the connection. Later requests are not read.
     pub(super) fn answer_last(&mut self, question: Question, zxid: i64, code: Code, now: Now) {
         self.refuse(question, zxid, code, now);
         self.finish(question.conn);
     }
 
-    /// Nothing more will be said on this connection.
+    /// Marks the connection as finished, so that its reader task sends the remaining replies and closes it.
     pub(super) fn finish(&mut self, id: ConnId) {
         if let Some(conn) = self.conn(id) {
             conn.phase = Phase::Finished;
@@ -114,7 +115,7 @@ impl Frontend {
         }
     }
 
-    /// Answers a write with what applying it led to: a code, or a record.
+    /// Replies to a write with the result of applying it: an error code or a record.
     pub(super) fn answer_write(
         &mut self,
         question: Question,
@@ -138,7 +139,8 @@ impl Frontend {
         }
     }
 
-    /// `cons` does not name a write that was refused: in ZooKeeper it has become an error transaction by then.
+    /// `cons` does not report a rejected write as the last operation, because in ZooKeeper it has become an error
+    /// transaction by then.
     fn forget_refused_write(&mut self, question: Question) {
         if question.op.is_some_and(|op| op.is_write())
             && let Some(conn) = self.conn(question.conn)
@@ -148,7 +150,7 @@ impl Frontend {
     }
 }
 
-/// Appends the record of a write's answer; what failed has none.
+/// Appends the record of a write's reply. Failed operations have none.
 pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
     match result {
         OpResult::Created { kind: CreateKind::Create, path, .. } => writer.string(Some(path)),
@@ -178,7 +180,7 @@ fn encode_multi(results: &[OpResult<'_>], writer: &mut Writer<'_>) {
             OpResult::Deleted => (OpCode::Delete, 0),
             OpResult::DataSet(_) => (OpCode::SetData, 0),
             OpResult::Checked => (OpCode::Check, 0),
-            other => unreachable!("no {other:?} comes of a part of a multi"),
+            other => unreachable!("an operation in a multi cannot result in {other:?}"),
         };
         MultiHeader { op: op.to_wire(), done: false, err }.encode(writer);
         match result {

@@ -1,7 +1,8 @@
-//! Auth packets (opcode 100): from what a client presents to the identities its connection gets.
+//! Auth packets (opcode 100): turns a client's credentials into identities of its connection.
 //!
-//! Identities are added, never replaced, and belong to the connection. Who may do what with them is `tree::acl`'s
-//! business. Absent: x509, which comes with the connection, and SASL, which has packets of its own; a scheme that is not served is refused as ZooKeeper refuses an unknown one.
+//! Identities belong to the connection and accumulate; a new one does not replace another. `tree::acl` decides what
+//! they permit. x509 identities come from the TLS handshake, and SASL has its own packets. An unsupported scheme is
+//! rejected as ZooKeeper rejects an unknown one.
 
 pub(crate) mod audit;
 pub mod login;
@@ -29,30 +30,31 @@ fn hash_base64(algorithm: DigestAlgorithm, bytes: &[u8]) -> String {
     }
 }
 
-/// The scheme of who gives up the rights of its own address, because it asks for others. Ours.
+/// A Ringkeeper-only scheme that drops the connection's identities, including its IP address. For clients that act on
+/// behalf of others.
 pub const NOBODY: &str = "ringkeeper.nobody";
 
-/// What an auth packet led to.
+/// The outcome of an auth packet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Success; these identities are added.
     Added(Vec<Identity>),
-    /// Success; all identities that the connection had are taken from it.
+    /// Success; all of the connection's identities are removed.
     Forgotten,
-    /// Refused: answer AUTHFAILED, then close.
+    /// Rejected: reply with AUTHFAILED, then close.
     Failed,
-    /// Close without an answer (`EnsembleAuthenticationProvider` only).
+    /// Close without a reply (`EnsembleAuthenticationProvider` only).
     Dropped,
 }
 
-/// Judges one auth packet. `auth` is `None` for a null buffer.
+/// Checks one auth packet. `auth` is `None` for a null buffer.
 pub fn authenticate(settings: &Auth, scheme: &str, auth: Option<&[u8]>) -> Verdict {
     match scheme {
         "digest" if settings.digest_enabled => match auth {
             Some(bytes) => Verdict::Added(digest_identities(settings, bytes)),
             None => Verdict::Failed,
         },
-        // The address is an identity from the start; asking for it succeeds and changes nothing.
+        // Every connection already has its `ip` identity, so this succeeds and changes nothing.
         "ip" => Verdict::Added(Vec::new()),
         NOBODY => Verdict::Forgotten,
         "ensemble" => match &settings.ensemble_names {
@@ -63,7 +65,7 @@ pub fn authenticate(settings: &Auth, scheme: &str, auth: Option<&[u8]>) -> Verdi
     }
 }
 
-/// Hashes the text that the bytes stand for, as ZooKeeper does: what is not UTF-8 becomes U+FFFD first.
+/// Hashes the credentials as text, as ZooKeeper does: invalid UTF-8 becomes U+FFFD first.
 fn digest_identities(settings: &Auth, auth: &[u8]) -> Vec<Identity> {
     let text = String::from_utf8_lossy(auth);
     let user = text.split(':').next().unwrap_or_default();
@@ -76,7 +78,7 @@ fn digest_identities(settings: &Auth, auth: &[u8]) -> Vec<Identity> {
     identities
 }
 
-/// Whether a client's ensemble has nothing to be compared with, and so passes.
+/// Returns whether the ensemble check is skipped because the server or the client has no ensemble name.
 pub fn is_ensemble_unnamed(names: &[Box<str>], auth: Option<&[u8]>) -> bool {
     names.is_empty() || auth.is_none_or(<[u8]>::is_empty)
 }
@@ -90,7 +92,7 @@ fn ensemble_verdict(names: &[Box<str>], auth: Option<&[u8]>) -> Verdict {
     }
 }
 
-/// An address as Java prints it, which is what `ip` identities hold: IPv6 groups in full, without `::`.
+/// Formats an address as Java does, which is the form in `ip` identities: IPv6 has all groups and no `::`.
 pub fn java_address(address: IpAddr) -> String {
     match address {
         IpAddr::V4(v4) => v4.to_string(),

@@ -1,7 +1,6 @@
-//! What a serving core knows about one connection.
+//! A serving core's state for one connection. The socket and its buffers belong to `net`.
 //!
-//! Invariant  answers leave in the order of the requests: a request waits in `queue` as long as one stands before it.
-//! Absent     bytes: the socket and what is received or answered belong to `net`.
+//! Invariant: replies are sent in request order. A request stays in `queue` while an earlier one is unanswered.
 
 pub mod arrival;
 pub mod client_link;
@@ -28,38 +27,39 @@ use crate::metrics::RequestLatency;
 use crate::task::notify::Notify;
 use client_link::ClientLink;
 
-/// Bytes of identities of one connection. Each auth packet may add one, and every list with an `auth` entry copies them.
+/// Maximum total size of one connection's identities. Each auth packet may add one, and every ACL with an `auth` entry
+/// copies them.
 const IDENTITIES_MAX_BYTES: usize = 16 * 1024;
 
-/// How far a connection has come.
+/// The lifecycle phase of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// Nothing has come yet: a word or a ConnectRequest will.
+    /// Waiting for a four-letter command or a ConnectRequest.
     Handshake,
-    /// Its session is being created; nothing is read until it is.
+    /// The session is being established. Nothing is read until then.
     Establishing,
     /// Requests are answered.
     Serving,
-    /// Its end is decided and follows the answers before it; what the client still sends is not read.
+    /// The connection will close after the outstanding replies. Further requests are not read.
     Closing,
-    /// The last answer has been given: send it and close.
+    /// The last reply is in the outbox. Send it and close.
     Finished,
 }
 
-/// What an answer answers.
+/// Identifies the request that a reply belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct Question {
     /// The connection.
     pub conn: ConnId,
-    /// Echoed.
+    /// The request's xid, which the reply echoes.
     pub xid: i32,
-    /// What was asked; `None` for a number that is no operation.
+    /// The operation, or `None` for an unknown opcode.
     pub op: Option<OpCode>,
-    /// When it arrived.
+    /// When the request arrived.
     pub received: Instant,
 }
 
-/// Counts of one connection, for `cons`.
+/// The statistics of one connection, for `cons`.
 #[derive(Debug)]
 pub struct ConnStats {
     /// Frames read since connect or reset.
@@ -72,13 +72,13 @@ pub struct ConnStats {
     pub established: Millis,
     /// The last operation answered.
     pub last_op: &'static str,
-    /// Last xid answered that was not negative.
+    /// The last non-negative xid that was answered.
     pub last_cxid: Option<i32>,
-    /// Zxid of the last answer.
+    /// Zxid of the last reply.
     pub last_zxid: i64,
-    /// Monotonic time of the last answer.
+    /// Monotonic time of the last reply.
     pub last_response: Millis,
-    /// Latency of the last answer, ms.
+    /// Latency of the last reply, ms.
     pub last_latency_ms: u64,
 }
 
@@ -97,33 +97,33 @@ impl ConnStats {
         }
     }
 
-    /// Forgets the counts, as `crst` asks.
+    /// Resets the statistics, for `crst`.
     pub fn reset(&mut self) {
         *self = ConnStats { last_zxid: -1, ..ConnStats::new(self.established) };
     }
 }
 
-/// How far a client had come when somebody looked.
+/// A client's transfer progress at one point in time, used to detect stalls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Progress {
-    /// Of what it sends, what has arrived.
+    /// Bytes received from the client and not yet handled.
     pub arrived_bytes: usize,
-    /// Of what it is sent, what it has not taken.
+    /// Bytes not yet sent to the client.
     pub unread_bytes: usize,
 }
 
-/// Since when a client has not come further, and how far it had.
+/// Since when a client has made no progress, and its progress at that time.
 pub type Standstill = Option<(Instant, Progress)>;
 
 /// One connection.
 pub struct Conn {
-    /// Its place on this core.
+    /// The connection's id on this core.
     pub id: ConnId,
     /// The socket, shared with the task that reads it.
     pub link: Rc<dyn ClientLink>,
-    /// Rung when a reason not to read may have gone.
+    /// Notified when reading may be able to resume.
     pub resume: Rc<Notify>,
-    /// How far it has come.
+    /// The lifecycle phase.
     pub phase: Phase,
     /// Its session, `NONE` before it has one.
     pub session: SessionId,
@@ -131,42 +131,43 @@ pub struct Conn {
     pub timeout_ms: i32,
     /// Whether the client's handshake had the readOnly field, and so expects it back.
     pub knows_read_only: bool,
-    /// Who it is. Replaced as a whole when an identity is added, so that queued requests keep what they had.
+    /// The client's identities. Replaced as a whole when one is added, so that queued requests keep the old set.
     pub identities: Arc<[Identity]>,
-    /// Its exchange by SASL.
+    /// The state of its SASL exchange.
     pub login: Login,
-    /// Requests that wait.
+    /// Requests that are not answered yet.
     pub queue: Queue,
-    /// Notifications that wait for the end of a listing, encoded.
+    /// Encoded notifications that wait for a listing to finish.
     pub held: Vec<Bytes>,
-    /// Bytes of notifications since the client last took everything.
+    /// Bytes of notifications added since the outbox was last empty.
     pub notified_bytes: usize,
-    /// The part of a tick in which the session was last touched. Skipping further touches in it saves a message per frame.
+    /// The part of a tick in which the session was last touched. Skipping further touches in it saves a message per
+    /// frame.
     pub touched_tick: i64,
-    /// Questions to the replica so far.
+    /// The number of requests sent to the replica so far.
     pub tickets: u32,
-    /// Since when it is not read although it has sent something.
+    /// Since when its received requests have been held back by backpressure.
     pub held_since: Option<Instant>,
-    /// Where it waits while it is not read.
+    /// Why reading is paused, and the connection's position in that wait queue.
     pub place: Option<(Cause, Place)>,
-    /// Its turn has come, and it has not woken up yet.
+    /// The connection has been woken to write, but its task has not run yet.
     pub is_called: bool,
-    /// Bytes received and not handled; of a frame on its way all that it will have, once there is room for it.
+    /// Bytes received and not yet handled. A partly received frame counts in full once it has been admitted.
     pub received_bytes: usize,
-    /// Of these, what has arrived.
+    /// The part of `received_bytes` that has actually arrived.
     pub arrived_bytes: usize,
-    /// What it holds in memory, as last counted.
+    /// The connection's memory usage in bytes, as last computed.
     pub weight: usize,
-    /// Answers that its client had not taken when it was last looked at.
+    /// Unsent reply bytes at the last periodic check.
     pub unread_bytes: usize,
-    /// Kept while memory is short.
+    /// Stall tracking, maintained only while memory is short.
     pub standstill: Standstill,
-    /// For `cons`.
+    /// Statistics for `cons`.
     pub stats: ConnStats,
 }
 
 impl Conn {
-    /// A connection that has just been accepted, with an empty queue.
+    /// Creates the state of a newly accepted connection.
     pub fn new(id: ConnId, link: Rc<dyn ClientLink>, queue: Queue, address: &str, wall: Millis) -> Conn {
         Conn {
             id,
@@ -195,12 +196,12 @@ impl Conn {
         }
     }
 
-    /// Whether its first request is a listing under way: notifications have to wait for its end.
+    /// Returns whether the first queued request is a listing in progress. Notifications must wait until it ends.
     pub fn is_listing(&self) -> bool {
         matches!(self.queue.front().map(|entry| &entry.wait), Some(Wait::Listing(_)))
     }
 
-    /// Adds identities that it does not have yet. False when it would have too many.
+    /// Adds the identities that the connection does not have yet. Returns false if that would exceed the size limit.
     pub fn add_identities(&mut self, added: Vec<Identity>) -> bool {
         let new: Vec<Identity> = added.into_iter().filter(|identity| !self.identities.contains(identity)).collect();
         let size = |identity: &Identity| size_of::<Identity>() + identity.scheme.len() + identity.id.len();
@@ -214,7 +215,7 @@ impl Conn {
     }
 }
 
-/// Four letters for an operation, as `cons` shows them.
+/// Returns the abbreviation of an operation that `cons` prints.
 pub fn op_letters(op: Option<OpCode>) -> &'static str {
     use OpCode as O;
     match op {

@@ -1,7 +1,10 @@
-//! Dispatch: what a frame of an open session asks, and what happens to it.
+//! Dispatches the requests of an established session.
 //!
-//! Flow       header -> touch the session -> at once (auth) | answered now (read, nothing before it) | queued.
-//! Invariant  an operation that no client may ask is answered UNIMPLEMENTED with zxid -1, at its turn, and is the last.
+//! After the header is decoded, auth packets are handled immediately. Any other request touches the session. A read is
+//! answered now if the queue is empty; everything else is queued.
+//!
+//! Invariant: an operation that clients may not send gets UNIMPLEMENTED with zxid -1, in request order, and is the
+//! connection's last.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,25 +27,26 @@ use crate::task::clock::Now;
 
 /// Bytes of a request header.
 const HEADER_LEN: usize = 8;
-/// Letters of a scheme that nobody has, for the log.
+/// Maximum number of characters of an unknown scheme that are logged.
 const SCHEME_SHOWN_MAX: usize = 32;
-/// Bytes in front of each operation of a multi.
+/// Length of the header before each operation of a multi.
 const MULTI_HEADER_LEN: usize = 9;
 
-/// What stands behind the header.
+/// Returns the bytes after the request header.
 fn body_of(frame: Frame<'_>) -> &[u8] {
     &frame.bytes()[HEADER_LEN..]
 }
 
 impl Frontend {
-    /// Fetches the nodes that are about to be looked up; see [`Tree::prefetch`](tree::tree::Tree::prefetch). For each receive, and
-    /// not when a connection that had to wait goes on: what it has kept would be looked at again and again.
+    /// Prefetches the nodes that the received requests will look up; see
+    /// [`Tree::prefetch`](tree::tree::Tree::prefetch). Called once per receive. It is not called when a paused
+    /// connection resumes, which would scan the same bytes repeatedly.
     pub fn prefetch_received(&self, inbox: &ReceiveBuffer) {
         let records = inbox.upcoming(self.settings.frame_len_max_bytes).filter_map(|frame| frame.get(HEADER_LEN..));
         self.tree.borrow().prefetch(records.filter_map(codec::request::path_in_front));
     }
 
-    /// Handles one frame. `Some` when the connection is not to be read on as before.
+    /// Handles one frame. Returns `Some` if the reader must stop handling frames.
     pub(super) fn dispatch(&mut self, id: ConnId, frame: Frame<'_>, now: Now) -> Option<Next> {
         self.metrics.packets_received += 1;
         self.requests.update(|requests| requests + 1);
@@ -78,7 +82,7 @@ impl Frontend {
         }
     }
 
-    /// For the operators' page.
+    /// Samples a request for the web page's top lists.
     fn look_at(&mut self, id: ConnId, op: Option<OpCode>, frame: Frame<'_>) {
         let is_multi = matches!(op, Some(OpCode::Multi | OpCode::MultiRead));
         let record = body_of(frame).get(if is_multi { MULTI_HEADER_LEN } else { 0 }..);
@@ -88,7 +92,7 @@ impl Frontend {
         self.heavy.note(client, path, frame.bytes().len());
     }
 
-    /// A request that counts as a sign of life. `Err` is a number that is no operation.
+    /// Handles a request that keeps the session alive. `Err` holds an unknown opcode.
     fn request(&mut self, question: Question, op: Result<OpCode, i32>, frame: Frame<'_>, now: Now) -> Option<Next> {
         self.touch(question.conn, now);
         if question.received == now.instant {
@@ -113,7 +117,7 @@ impl Frontend {
         }
     }
 
-    /// Tells the replica that the session lives, unless that was done a moment ago.
+    /// Reports to the replica that the session is alive, unless that was done very recently.
     pub(super) fn touch(&mut self, id: ConnId, now: Now) {
         let tick_time_ms = self.settings.tick_time_ms;
         let Some(conn) = self.conn(id) else { return };
@@ -144,7 +148,7 @@ impl Frontend {
         let scheme = packet.scheme.as_deref().unwrap_or_default();
         let has_certificate = self.conn(question.conn)?.identities.iter().any(|identity| &*identity.scheme == "x509");
         let verdict = match scheme {
-            // The certificate has said it all.
+            // The certificate has already provided the identity.
             "x509" if has_certificate => Verdict::Added(Vec::new()),
             _ => authenticate(&self.settings.auth, scheme, packet.auth),
         };
@@ -175,7 +179,7 @@ impl Frontend {
             Verdict::Failed => {
                 let scheme: String = scheme.chars().take(SCHEME_SHOWN_MAX).collect();
                 let reason =
-                    format!("nobody is anybody by {scheme:?} here, or not with these words; closing the connection");
+                    format!("scheme {scheme:?} is not enabled or the credentials are invalid; closing the connection");
                 self.tell_trouble(question.conn, &reason, "authentication failed");
                 self.answer_last(question, 0, Code::AuthFailed, now);
                 Some(Next::Finish)
@@ -184,7 +188,7 @@ impl Frontend {
         }
     }
 
-    /// Answers an auth packet that has passed.
+    /// Replies to a successful auth packet.
     fn welcome(&mut self, question: Question) -> Option<Next> {
         let conn = self.conn(question.conn)?;
         conn.link.outbox().reply_header(ReplyHeader { xid: question.xid, zxid: 0, err: 0 });
@@ -248,11 +252,12 @@ impl Frontend {
         assert_ne!(session, SessionId::NONE, "a connection that is served has a session");
         self.to_replica.post(ToReplica::Close { asked, session, cxid: Xid::new(question.xid) });
         self.enqueue(question, Wait::Commit { ticket: asked.ticket });
-        // Whatever the client sends behind it is not read.
+        // Requests after closeSession are not read.
         Some(Next::Wait)
     }
 
-    /// Goes by the replica: what another client of another core was told before is seen by the reads behind it.
+    /// Sends a sync through the replica, so that later reads see every write already acknowledged to clients of other
+    /// cores.
     fn sync(&mut self, question: Question, frame: Frame<'_>) -> Option<Next> {
         let asked = self.ask(question.conn)?;
         let body = self.kept.body(frame, HEADER_LEN);
@@ -284,7 +289,7 @@ impl Frontend {
         Some(Next::Wait)
     }
 
-    /// Answers from the head of the queue whatever waits for nothing any more.
+    /// Answers requests from the head of the queue until one still has to wait.
     pub(super) fn run_queue(&mut self, id: ConnId, now: Now) {
         loop {
             let Some(conn) = self.conn(id) else { return };
@@ -311,7 +316,7 @@ impl Frontend {
                     }
                 }
                 Wait::Commit { .. } | Wait::Sync { .. } | Wait::Listing(_) | Wait::MultiRead(_) => {
-                    unreachable!("looked at above")
+                    unreachable!("excluded by the match above")
                 }
             }
         }
@@ -322,7 +327,7 @@ impl Frontend {
         self.remove(id, 0)
     }
 
-    /// Takes a request out of a connection's queue.
+    /// Removes the request at index `at` from a connection's queue.
     pub(super) fn remove(&mut self, id: ConnId, at: usize) -> Option<(Question, Wait)> {
         let conn = self.conn(id)?;
         let entry = conn.queue.remove(at)?;
@@ -333,8 +338,9 @@ impl Frontend {
 
 /// Identifies the part of a tick in which one touch is enough.
 ///
-/// Expiry is rounded up to a tick, so on the leader one touch per tick is exact. A follower's ticks are not aligned with the leader's,
-/// and its sessions can expire early by the length of a part. It must stay well below the margin of a client's lease, 1/20 of the timeout.
+/// Expiry is rounded up to a tick, so on the leader one touch per tick is exact. A follower's ticks are not aligned
+/// with the leader's, so its sessions can expire early by the length of one part. That length must stay well below the
+/// safety margin of a client's lease, which is 1/20 of the timeout.
 fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
     const TOUCHES_PER_TIMEOUT: i64 = 64;
     let expiry_ms = now_ms + timeout_ms;
@@ -345,7 +351,8 @@ fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
 mod tests {
     use super::*;
 
-    /// A follower reported one frame per tick, so the leader could expire a session almost a tick before its timeout.
+    /// Regression: a follower reported one frame per tick, so the leader could expire a session almost a tick before
+    /// its timeout.
     #[test]
     fn touches_are_skipped_only_briefly_and_never_into_the_next_tick() {
         let interval = |now_ms| touch_interval(now_ms, 4_000, 2_000);

@@ -1,4 +1,5 @@
-//! Four-letter words: what this core knows by itself is answered at once, the rest from a survey of all cores.
+//! Four-letter commands. Those that need only this core's state are answered immediately; the others need a status
+//! query of all cores.
 
 pub(crate) mod conf;
 pub mod facts;
@@ -37,15 +38,15 @@ use word::Word;
 /// ZooKeeper's default trace mask.
 pub const TRACE_MASK_DEFAULT: i64 = 306;
 
-/// What a member without a leader answers where a tool asks about its service.
+/// The output of a member without a leader for commands that need one.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
-/// Bytes of a word, and of a word with the mask behind it.
+/// Length of a command, and of `stmk` followed by its mask.
 const WORD_LEN: usize = 4;
 const STMK_LEN: usize = 12;
 
 impl Frontend {
-    /// Answers if the connection starts with a word. `None` when it does not, or not yet.
+    /// Handles a four-letter command at the start of the connection. Returns `None` if there is none, or not yet.
     pub(super) fn four_letter_word(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> Option<Next> {
         let word = Word::from_bytes(*inbox.bytes().first_chunk::<WORD_LEN>()?)?;
         let mask = inbox.bytes().get(WORD_LEN..STMK_LEN).map(|bytes| bytes.try_into().map(i64::from_be_bytes));
@@ -73,7 +74,7 @@ impl Frontend {
         Some(Next::Finish)
     }
 
-    /// Gives a connection the text that it asked for, which is its last.
+    /// Sends a command's output and ends the connection.
     pub(super) fn answer_word(&mut self, id: ConnId, text: &str) {
         self.metrics.packets_sent += 1;
         if let Some(conn) = self.conn(id) {
@@ -83,7 +84,7 @@ impl Frontend {
         self.finish(id);
     }
 
-    /// The text of a word for which this core needs nobody else.
+    /// Returns the output of a command that needs only this core's state, or `None` for other commands.
     fn text_of_own(&self, word: Word, mask: Option<i64>) -> Option<String> {
         Some(match word {
             Word::Ruok => "imok".to_owned(),
@@ -109,7 +110,7 @@ impl Frontend {
         })
     }
 
-    /// The text of a word to which everybody has said his part.
+    /// Returns the output of a command from its completed status query.
     pub(super) fn survey_text(&self, survey: &Survey, now: Now) -> String {
         match survey.word {
             // The leader was lost meanwhile.
@@ -124,7 +125,7 @@ impl Frontend {
             Word::Wchs => wchs(survey),
             Word::Wchc => wchc(survey),
             Word::Wchp => wchp(survey),
-            word => unreachable!("{word:?} needs no survey"),
+            word => unreachable!("{word:?} needs no status query"),
         }
     }
 
@@ -144,7 +145,7 @@ impl Frontend {
         }
     }
 
-    /// For `cons` and `stat`: this core's connections.
+    /// Returns the status of this core's connections, for `cons` and `stat`.
     pub(super) fn connections(&self) -> Vec<ConnFacts> {
         self.all().map(facts).collect()
     }
@@ -189,7 +190,7 @@ impl Frontend {
         mntr::text(&gauges, &survey.metrics, self.settings.config.local.operators.metrics.is_some())
     }
 
-    /// What a server knows, with what `survey` was about.
+    /// Builds the status report, including the details that the query's command needs.
     pub(super) fn report(&self, survey: &mut Survey, now: Now) -> Report {
         let tree = self.tree.borrow();
         let membership = tree.get(CONFIG).and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
@@ -211,7 +212,7 @@ impl Frontend {
         }
     }
 
-    /// The lines of `mntr` that are no counts and no times.
+    /// Returns the gauge lines of `mntr`.
     fn gauges(&self, survey: &Survey, now: Now) -> String {
         let mut out = String::new();
         line(&mut out, "", "version", VERSION_TEXT);
@@ -273,7 +274,7 @@ fn connections(survey: &Survey) -> Vec<ConnFacts> {
     survey.serve.iter().flat_map(|core| core.conns.iter().cloned()).collect()
 }
 
-/// Sessions by path, of all cores.
+/// Returns the watching sessions by path, across all cores.
 fn by_path(serve: &[ServeFacts]) -> BTreeMap<&str, Vec<SessionId>> {
     let mut out: BTreeMap<&str, Vec<SessionId>> = BTreeMap::new();
     for (path, sessions) in serve.iter().flat_map(|core| &core.by_path) {
@@ -286,7 +287,7 @@ fn ephemerals(tree: &Tree) -> Vec<(SessionId, Vec<String>)> {
     tree.ephemeral_owners().map(|(session, paths)| (session, paths.collect())).collect()
 }
 
-/// Watches of all cores. Several may watch the same path.
+/// Returns the watch totals across all cores. Several cores may watch the same path.
 pub fn watch_totals(serve: &[ServeFacts]) -> WatchTotals {
     let sum = |of: fn(&WatchTotals) -> usize| serve.iter().map(|core| of(&core.watches)).sum();
     let paths = match serve {
@@ -325,7 +326,7 @@ fn wchp(survey: &Survey) -> String {
     out
 }
 
-/// What `envi` says.
+/// Returns the entries of `envi`.
 pub fn environment() -> Vec<(&'static str, String)> {
     let (free, max, total) = host::memory_mb();
     let (user, home) = host::user();

@@ -1,7 +1,7 @@
-//! Mail: what the replica says to this core.
+//! Handles the messages that the replica sends to this core.
 //!
-//! Invariant  handled in the order in which it was said. What concerns a connection that has gone is dropped: its slot
-//!            may have another tenant, whose generation differs.
+//! Invariant: messages are handled in the order in which they were sent. A message for a closed connection is dropped.
+//! Its slot may have been reused, but then with a different generation.
 
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::metrics::{Counter, Latency, Summary};
 use crate::task::clock::Now;
 
 impl Frontend {
-    /// Handles messages. Returns the last transaction applied, if one was.
+    /// Handles messages. Returns the zxid of the last transaction applied, if any.
     pub fn take(&mut self, messages: impl Iterator<Item = ToServe>, now: Now) -> Option<Zxid> {
         let (mut applied, mut commits) = (None, 0);
         let (began, before) = (Instant::now(), self.waiting.get());
@@ -40,12 +40,12 @@ impl Frontend {
         applied
     }
 
-    /// What a batch of transactions has done for requests that waited.
+    /// Records how a batch of transactions affected the queued requests.
     fn note_batch(&mut self, before: Backlog, commits: u64) {
         let after = self.waiting.get();
         self.metrics.note(Summary::CommitsWaiting, commits);
         let issued = before.writes.saturating_sub(after.writes) as u64;
-        // Those of other members' clients say nothing of queues here.
+        // Transactions from other members' clients do not affect the queues here.
         if issued == 0 {
             return;
         }
@@ -65,7 +65,7 @@ impl Frontend {
         }
     }
 
-    /// Fetches the nodes that are about to change; see [`Tree::prefetch`](tree::tree::Tree::prefetch).
+    /// Prefetches the nodes that are about to change; see [`Tree::prefetch`](tree::tree::Tree::prefetch).
     pub fn prefetch_committed(&self, messages: &[ToServe]) {
         let paths = messages.iter().filter_map(|message| match message {
             ToServe::Committed(committed) => committed.txn.op.path(),
@@ -76,7 +76,7 @@ impl Frontend {
 
     fn take_one(&mut self, message: ToServe, now: Now) {
         match message {
-            ToServe::Committed(_) => unreachable!("the caller has looked"),
+            ToServe::Committed(_) => unreachable!("the caller handles commits"),
             ToServe::Refused { conn, ticket, code } => self.refused(conn, ticket, code, now),
             ToServe::Dropped { conn, ticket } => self.dropped(conn, ticket, now),
             ToServe::Closed { conn, ticket } => self.refused(conn, ticket, Code::Ok, now),
@@ -86,12 +86,12 @@ impl Frontend {
             ToServe::Ahead { conn, seen } => self.ahead(conn, seen),
             ToServe::Kicked(conn) => self.kick(conn),
             ToServe::Expiring(conn) => {
-                // From now on its frames are dropped; the connection goes when the transaction is applied.
+                // Ignore further requests. The connection is closed when the transaction is applied.
                 if let Some(conn) = self.conn(conn) {
                     conn.phase = Phase::Closing;
                 }
             }
-            // The end of the turn sees to it.
+            // `end_turn` resumes the paused connections.
             ToServe::Relief => {}
             ToServe::Stands { mode, config } => {
                 if let Some((version, text, time)) = config {
@@ -115,7 +115,7 @@ impl Frontend {
         self.trees += 1;
     }
 
-    /// Where in its connection's queue a request stands that waits for the replica.
+    /// Returns the queue index of the request that waits for the replica with this ticket.
     fn waiting_at(&mut self, id: ConnId, asked: u32) -> Option<usize> {
         self.conn(id)?.queue.iter().position(|entry| match entry.wait {
             Wait::Commit { ticket } | Wait::Sync { ticket, .. } => ticket == asked,
@@ -123,14 +123,15 @@ impl Frontend {
         })
     }
 
-    /// A request has no zxid: it is answered with `code` when its turn comes. A handshake has no such answer.
+    /// Handles a request that got no zxid: it is answered with `code`, in request order. A handshake has no error
+    /// reply, so its connection is closed.
     fn refused(&mut self, id: ConnId, ticket: u32, code: Code, now: Now) {
         self.audit(id, ticket, None);
         let Some(at) = self.waiting_at(id, ticket) else { return };
         let Some(conn) = self.conn(id) else { return };
         let op = conn.queue[at].op;
         if op == Some(OpCode::CreateSession) {
-            tracing::warn!(peer = %conn.link.peer_addr(), "no new session: the log has no room on its disk");
+            tracing::warn!(peer = %conn.link.peer_addr(), "cannot create a session: the log's disk is full");
             return self.close(id);
         }
         conn.queue.set_wait(at, Wait::Refused(code));
@@ -140,7 +141,7 @@ impl Frontend {
         self.run_queue(id, now);
     }
 
-    /// A request gets no answer: its session was closing when it came.
+    /// Drops a request without a reply, because its session was already closing when it arrived.
     fn dropped(&mut self, id: ConnId, ticket: u32, now: Now) {
         self.audit(id, ticket, None);
         let Some(at) = self.waiting_at(id, ticket) else { return };
@@ -148,7 +149,7 @@ impl Frontend {
         self.run_queue(id, now);
     }
 
-    /// A sync may be answered when its turn comes, as a read.
+    /// Turns a completed sync into a read, which is answered in request order.
     fn synced(&mut self, id: ConnId, ticket: u32, now: Now) {
         let Some(at) = self.waiting_at(id, ticket) else { return };
         let Some(conn) = self.conn(id) else { return };

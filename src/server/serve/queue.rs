@@ -1,6 +1,7 @@
-//! The requests of a connection that cannot be answered yet, in order, and what the queues of all its core's connections hold.
+//! A connection's queue of unanswered requests, and the totals over all queues of a core.
 //!
-//! Invariant  the sum is that of the queues that live: each change of a queue changes it, and so does its end.
+//! Invariant: the totals equal the sum over all live queues. Every change to a queue updates them, and so does dropping
+//! it.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -19,13 +20,13 @@ use super::read::pending::{PendingListing, PendingMultiRead};
 /// One request that cannot be answered yet.
 #[derive(Debug)]
 pub struct Entry {
-    /// Echoed.
+    /// The request's xid, which the reply echoes.
     pub xid: i32,
-    /// What was asked; `None` for a number that is no operation.
+    /// The operation, or `None` for an unknown opcode.
     pub op: Option<OpCode>,
     /// When it arrived.
     pub received: Instant,
-    /// What it keeps in memory.
+    /// The memory that it uses, in bytes.
     pub held_bytes: u32,
     /// Its size, if it counts as a large request.
     pub large_bytes: u32,
@@ -36,32 +37,32 @@ pub struct Entry {
 /// What a request waits for.
 #[derive(Debug)]
 pub enum Wait {
-    /// The replica's word: a transaction, a refusal, a session.
+    /// Waits for the replica's result: a transaction, a rejection or a session.
     Commit {
-        /// Which of the connection's questions to the replica it is.
+        /// The connection's sequence number for this request to the replica.
         ticket: u32,
     },
-    /// Sync: the replica's word that everything committed before has come. Then it is a read.
+    /// A sync waits until the replica has delivered all earlier commits. It then becomes a read.
     Sync {
-        /// As above.
+        /// The connection's sequence number for this request to the replica.
         ticket: u32,
         /// The record.
         body: Bytes,
     },
-    /// A read: the writes before it. Keeps what it asks and who asked.
+    /// A read waits for the requests before it.
     Turn {
         /// The record.
         body: Bytes,
-        /// Who asked, as known when it was received.
+        /// The client's identities when the request was received.
         identities: Arc<[Identity]>,
     },
-    /// Nothing but its turn: it has been refused.
+    /// A rejected request, which waits only to reach the head of the queue.
     Refused(Code),
-    /// Nothing but its turn: it is committed, and this is its answer.
+    /// A committed write and its reply, which wait only to reach the head of the queue.
     Done {
-        /// For the reply header.
+        /// The error code for the reply header.
         code: i32,
-        /// Behind it when the code is 0.
+        /// The record that follows the header if the code is 0.
         record: Bytes,
     },
     /// A long list that is being written slice by slice.
@@ -70,16 +71,16 @@ pub enum Wait {
     MultiRead(Box<PendingMultiRead>),
 }
 
-/// What requests in queues come to.
+/// Totals over queued requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Backlog {
-    /// Requests with a positive xid, as ZooKeeper counts.
+    /// Requests with a positive xid, which are those that ZooKeeper counts.
     pub requests: usize,
     /// Requests that write.
     pub writes: usize,
     /// Queues that are not empty.
     pub queues: usize,
-    /// Bytes that they keep in memory.
+    /// The memory that the requests use, in bytes.
     pub held_bytes: usize,
     /// Bytes of large requests.
     pub large_bytes: usize,
@@ -117,7 +118,7 @@ impl SubAssign for Backlog {
     }
 }
 
-/// See the head of the file. Read as the entries that it holds.
+/// A connection's unanswered requests, in order. Dereferences to its entries.
 pub struct Queue {
     entries: VecDeque<Entry>,
     backlog: Backlog,
@@ -125,12 +126,12 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// An empty one that counts towards `sum`.
+    /// Creates an empty queue that contributes to `sum`.
     pub fn new(sum: &Rc<Cell<Backlog>>) -> Queue {
         Queue { entries: VecDeque::new(), backlog: Backlog::default(), sum: Rc::clone(sum) }
     }
 
-    /// What it holds.
+    /// Returns the totals of this queue.
     pub fn backlog(&self) -> Backlog {
         self.backlog
     }
@@ -141,30 +142,30 @@ impl Queue {
         self.entries.push_back(entry);
     }
 
-    /// Puts a request before all others: it is being answered.
+    /// Puts a request at the front, because its reply is being written.
     pub fn push_front(&mut self, entry: Entry) {
         self.add(self.with_queue(Backlog::of(&entry)));
         self.entries.push_front(entry);
     }
 
-    /// Takes a request out.
+    /// Removes the request at index `at`.
     pub fn remove(&mut self, at: usize) -> Option<Entry> {
         let entry = if at == 0 { self.entries.pop_front() } else { self.entries.remove(at) }?;
         self.sub(self.with_queue(Backlog::of(&entry)));
         Some(entry)
     }
 
-    /// The request at this place, which is there, waits for something else now.
+    /// Changes what the request at index `at` waits for. The index must be valid.
     pub fn set_wait(&mut self, at: usize, wait: Wait) {
         self.entries[at].wait = wait;
     }
 
-    /// What the first request waits for: an answer that is being written.
+    /// Returns what the first request waits for, to continue a reply in progress.
     pub fn first_wait_mut(&mut self) -> Option<&mut Wait> {
         self.entries.front_mut().map(|entry| &mut entry.wait)
     }
 
-    /// The first one that comes into an empty queue, and the last one that leaves it, count for it.
+    /// Counts the queue itself when its first entry is added or its last is removed.
     fn with_queue(&self, one: Backlog) -> Backlog {
         Backlog { queues: usize::from(self.entries.is_empty()), ..one }
     }

@@ -1,7 +1,7 @@
-//! Reads: answered from this core's tree, at their turn in their connection's order.
+//! Reads, which are answered from this core's tree in each connection's request order. Long replies that take several
+//! turns are in `listing` and `multi_read`.
 //!
-//! Invariant  a watch is registered in the same turn as its read, so that any later change fires it.
-//! Absent     long answers, which take several turns: see `listing` and `multi_read`.
+//! Invariant: a watch is registered in the same turn as its read, so that any later change fires it.
 
 pub mod listing;
 pub mod multi_read;
@@ -32,7 +32,7 @@ use crate::task::clock::Now;
 use pieces::Sink;
 
 impl Frontend {
-    /// Answers one read, unless it becomes a listing, which is then at the head of the queue.
+    /// Answers one read. A long one is put at the head of the queue instead.
     pub(super) fn answer_read(&mut self, question: Question, body: &[u8], who: &[Identity], now: Now) {
         let Some(op) = question.op else { return };
         self.look_at_read(question, body, now);
@@ -66,7 +66,7 @@ impl Frontend {
             OpCode::GetAllChildrenNumber => {
                 let request: GetAllChildrenNumberRequest<'_> = decoded(body)?;
                 let node = tree.readable(&request.path, who, &self.settings.schemes)?;
-                // Found by that very path, so it counts.
+                // The node was just found by this path, so a count exists.
                 let count = tree.all_children_number(&request.path).unwrap_or_else(|| node.descendant_count());
                 let total_number = i32::try_from(count).unwrap_or(i32::MAX);
                 GetAllChildrenNumberResponse { total_number }.encode(&mut frame.writer());

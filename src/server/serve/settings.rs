@@ -1,4 +1,4 @@
-//! What a serving core needs of the configuration, in the form in which it needs it.
+//! The settings that a serving core needs, derived from the configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -11,35 +11,36 @@ use tree::tree::TreeOptions;
 
 use crate::mailbox::messages::Mode;
 
-/// Settings and fixed facts of a serving core.
+/// The settings and constants of a serving core.
 pub struct ServeSettings {
     /// Longest frame a client may send, bytes.
     pub frame_len_max_bytes: usize,
-    /// What a client's wish for a timeout is raised to, ms.
+    /// The minimum session timeout, ms. Lower requests are raised to it.
     pub session_timeout_min_ms: i32,
-    /// What a client's wish for a timeout is cut to, ms.
+    /// The maximum session timeout, ms. Higher requests are lowered to it.
     pub session_timeout_max_ms: i32,
-    /// Unit of expiry, ms.
+    /// The granularity of session expiry, ms.
     pub tick_time_ms: i64,
     /// Connections per client address; 0 for no limit.
     pub max_client_cnxns: u32,
-    /// Connections in all; 0 for no limit.
+    /// Total connections; 0 for no limit.
     pub max_cnxns: u32,
-    /// Requests in process over which connections with one of their own are not read.
+    /// Above this many outstanding requests, connections that already have one outstanding are not read.
     pub global_outstanding_limit: usize,
-    /// Bytes of requests on their way to the disk above which nothing more is written: the log takes half a segment.
+    /// Writes pause when the requests on their way to the disk exceed this many bytes. The log accepts up to half a
+    /// segment.
     pub log_behind_bytes: usize,
-    /// What connections may hold in memory, all together.
+    /// The memory limit for all connections together.
     pub connection_memory_bytes: usize,
-    /// A request that takes longer is logged, ms; 0 for none.
+    /// Requests that take at least this long are logged, ms; 0 disables the log.
     pub slow_request_ms: u64,
-    /// What goes into the audit log; `None` for nothing.
+    /// The audit log settings, or `None` if it is disabled.
     pub audit: Option<Audit>,
-    /// Four-letter words that are answered.
+    /// The allowed four-letter commands.
     pub whitelist: Whitelist,
-    /// Who may be whom.
+    /// The authentication settings.
     pub auth: Auth,
-    /// Keys the hash of watched paths.
+    /// The seed for hashing watched paths.
     pub hash_seed: u64,
     /// The ACL schemes.
     pub schemes: Schemes,
@@ -49,16 +50,16 @@ pub struct ServeSettings {
     pub layout: String,
     /// For `conf`.
     pub config: Config,
-    /// What this server is to clients before it says otherwise.
+    /// The server's mode until the replica reports another.
     pub first_mode: Mode,
-    /// Where snapshots are.
+    /// The snapshot directory.
     pub snapshot_dir: PathBuf,
-    /// Where the log is.
+    /// The log directory.
     pub log_dir: PathBuf,
 }
 
 impl ServeSettings {
-    /// From the configuration, with the directories that the server uses and the time it starts at.
+    /// Derives the settings from the configuration, the server's directories and its start time.
     pub fn new(config: Config, layout: String, snapshot_dir: &Path, log_dir: &Path, started: Millis) -> ServeSettings {
         let (ensemble, local) = (&config.ensemble, &config.local);
         let timeout = |ms: u32| i32::try_from(ms).unwrap_or(i32::MAX);
@@ -87,15 +88,15 @@ impl ServeSettings {
         }
     }
 
-    /// The same server with another configuration.
+    /// Returns the settings for a reloaded configuration.
     #[must_use]
     pub fn reloaded(&self, config: Config) -> ServeSettings {
         let new = ServeSettings::new(config, self.layout.clone(), &self.snapshot_dir, &self.log_dir, self.started);
-        // What is watched is found by it.
+        // Keep the seed, because existing watches are indexed with it.
         ServeSettings { hash_seed: self.hash_seed, ..new }
     }
 
-    /// What preparing needs.
+    /// Returns the settings for preparing transactions.
     pub fn prep(&self) -> PrepSettings {
         let ensemble = &self.config.ensemble;
         PrepSettings {
@@ -105,19 +106,19 @@ impl ServeSettings {
             reconfig_enabled: ensemble.reconfig_enabled,
             // Members of an ensemble may be as old as 3.8.0.
             create2_in_multi_as_create: self.config.membership.is_some(),
-            // Looked at when it matters.
+            // Determined later, when it is needed.
             spares_java: false,
         }
     }
 }
 
-/// What the tree needs.
+/// Returns the tree's options.
 pub fn tree_options(ensemble: &Ensemble) -> TreeOptions {
     let owners = OwnerRules { extended_types: ensemble.extended_types, emulate_353: ensemble.emulate_353_ttl };
     TreeOptions { owners, digest: ensemble.digest_enabled }
 }
 
-/// How ACLs are read.
+/// Returns the settings for evaluating ACLs.
 pub fn schemes(config: &Config) -> Schemes {
     let auth = &config.local.auth;
     Schemes {

@@ -1,4 +1,4 @@
-//! The serving core by itself: clients that keep what they are sent, and a replica that says what a test wants.
+//! Tests of a serving core in isolation, with fake client connections and a scripted replica.
 
 use std::cell::{Cell, RefMut};
 use std::io;
@@ -24,7 +24,7 @@ use super::*;
 use crate::mailbox::messages::{Committed, Stages, ToServe};
 use crate::mailbox::{Inlet, near};
 
-/// A client's end of a connection. It takes whatever it is sent.
+/// A fake client connection that accepts and records everything sent to it.
 struct Ear {
     outbox: RefCell<ReplyBuffer>,
     heard: RefCell<Vec<u8>>,
@@ -61,7 +61,7 @@ impl ClientLink for Ear {
     }
 
     fn flush_rest(self: Rc<Self>, _resume: Rc<Notify>) {
-        unreachable!("nothing is left");
+        unreachable!("try_flush sends everything");
     }
 
     fn close(&self) {
@@ -85,7 +85,7 @@ struct Client {
 }
 
 impl Client {
-    /// The frames that it has heard since it was last asked: each header, and the record behind it.
+    /// Returns the replies received since the last call, each as header and record.
     fn hear(&self) -> Vec<(ReplyHeader, Vec<u8>)> {
         let heard = self.ear.heard.take();
         let mut rest = &heard[..];
@@ -100,13 +100,13 @@ impl Client {
         replies
     }
 
-    /// Which requests were answered, in the order of the answers.
+    /// Returns the xids of the replies, in order.
     fn hear_xids(&self) -> Vec<i32> {
         self.hear().into_iter().map(|(header, _)| header.xid).collect()
     }
 }
 
-/// A serving core, and what it says to the replica.
+/// A serving core and its messages to the replica.
 struct Core {
     frontend: Frontend,
     to_replica: Inlet<ToReplica>,
@@ -130,7 +130,7 @@ impl Core {
         Core { frontend, to_replica, pool: Pool::new(), committed: 0 }
     }
 
-    /// A client with a session.
+    /// Connects a client and establishes its session.
     fn welcome(&mut self) -> Client {
         let outbox = RefCell::new(ReplyBuffer::new(&self.pool));
         let ear = Rc::new(Ear { outbox, heard: RefCell::default(), is_closed: Cell::new(false) });
@@ -147,11 +147,11 @@ impl Core {
         };
         self.receive(&mut client, |writer| greeting.encode(writer));
         let Some(ToReplica::Open { asked, timeout_ms, .. }) = self.to_replica.pop() else {
-            panic!("a session was asked for");
+            panic!("expected a request to open a session");
         };
         client.session = SessionId::new(100 + i64::from(id.slot));
         self.commit(client.session, Some(asked), TxnOp::CreateSession { timeout_ms });
-        assert!(!client.ear.heard.take().is_empty(), "it is greeted");
+        assert!(!client.ear.heard.take().is_empty(), "the client gets a ConnectResponse");
         client
     }
 
@@ -175,7 +175,7 @@ impl Core {
         });
     }
 
-    /// Asks for a new znode. Gives what the replica is to name when it answers.
+    /// Sends a create request. Returns the id that the replica's response must carry.
     fn ask_create(&mut self, client: &mut Client, xid: i32, path: &str) -> Asked {
         let (path, data, acl) = (Some(path.into()), Some(&b"new"[..]), Some(vec![Acl::open()]));
         self.ask(client, xid, &Request::Create(CreateRequest { path, data, acl, flags: 0 }));
@@ -183,7 +183,7 @@ impl Core {
             match self.to_replica.pop() {
                 Some(ToReplica::Write(write)) => return write.asked,
                 Some(ToReplica::Touch(_)) => {}
-                other => panic!("a write was asked for, not {other:?}"),
+                other => panic!("expected a write, got {other:?}"),
             }
         }
     }
@@ -241,7 +241,7 @@ fn a_read_behind_a_write_waits_for_it_and_sees_it() {
     core.ask(&mut writer, 2, &get_data("/a"));
     assert!(writer.hear().is_empty(), "the write is not committed");
     core.ask(&mut reader, 1, &get_data("/a"));
-    assert_eq!(reader.hear()[0].0.err, Code::NoNode.to_i32(), "who has written nothing does not wait");
+    assert_eq!(reader.hear()[0].0.err, Code::NoNode.to_i32(), "a client without pending writes does not wait");
     core.commit_create(&writer, asked, "/a");
     let replies = writer.hear();
     let (header, record) = replies.last().expect("two answers");
@@ -272,7 +272,7 @@ fn a_connection_that_ends_detaches_its_session_and_hears_no_more() {
     let asked = core.ask_create(&mut writer, 1, "/a");
     core.frontend.disconnect(watcher.id);
     let Some(ToReplica::Detach { origin, session }) = core.to_replica.pop() else {
-        panic!("the replica is told");
+        panic!("expected a Detach message");
     };
     assert_eq!((origin.conn, session), (watcher.id, watcher.session));
     core.commit_create(&writer, asked, "/a");

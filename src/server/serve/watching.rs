@@ -1,7 +1,7 @@
-//! Watches: registered by reads, taken back or renewed by their own requests, fired when transactions are applied.
+//! Watches: registered by reads, removed or restored by their own requests, and fired when transactions are applied.
 //!
-//! Invariant  a notification enters the outbox before any reply that reflects its transaction. Whoever lacks READ on the
-//!            node it speaks of is not told; a one-shot watch is used up all the same (since ZooKeeper 3.9.2).
+//! Invariant: a notification enters the outbox before any reply that reflects its transaction. A client without READ
+//! permission on the node is not notified, but a one-shot watch is still consumed (as in ZooKeeper since 3.9.2).
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -26,16 +26,16 @@ use crate::mailbox::messages::ConnId;
 use crate::metrics::{Counter, Summary};
 use crate::task::clock::Now;
 
-/// The watcher of a connection: its slot, which is free for another only after its watches are gone.
+/// Returns a connection's watcher id. This is its slot, which is reused only after its watches are removed.
 pub(super) fn watcher(id: ConnId) -> WatcherId {
     WatcherId(id.slot)
 }
 
-/// The null path as one that no node can have: ZooKeeper keeps watches on null, which never fire. Whoever watches this
-/// path by its name means the same watches.
+/// Represents the null path, using a path that no node can have. ZooKeeper stores watches on null, which never fire. A
+/// client that watches this literal path gets the same watches.
 const NULL_PATH: &str = "\0";
 
-/// A path as the watches know it.
+/// Returns the path under which a watch is stored.
 fn watched<'r>(path: &'r Option<Cow<'_, str>>) -> &'r str {
     path.as_deref().unwrap_or(NULL_PATH)
 }
@@ -64,7 +64,7 @@ impl Frontend {
         if self.watches.remove(watcher(id), watched(&request.path), kind) { Ok(()) } else { Err(Code::NoWatcher) }
     }
 
-    /// Renews the watches of a client that has come back. What it has missed is told before the answer.
+    /// Restores the watches of a reconnected client. Missed events are sent before the reply.
     pub(super) fn set_watches(&mut self, question: Question, op: OpCode, body: &[u8], now: Now) {
         let request = if op == OpCode::SetWatches2 {
             decoded::<SetWatches2<'_>>(body)
@@ -84,7 +84,7 @@ impl Frontend {
         }
     }
 
-    /// What comes before a null that ZooKeeper stumbles over is carried out all the same.
+    /// Restores watches in order. As in ZooKeeper, those before an invalid null still take effect.
     fn rewatch(&mut self, id: ConnId, request: &SetWatches2<'_>) -> Result<(), Code> {
         let Some(link) = self.conn(id).map(|conn| Rc::clone(&conn.link)) else { return Ok(()) };
         let tree = Rc::clone(&self.tree);
@@ -100,7 +100,7 @@ impl Frontend {
         done
     }
 
-    /// Tells everybody whom a transaction's changes concern.
+    /// Notifies all watchers of a transaction's changes.
     pub(super) fn notify(&mut self, effects: &Effects, zxid: Zxid) {
         if self.watches.is_empty() {
             return;
@@ -144,8 +144,8 @@ impl Frontend {
     }
 }
 
-/// Goes through the lists as ZooKeeper does (`DataTree.setWatches`), up to a null list, or a null path where it looks for
-/// the node: there it fails.
+/// Iterates over the lists as ZooKeeper does (`DataTree.setWatches`). Fails at a null list, or at a null path whose
+/// node must be looked up.
 fn in_order<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &'r str)) -> Result<(), Code> {
     let lists: [(Rewatch, &WatchList<'_>); 5] = [
         (Rewatch::Data, &request.data_watches),
@@ -166,7 +166,7 @@ fn in_order<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &
     Ok(())
 }
 
-/// Watchers told by one change.
+/// Counts the notifications sent for one change.
 #[derive(Default)]
 struct Told {
     node: u64,
@@ -185,7 +185,7 @@ impl Told {
     }
 }
 
-/// Puts a notification into a connection's outbox, or behind the listing that is being written there.
+/// Appends a notification to a connection's outbox, or holds it until the listing in progress ends.
 fn tell(conn: &mut super::connection::Conn, notification: &Notification<'_>, zxid: Zxid) -> usize {
     conn.stats.sent += 1;
     let mut outbox = conn.link.outbox();
@@ -200,19 +200,20 @@ fn tell(conn: &mut super::connection::Conn, notification: &Notification<'_>, zxi
     };
     drop(outbox);
     conn.notified_bytes += bytes;
-    // What a task has sent meanwhile was not counted off.
+    // Account for the bytes that a flush task has sent meanwhile.
     if conn.notified_bytes > NOTIFIED_MAX_BYTES && !conn.is_listing() {
         conn.notified_bytes = conn.notified_bytes.min(conn.link.pending_bytes());
     }
     if conn.notified_bytes > NOTIFIED_MAX_BYTES {
-        tracing::warn!(peer = %conn.link.peer_addr(), session = %conn.session, bytes = conn.notified_bytes, "disconnecting a client that does not read its notifications; it can set its watches again when it comes back");
+        tracing::warn!(peer = %conn.link.peer_addr(), session = %conn.session, bytes = conn.notified_bytes, "disconnecting a client that does not read its notifications; it can restore its watches when it \
+             reconnects");
         conn.link.close();
         conn.notified_bytes = 0;
     }
     bytes
 }
 
-/// One notification frame; returns its length.
+/// Appends one notification frame and returns its length.
 fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &str) -> usize {
     let mut frame = outbox.frame();
     ReplyHeader { xid: xid::NOTIFICATION, zxid, err: 0 }.encode(&mut frame.writer());
@@ -220,7 +221,7 @@ fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &str) -
     frame.finish()
 }
 
-/// The same as bytes with their length in front.
+/// Encodes a notification frame, including its length prefix, into `out`.
 fn put_event_bytes(out: &mut Vec<u8>, zxid: i64, kind: EventKind, path: &str) {
     let mut writer = proto::jute::Writer::new(out);
     writer.i32(0);

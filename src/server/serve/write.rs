@@ -1,4 +1,4 @@
-//! Commit: a transaction is applied to this core's tree, its watchers are told, and whoever asked is answered.
+//! Commits: applies a transaction to this core's tree, notifies its watchers and replies to its client.
 
 use ids::SessionId;
 use proto::jute::Writer;
@@ -13,12 +13,12 @@ use crate::mailbox::messages::{Asked, Committed, Mode};
 use crate::metrics::Counter;
 use crate::task::clock::Now;
 
-/// Zxids between two digests that are remembered, and how many are, as in ZooKeeper.
+/// The zxid interval between stored digests, and how many are stored, as in ZooKeeper.
 const DIGEST_EVERY: u64 = 128;
 const DIGESTS_MAX: usize = 1024;
 
 impl Frontend {
-    /// Carries out one transaction that is committed.
+    /// Applies one committed transaction.
     pub(super) fn apply(&mut self, committed: &Committed, now: Now) {
         let txn = &committed.txn;
         let mut effects = std::mem::take(&mut self.effects);
@@ -27,10 +27,10 @@ impl Frontend {
             self.audit_end(txn.session);
         }
         let result = self.tree.borrow_mut().apply_hashed(txn, committed.hashes, &mut effects);
-        // While a member is brought up to date it may apply what a snapshot of a Java leader holds in part.
+        // While a member catches up, it may apply transactions that a Java leader's snapshot already partly contains.
         if let Some(mismatch) = effects.digest_mismatch().filter(|_| self.mode != Mode::Idle) {
             self.metrics.count(Counter::DigestMismatches, 1);
-            tracing::error!(zxid = %txn.zxid, ?mismatch, "the tree's digest is not the one the transaction carries: memory or log is damaged");
+            tracing::error!(zxid = %txn.zxid, ?mismatch, "the tree's digest does not match the transaction's: memory or the log is corrupt");
         }
         if txn.zxid.to_u64().is_multiple_of(DIGEST_EVERY) {
             if self.digests.len() == DIGESTS_MAX {
@@ -52,15 +52,19 @@ impl Frontend {
         }
     }
 
-    /// Answers a write, and what waited behind it; or keeps the answer if a listing before it is not complete.
+    /// Answers a write and the requests that waited for it. If an earlier listing is incomplete, stores the reply
+    /// instead.
     fn complete(&mut self, asked: Asked, committed: &Committed, result: &OpResult<'_>, now: Now) {
-        // A connection that has gone in the meantime gets no answer; its write stands.
+        // If the connection has closed meanwhile, there is no reply, but the write still takes effect.
         let id = asked.origin.conn;
         let Some(conn) = self.conn(id) else { return };
         let at = conn.queue.iter().position(|entry| matches!(entry.wait, Wait::Commit { .. }));
-        let at = at.expect("whoever has asked waits for the commit");
+        let at = at.expect("a forwarded write is queued until its commit");
         let ticket = asked.ticket;
-        assert!(matches!(conn.queue[at].wait, Wait::Commit { ticket: first } if first == ticket), "commits keep order");
+        assert!(
+            matches!(conn.queue[at].wait, Wait::Commit { ticket: first } if first == ticket),
+            "commits arrive in request order"
+        );
         let (op, received) = (conn.queue[at].op, conn.queue[at].received);
         self.look_at_write(op, committed, received, now);
         let Some(conn) = self.conn(id) else { return };
@@ -82,7 +86,8 @@ impl Frontend {
         self.run_queue(id, now);
     }
 
-    /// The session is no more: its connection, unless it is the one that asked and waits for the answer, goes with it.
+    /// Closes the connection of a session that has ended, unless that connection requested the close and is still
+    /// sending the reply.
     fn session_closed(&mut self, session: SessionId) {
         let finished = self
             .by_session

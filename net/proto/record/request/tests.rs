@@ -1,4 +1,4 @@
-//! Every request in both directions, and what decoding does with bytes that are no request.
+//! Tests of encoding and decoding every request, and of decoding invalid input.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ fn create(path: &str) -> CreateRequest<'_> {
     CreateRequest { path: Some(text(path)), data: Some(b"value"), acl: Some(vec![Acl::open()]), flags: 0 }
 }
 
-/// One of each, and the variants where null has a meaning.
+/// Returns one request of each type, plus variants in which null has a meaning.
 fn samples() -> Vec<Request<'static>> {
     let (path, watch) = (text("/a"), true);
     let watches = || Some(vec![Some(text("/a")), None]);
@@ -87,7 +87,7 @@ fn every_request_survives_the_wire() {
     }
 }
 
-/// Bodies as the Java client sent them, taken from what a ZooKeeper 3.8.0 follower passed on to its leader.
+/// The bodies are from the Java client, captured as a ZooKeeper 3.8.0 follower forwarded them to its leader.
 #[test]
 fn captured_requests_encode_to_their_own_bytes() {
     let captured: [(OpCode, &[u8], Request<'_>); 3] = [
@@ -118,7 +118,10 @@ fn every_cut_is_an_error() {
     for request in samples() {
         let whole = body(&request);
         for len in 0..whole.len() {
-            assert!(matches!(Request::decode(request.op(), &whole[..len]), Some(Err(_))), "{request:?} cut at {len}");
+            assert!(
+                matches!(Request::decode(request.op(), &whole[..len]), Some(Err(_))),
+                "{request:?} truncated at {len}"
+            );
         }
     }
 }
@@ -130,7 +133,7 @@ fn reads_borrow_from_the_frame() {
     assert!(matches!(request.path, Cow::Borrowed("/a")));
 }
 
-/// Flips every bit of every sample and cuts it everywhere: the fuzz targets' smoke test.
+/// Smoke test of the fuzz targets: flips every bit of every sample.
 #[test]
 fn damaged_requests_do_no_harm() {
     for request in samples() {

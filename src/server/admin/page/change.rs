@@ -1,8 +1,9 @@
-//! Changes of the tree from the page, where `ringkeeper.page.writable` allows them.
+//! Changes to the tree from the web page, if `ringkeeper.page.writable` allows them.
 //!
-//! Flow       a change as JSON -> an ordinary client of this server, on a thread of its own -> done, or why not.
-//! Invariant  a change has the rights of one digest user at most. The server's own address and certificate give it none.
-//! Bound      [`PATIENCE_MS`] for all of it.
+//! Each change is made by an ordinary client of this server, on a separate thread, within [`CHANGE_TIMEOUT_MS`].
+//!
+//! Invariant: a change has at most the permissions of one digest user. The server's own address and certificate grant
+//! it nothing.
 
 use std::sync::LazyLock;
 
@@ -26,17 +27,17 @@ use crate::serve::auth::NOBODY;
 /// Runs changes through the blocking client. Each admin connection submits at most one at a time.
 static CHANGES: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("page", 512));
 
-/// How long a change may take, ms.
+/// Timeout for a change, in ms.
 const PATIENCE_MS: i64 = 5_000;
-/// How long its session outlives a lost connection, ms.
+/// Timeout of the client's session, in ms.
 const SESSION_MS: i32 = 10_000;
 
-/// What the page wants to have changed.
+/// A change requested by the page.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Change {
     path: String,
-    /// `user:password`; empty for nobody.
+    /// `user:password`, or empty for an anonymous request.
     user: String,
     what: What,
 }
@@ -44,15 +45,15 @@ pub(super) struct Change {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum What {
-    /// A new node, which stays, and is open to everybody.
+    /// Creates a persistent node with an open ACL.
     Create { data: String },
-    /// Other data, if it has this version.
+    /// Replaces the data if the node has this version.
     Set { data: String, version: i32 },
-    /// The end of a node without children, if it has this version.
+    /// Deletes a childless node if it has this version.
     Delete { version: i32 },
 }
 
-/// Makes a change, and says what is wrong if it could not.
+/// Applies a change. The returned JSON has the error message if it failed.
 pub(super) async fn make(office: &Office, caller: &Caller, mut change: Change) -> Value {
     if change.user.is_empty() {
         change.user = caller.password.clone().unwrap_or_default();
@@ -63,8 +64,8 @@ pub(super) async fn make(office: &Office, caller: &Caller, mut change: Change) -
     let problem = made.unwrap_or_else(|error| Some(error.to_string()));
     let caller = caller.names(true);
     match &problem {
-        None => tracing::info!(path, user, caller, "changed from the operators' page"),
-        Some(problem) => tracing::info!(path, user, caller, problem, "not changed from the operators' page"),
+        None => tracing::info!(path, user, caller, "znode changed from the web page"),
+        Some(problem) => tracing::info!(path, user, caller, problem, "change from the web page failed"),
     }
     json!({ "problem": problem })
 }
@@ -78,7 +79,7 @@ fn run(address: Address, change: &Change) -> Option<String> {
     let ended = sockets::run(&client, async {
         let late = async {
             client.sleep_until(client.now().plus(PATIENCE_MS)).await;
-            Some("There was no answer in time: it may be done, so look before you do it again.".to_owned())
+            Some("The request timed out. The change may have been applied, so check before you retry.".to_owned())
         };
         let ended = future::or(carry_out(&client, change), late).await;
         client.close().await;
@@ -99,18 +100,19 @@ async fn carry_out(client: &Client, Change { path, what, .. }: &Change) -> Optio
     match done {
         Ok(()) => None,
         Err(Failure::Code(code)) if code == Code::NoAuth.to_i32() => {
-            Some("The ACL does not let this user do that.".to_owned())
+            Some("The ACL does not allow this user to make the change.".to_owned())
         }
         Err(Failure::Code(code)) if code == Code::BadVersion.to_i32() => {
-            Some("Somebody has changed it meanwhile: look at it again.".to_owned())
+            Some("The node was modified in the meantime. Reload it and try again.".to_owned())
         }
-        Err(Failure::Code(code)) if code == Code::SessionClosedRequireSaslAuth.to_i32() => {
-            Some("Not done: the page writes as a digest user, and this server enforces another scheme.".to_owned())
-        }
-        Err(Failure::Code(code)) => Some(format!("Not done: {}.", meaning(code))),
+        Err(Failure::Code(code)) if code == Code::SessionClosedRequireSaslAuth.to_i32() => Some(
+            "The change failed: the page authenticates as a digest user, but this server requires another scheme."
+                .to_owned(),
+        ),
+        Err(Failure::Code(code)) => Some(format!("The change failed: {}.", meaning(code))),
         Err(Failure::Unknown) => {
-            Some("The connection was lost: it may be done, so look before you do it again.".to_owned())
+            Some("The connection was lost. The change may have been applied, so check before you retry.".to_owned())
         }
-        Err(Failure::SessionLost) => Some("Not done: the server has ended the session.".to_owned()),
+        Err(Failure::SessionLost) => Some("The change failed: the server ended the session.".to_owned()),
     }
 }

@@ -1,6 +1,4 @@
-//! The connections of this server, as its clients would be looked for: those that wait first.
-//!
-//! Bound      [`LINES`], of however many there are.
+//! The web page's list of this server's connections, limited to the [`ROWS_MAX`] busiest.
 
 use std::cmp::Reverse;
 
@@ -9,10 +7,10 @@ use serde_json::{Value, json};
 use crate::serve::four_letter::known::Report;
 use crate::serve::four_letter::report::ConnFacts;
 
-/// Connections that are listed.
+/// Maximum number of connections listed.
 const LINES: usize = 500;
 
-/// Those with most requests in process, then those that have asked most.
+/// Lists connections by outstanding requests, then by total requests, in descending order.
 pub(super) fn list(report: &Report) -> Value {
     let mut all: Vec<&ConnFacts> = report.serve.iter().flat_map(|core| &core.conns).collect();
     all.sort_unstable_by_key(|conn| Reverse((conn.queued, conn.received)));

@@ -1,7 +1,7 @@
-//! The heaviest clients and paths of the last minute.
+//! The busiest clients and paths of the last minute.
 //!
-//! Flow       each look brings what every serving core has sampled since the last one -> [`Minute`] -> sums, heaviest first.
-//! Bound      [`WINDOW`], and [`LINES`] of each.
+//! Each poll adds what the serving cores have sampled since the previous poll to a [`TopWindow`]. It sums the samples
+//! over [`WINDOW`] and lists the top [`ROWS_MAX`] of each kind.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 
 use crate::serve::inspect::top::{BYTES_OF_A_REQUEST, ONE_IN, Seen, Sketch, parent};
 
-/// What is summed up.
+/// The period over which samples are summed.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Lines of a list.
+/// Maximum number of rows per list.
 const LINES: usize = 12;
-/// Of all requests, a path that is shown has at least one in so many.
+/// A path is listed only if it accounts for at least 1/N of the total load.
 const SHARE_MIN: u64 = 50;
 
-/// What all cores have seen, by look.
+/// The samples of all cores, one entry per poll.
 #[derive(Default)]
 pub struct Minute(VecDeque<(Instant, Seen)>);
 
-/// What was sampled of something.
+/// The sampled totals of one path or client.
 #[derive(Clone, Copy, Default, Debug)]
 struct Sum {
     requests: u64,
@@ -46,16 +46,16 @@ impl std::iter::Sum for Sum {
 type Sums<K> = HashMap<K, Sum>;
 
 impl Minute {
-    /// Takes in what was seen until now.
+    /// Adds the samples of one poll and drops those outside the window.
     pub fn add(&mut self, seen: Seen, now: Instant) {
         self.0.push_back((now, seen));
-        // The first one is where the window begins, and what it has was seen before.
+        // The first entry only marks the start of the window. Its samples are from before that time.
         while self.0.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
             self.0.pop_front();
         }
     }
 
-    /// Both lists, per second.
+    /// Returns the top paths and clients, with rates per second.
     pub fn lists(&self) -> Value {
         let Some(((first, _), (last, _))) = self.0.front().zip(self.0.back()) else { return Value::Null };
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
@@ -75,7 +75,8 @@ impl Minute {
     }
 }
 
-/// Nodes that are heavy by themselves, and what is left of those above as `/node/*`.
+/// Returns the individually busy nodes, plus a `/node/*` entry for each parent whose remaining children are busy
+/// together.
 fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums<String> {
     let is_heavy = |sum: &Sum| sum.weight() * SHARE_MIN >= total.weight();
     let mut heavy = Sums::new();

@@ -1,8 +1,9 @@
-//! The members as the page shows them: what this server knows of itself, what the others answer, and what a leader knows of them.
+//! The web page's member list. It combines this server's own status, the responses of the other members, and the
+//! leader's view of them.
 //!
-//! Flow       [`ask`] puts `srvr` to each member's port for clients, which every ZooKeeper answers -> [`Heard`] -> [`all`].
-//! Bound      [`PATIENCE`] and [`ANSWER_LEN_MAX`] for each. A member that was asked is asked again when all have answered or had
-//!            their time.
+//! [`poll`] sends `srvr`, which ZooKeeper also supports, to each member's client port. [`PolledMembers`] stores the
+//! responses, and [`all`] formats them. Each query is limited by [`POLL_TIMEOUT`] and [`RESPONSE_LEN_MAX`]. The next
+//! round starts after all members have responded or timed out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,34 +29,34 @@ use crate::serve::four_letter::facts::MemberFacts;
 use crate::serve::four_letter::known::Report;
 use crate::task::clock::Now;
 
-/// How long a member may take to answer.
+/// Timeout for one member's response.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// `srvr` has some 300 bytes.
+/// Maximum response length. The output of `srvr` is about 300 bytes.
 const ANSWER_LEN_MAX: u64 = 4096;
 
-/// What the others have answered last.
+/// The latest response of each other member.
 #[derive(Default)]
 pub struct Heard(BTreeMap<Sid, Last>);
 
 struct Last {
     answer: Answer,
     at: Instant,
-    /// Since when it is what it is, wall clock, ms.
+    /// When the member entered its current mode (wall clock, ms).
     since_ms: i64,
-    /// Requests a second between the last two answers.
+    /// Requests per second between the last two responses.
     rate: Option<f64>,
 }
 
-/// A member's facts, or why there are none.
+/// A member's status, or an error message.
 type Answer = Result<ServerFacts, String>;
 
-/// What a member is, in a word: `None` for one that does not answer.
+/// Returns the member's mode, or `None` if it did not respond.
 fn mode(answer: &Answer) -> Option<&str> {
     answer.as_ref().ok().map(|facts| &*facts.mode)
 }
 
 impl Heard {
-    /// Takes in a round of answers. Who was not asked is no member any more.
+    /// Records a round of responses. Members that were not polled have left the ensemble and are dropped.
     pub fn take_in(&mut self, answers: Vec<(Sid, Answer)>, now: Now) {
         let mut before = std::mem::take(&mut self.0);
         for (sid, answer) in answers {
@@ -63,7 +64,7 @@ impl Heard {
             let is_same = last.as_ref().is_some_and(|last| mode(&last.answer) == mode(&answer));
             let since_ms = last.as_ref().filter(|_| is_same).map_or(now.wall.to_i64(), |last| last.since_ms);
             let rate = last.and_then(|last| {
-                // One of them was this question.
+                // Do not count our own `srvr` request.
                 let received = answer.as_ref().ok()?.received.checked_sub(last.answer.ok()?.received + 1)?;
                 Some((received as f64 / (now.instant - last.at).as_secs_f64()).round())
             });
@@ -80,7 +81,7 @@ fn members(report: &Report) -> BTreeMap<Sid, MemberSpec> {
     ensemble(report).map(|ensemble| ensemble.members().clone()).unwrap_or_default()
 }
 
-/// Whether those who serve are a quorum that the loss of one of them can end.
+/// Returns whether the serving members form a quorum that the loss of one member could break.
 pub fn is_at_the_edge(config: &Config, report: &Report, heard: &Heard) -> bool {
     let Some((ensemble, membership)) = ensemble(report).zip(config.membership.as_ref()) else { return false };
     let is_up = |sid: Sid| match heard.0.get(&sid) {
@@ -93,7 +94,8 @@ pub fn is_at_the_edge(config: &Config, report: &Report, heard: &Heard) -> bool {
     verifier.is_quorum(is_up) && verifier.voters().iter().any(would_end)
 }
 
-/// Where the others serve clients. One that has our own address is left out: the list does not say where it serves.
+/// Returns the client addresses of the other members. A member with the same address as ours is omitted, because the
+/// configuration does not reveal its real address.
 pub fn addresses(config: &Config, report: &Report) -> Vec<(Sid, Address)> {
     let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else { return Vec::new() };
     let known = Address { host: "localhost".into(), port: own_address(&config.local).port };
@@ -103,7 +105,7 @@ pub fn addresses(config: &Config, report: &Report) -> Vec<(Sid, Address)> {
     others.filter(|(_, address)| Some(address) != own.as_ref()).collect()
 }
 
-/// Asks all of them at once.
+/// Queries all members concurrently.
 pub async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, Answer)> {
     let asked = members.into_iter().map(|(sid, address)| {
         let question =
@@ -118,7 +120,7 @@ pub async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, Answer)> {
     answers
 }
 
-/// Without the number that the kernel has for it.
+/// Formats an error without its OS error number.
 fn in_words(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
@@ -135,12 +137,13 @@ async fn say_srvr(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result
     let mut answer = Vec::new();
     stream.take(ANSWER_LEN_MAX).read_to_end(&mut answer).await?;
     if answer.is_empty() {
-        return Err(io::Error::other("it has closed the connection"));
+        return Err(io::Error::other("connection closed without a response"));
     }
     Ok(ServerFacts::read(&String::from_utf8_lossy(&answer), "", ""))
 }
 
-/// All members by id; a server alone is the only one. This one is what it is since `since_ms`.
+/// Returns all members, ordered by id. A standalone server is the only entry. `since_ms` is when this server entered
+/// its current mode.
 pub fn all(config: &Config, report: &Report, since_ms: i64, heard: &Heard) -> Value {
     let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else {
         return json!([own(report, since_ms)]);
@@ -192,7 +195,7 @@ fn told(last: &Last) -> Value {
             "mode": facts.mode,
             "since_ms": last.since_ms,
             "zxid": place(Zxid::from_wire(facts.zxid.cast_signed())),
-            // One of them was that of the question.
+            // Do not count our own connection.
             "connections": facts.connections.saturating_sub(1),
             "outstanding": facts.outstanding,
             "requests": last.rate,

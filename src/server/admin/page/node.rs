@@ -1,8 +1,10 @@
-//! The tree, a node at a time.
+//! The web page's tree browser, which reads one node per request.
 //!
-//! Flow       a question as JSON -> its identity -> the desk -> the node as JSON.
-//! Invariant  ACLs apply, to the caller's identities and the user in the form, but not to an address. Numbers of 64 bits are
-//!            texts, as a browser's numbers have 53.
+//! The JSON request is authenticated and sent to a serving core, and the node is returned as JSON. 64-bit numbers are
+//! sent as strings, because JavaScript numbers have only 53 bits.
+//!
+//! Invariant: ACLs are checked against the caller's identities and the user entered in the form, but never against an
+//! IP address.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,26 +18,26 @@ use crate::admin::{Office, PATIENCE};
 use crate::serve::auth::{Verdict, authenticate};
 use crate::serve::inspect::browse::{Shown, Wish};
 
-/// Bytes that are shown of data that is no text.
+/// Maximum number of bytes displayed for binary data.
 const BINARY_LEN_MAX: usize = 1024;
 
-/// What the page asks.
+/// The page's request for a node.
 #[derive(Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Question {
     path: Box<str>,
-    /// Only children behind this name.
+    /// List only children that sort after this name.
     #[serde(default)]
     after: Box<str>,
-    /// Only children with this in their name.
+    /// List only children whose name contains this string.
     #[serde(default)]
     part: Box<str>,
-    /// `user:password`; empty for nobody.
+    /// `user:password`, or empty for an anonymous request.
     #[serde(default)]
     user: Box<str>,
 }
 
-/// A node, or why it is not shown.
+/// Returns the requested node, or an error message, as JSON.
 pub(super) async fn look(office: &Office, caller: &Caller, question: Question) -> Value {
     let Question { path, after, part, user } = question;
     let latest = office.reloads.latest();
@@ -45,7 +47,7 @@ pub(super) async fn look(office: &Office, caller: &Caller, question: Question) -
         user => match authenticate(auth, "digest", Some(user.as_bytes())) {
             Verdict::Added(identities) => identities,
             Verdict::Failed | Verdict::Dropped | Verdict::Forgotten => {
-                return json!({ "problem": "This server knows no users by password." });
+                return json!({ "problem": "Password authentication is disabled on this server." });
             }
         },
     };
@@ -53,16 +55,16 @@ pub(super) async fn look(office: &Office, caller: &Caller, question: Question) -
     match timeout(PATIENCE, office.views.ask(Wish { path, who, after, part })).await {
         Ok(Some(Ok(shown))) => node(&shown),
         Ok(Some(Err(code))) => json!({ "problem": problem(code) }),
-        Ok(None) | Err(_) => json!({ "problem": "The server does not answer." }),
+        Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),
     }
 }
 
 fn problem(code: Code) -> String {
     match code {
-        Code::NoNode => "There is no such node.".to_owned(),
-        Code::NoAuth => "Its ACL does not let this user read it.".to_owned(),
-        Code::BadArguments => "That is no path.".to_owned(),
-        code => format!("The server refuses: {code:?}."),
+        Code::NoNode => "The node does not exist.".to_owned(),
+        Code::NoAuth => "The ACL does not allow this user to read the node.".to_owned(),
+        Code::BadArguments => "The path is invalid.".to_owned(),
+        code => format!("The server rejected the request: {code:?}."),
     }
 }
 
@@ -93,7 +95,8 @@ fn figures(stat: &Stat) -> Value {
     })
 }
 
-/// As text if it is one, up to a character that was cut; else the first bytes as hex digits.
+/// Formats data as text if it is printable UTF-8, dropping a truncated last character. Otherwise formats the first
+/// bytes as hex.
 pub(super) fn data(bytes: &[u8]) -> Value {
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => Some(text),
@@ -122,11 +125,7 @@ mod tests {
     #[test]
     fn data_is_text_if_it_can_be_read() {
         assert_eq!(data("<b>ä</b>\n".as_bytes()), json!({ "text": "<b>ä</b>\n", "length": 10 }));
-        assert_eq!(
-            data(&"ä".as_bytes()[..1]),
-            json!({ "text": "", "length": 0 }),
-            "the rest of the character was cut off"
-        );
+        assert_eq!(data(&"ä".as_bytes()[..1]), json!({ "text": "", "length": 0 }), "the last character is truncated");
         assert_eq!(data(b"\x00\xffa"), json!({ "hex": "00ff61", "length": 3 }));
         assert_eq!(data(b"a\x1b[2J"), json!({ "hex": "611b5b324a", "length": 5 }));
     }

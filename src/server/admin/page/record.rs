@@ -1,9 +1,11 @@
-//! The last minutes in figures, so that the page's charts are not empty when it is opened.
+//! The recent history of metrics, so that the web page's charts are not empty when it is opened.
 //!
-//! Flow       [`keep`] looks at the server every [`QUIET`], and every [`WATCHED`] while somebody has the page open -> rows of
-//!            [`FIGURES`];  `/page/now` -> the rows that its reader has not seen.
-//! Invariant  several readers cost one survey. Rates and percentiles are those between two looks, not since the start.
-//! Bound      [`ROWS_MAX`].
+//! [`poll_server`] queries the server every [`IDLE_INTERVAL`], or every [`ACTIVE_INTERVAL`] while the page is open.
+//! Each poll adds a row of [`COLUMNS`], up to [`ROWS_MAX`] rows. `/page/now` returns the rows that the viewer has not
+//! seen yet.
+//!
+//! Invariant: all viewers share one status query. Rates and percentiles cover the interval between two polls, not the
+//! time since startup.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -29,18 +31,18 @@ use crate::serve::four_letter::word::Word;
 use crate::serve::inspect::top::Seen;
 use crate::task::clock::Now;
 
-/// Between two looks while nobody has the page open.
+/// Poll interval while the page is not open.
 const QUIET: Duration = Duration::from_secs(5);
-/// Between two looks while somebody has.
+/// Poll interval while the page is open.
 const WATCHED: Duration = Duration::from_secs(1);
-/// Whoever has the page open asks more often than this.
+/// The page counts as open if its last request is more recent than this.
 const OPEN_MAX: Duration = Duration::from_secs(10);
-/// How far back charts go.
+/// The time span of the charts.
 const KEPT_MS: i64 = 15 * 60 * 1000;
-/// As many as there are when the page is open all the time.
+/// Enough rows for that span if the page is open all the time.
 const ROWS_MAX: usize = 900;
 
-/// Two looks, and what lies between them.
+/// Two consecutive polls and the time between them.
 struct Look<'r> {
     report: &'r Report,
     before: &'r Metrics,
@@ -74,7 +76,7 @@ type Figure = fn(&Look<'_>) -> Option<f64>;
 const P50: fn(Interval) -> u64 = |interval| interval.p50_us;
 const P99: fn(Interval) -> u64 = |interval| interval.p99_us;
 
-/// What a row consists of, behind its number, its time and its length in ms. Times are us, rates are per second.
+/// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
 const FIGURES: [(&str, Figure); 33] = [
     ("leader", |look| look.report.replica.ensemble.as_ref()?.leader.map(|leader| leader.to_u64() as f64)),
     ("epoch", |look| look.report.replica.ensemble.as_ref().map(|ensemble| f64::from(ensemble.epoch))),
@@ -114,13 +116,13 @@ const FIGURES: [(&str, Figure); 33] = [
     }),
 ];
 
-/// What is kept for the page. Any task of the thread may read and write it.
+/// The history kept for the web page. Any task on the admin thread may read and write it.
 #[derive(Default)]
 pub struct Record {
     state: Mutex<State>,
-    /// Somebody has opened the page.
+    /// Notified when the page is opened.
     opened: Notify,
-    /// There is news of the server.
+    /// Notified after each poll.
     looked: Notify,
 }
 
@@ -129,9 +131,9 @@ struct State {
     rows: VecDeque<Row>,
     last: u64,
     report: Option<Report>,
-    /// Since when the server is what it is, wall clock, ms.
+    /// When the server entered its current mode (wall clock, ms).
     mode_since_ms: i64,
-    /// When the server was asked last without an answer, wall clock, ms.
+    /// When the server stopped responding to polls (wall clock, ms).
     silent_since_ms: Option<i64>,
     asked: Option<Instant>,
     heard: Heard,
@@ -154,25 +156,26 @@ impl Record {
         self.state().asked.is_some_and(|asked| asked.elapsed() < OPEN_MAX)
     }
 
-    /// Waits for the next look; not longer than it takes to see who has just opened the page.
+    /// Waits until the next poll is due or the page is opened.
     async fn pause(&self, began: Instant) {
         let pause = if self.is_open() { WATCHED } else { QUIET };
-        // Either is a reason to go on.
+        // Continue on either the notification or the timeout.
         let _ = timeout(pause.saturating_sub(began.elapsed()), self.opened.notified()).await;
     }
 
-    /// How the server is, with the rows behind `last`, for a page that is open. Whoever opens it waits for the next look.
+    /// Returns the server's status and the rows after number `last`. If the page was just opened, waits for the next
+    /// poll first.
     pub async fn since(&self, config: &Config, last: u64) -> Value {
         let was_open = self.is_open();
         self.state().asked = Some(Instant::now());
         if !was_open {
             let looked = self.looked.notified();
             self.opened.notify_waiters();
-            // What is known is better than nothing.
+            // On timeout, return the older data.
             let _ = timeout(WATCHED, looked).await;
         }
         let state = self.state();
-        // A number that was never given is another process's.
+        // A row number that is too high comes from a previous server process.
         let last = if last > state.last { 0 } else { last };
         let rows = state.rows.iter().filter(|row| row.number > last).map(|row| {
             let head = [json!(row.number), json!(row.at_ms), json!(row.took_ms)];
@@ -195,7 +198,7 @@ impl Record {
 }
 
 impl Record {
-    /// Who asks most, and for what.
+    /// Returns the busiest clients and paths.
     pub fn heaviest(&self) -> Value {
         self.state().minute.lists()
     }
@@ -215,7 +218,7 @@ fn server(report: &Report) -> Value {
     })
 }
 
-/// Looks at the server as long as the process lives.
+/// Polls the server until the process exits.
 pub async fn keep(office: Arc<Office>) {
     let record = &office.record;
     let mut before: Option<(Instant, Metrics)> = None;
@@ -254,14 +257,14 @@ impl State {
         let figures = FIGURES.iter().map(|(_, figure)| figure(&look)).collect();
         self.last += 1;
         self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, figures });
-        // Whoever sets the clock back does not make them more.
+        // The row limit also holds if the clock is set back.
         while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - KEPT_MS) {
             self.rows.pop_front();
         }
     }
 }
 
-/// Asks the other members how they are, as long as somebody has the page open.
+/// Polls the other members while the page is open.
 pub async fn ask_others(office: Arc<Office>) {
     loop {
         let began = Instant::now();

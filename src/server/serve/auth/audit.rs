@@ -1,7 +1,7 @@
-//! What of a client's requests goes into the audit log, and when: with the outcome, before the answer.
+//! Audit logging of client writes. Each line includes the outcome and is written before the reply is sent.
 //!
-//! Flow       a write is passed on -> it is remembered -> committed or refused -> a line, also if its client has gone in the meantime.
-//! Bound      as the writes that the replica has been given.
+//! A write is remembered when it is forwarded to the replica. It is logged when it is committed or rejected, even if
+//! its client has disconnected meanwhile. Memory is bounded by the number of writes outstanding at the replica.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::mailbox::messages::{Asked, ConnId};
 use crate::security::audit::{Batch, Event, OWN_USER, Outcome};
 use crate::serve::Frontend;
 
-/// A write on its way.
+/// A write whose outcome is not known yet.
 #[derive(Debug)]
 struct Underway {
     session: SessionId,
@@ -31,7 +31,7 @@ struct Underway {
     body: Bytes,
 }
 
-/// Of one core.
+/// The audit state of one core.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
     underway: HashMap<(ConnId, u32), Underway>,
@@ -39,24 +39,24 @@ pub(crate) struct Auditor {
 }
 
 impl Auditor {
-    /// Writes the lines of a turn, whose answers are about to be sent.
+    /// Writes the lines of this turn, before its replies are sent.
     pub(crate) fn write(&mut self) {
         self.batch.write();
     }
 
-    /// How many writes are remembered.
+    /// Returns the number of pending writes.
     #[cfg(test)]
     pub(crate) fn underway(&self) -> usize {
         self.underway.len()
     }
 
-    /// The server has lost its leader: nobody will hear what has become of these.
+    /// Drops all pending writes. The server has lost its leader, so their outcome will never be reported.
     pub(crate) fn forget_all(&mut self) {
         self.underway.clear();
     }
 }
 
-/// The kind of node that a request asks for.
+/// Returns the audit log's name for the requested node type.
 fn node_type(kind: CreateKind, flags: i32) -> &'static str {
     match (kind, flags) {
         (CreateKind::Container, _) | (_, 4) => "container",
@@ -69,10 +69,10 @@ fn node_type(kind: CreateKind, flags: i32) -> &'static str {
     }
 }
 
-/// Operation, node, its type and its ACL, as far as the request names them.
+/// The operation, path, node type and ACL of a request, as far as it has them.
 type Named = (&'static str, Option<String>, Option<&'static str>, Option<String>);
 
-/// What a request asks for, if it is worth a line.
+/// Returns the audit fields of a request, or `None` if it is not audited.
 fn named(request: &Request<'_>) -> Option<Named> {
     let text = |path: Option<&str>| path.map(str::to_owned);
     Some(match request {
@@ -92,7 +92,7 @@ fn named(request: &Request<'_>) -> Option<Named> {
 }
 
 impl Underway {
-    /// The names of whoever asked.
+    /// Returns the client's user names, separated by commas.
     fn users(&self, settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
         let names = self.identities.iter().filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
         let names: Vec<&str> =
@@ -100,7 +100,7 @@ impl Underway {
         names.join(",")
     }
 
-    /// Says each event of a request that has ended: as `txn`, or not at all.
+    /// Calls `say` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
     fn tell(&self, txn: Option<(&Txn, &OpResult<'_>)>, say: &mut dyn FnMut(Named, Outcome)) {
         let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body) else { return };
         let request = codec::request::to_tree(&decoded);
@@ -141,7 +141,7 @@ fn is_done(result: &OpResult<'_>) -> bool {
 }
 
 impl Frontend {
-    /// A write is passed on.
+    /// Remembers a write that is forwarded to the replica.
     pub(crate) fn remember_for_audit(&mut self, asked: Asked, op: OpCode, body: &Bytes) {
         if self.settings.audit.is_none() {
             return;
@@ -157,7 +157,7 @@ impl Frontend {
         self.audit.underway.insert((asked.origin.conn, asked.ticket), underway);
     }
 
-    /// A write of a client of this core has ended.
+    /// Logs the outcome of a write by one of this core's clients.
     pub(crate) fn audit(&mut self, id: ConnId, ticket: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
         let Some(settings) = &self.settings.audit else { return };
         let Some(underway) = self.audit.underway.remove(&(id, ticket)) else { return };
@@ -178,7 +178,7 @@ impl Frontend {
         });
     }
 
-    /// A session ends, and its ephemerals with it. Every server says so, once.
+    /// Logs the deletion of a closing session's ephemeral nodes. Each server logs this once, on core 0.
     pub(crate) fn audit_end(&mut self, session: SessionId) {
         let Some(settings) = self.settings.audit.as_ref().filter(|_| self.core == 0) else { return };
         let tree = self.tree.borrow();

@@ -1,10 +1,11 @@
-//! A connection's exchange by SASL: its client proves that it knows a user's password, or shows a ticket of Kerberos.
+//! The SASL exchange of a connection: the client proves that it knows a user's password, or presents a Kerberos ticket.
 //!
 //! ```text
-//! Fresh --any token, challenge--> Asked --the right answer--> Over, logged in      a further packet: failed
-//!                                   \-----a wrong one-------> Over, failed
-//! Fresh, Ticket --a token--> Away --judged (`tickets`)--> Ticket, or Over
+//! DIGEST-MD5   Fresh --any token--> Asked (challenge sent) --response--> Finished (authenticated or failed)
+//! Kerberos     Fresh or Ticket --token--> Verifying --result--> Ticket (more steps) or Finished
 //! ```
+//!
+//! Any packet after `Finished` fails.
 
 use std::mem;
 use std::path::PathBuf;
@@ -14,44 +15,44 @@ use sasl::digest_md5::{CLIENTS, Exchange};
 use sasl::gssapi;
 use tree::acl::Identity;
 
-const TWICE: &str = "another login needs another connection";
+const TWICE: &str = "SASL authentication cannot be repeated on the same connection";
 
-/// How far a connection has come with its exchange.
+/// The state of a connection's SASL exchange.
 #[derive(Debug, Default)]
 pub enum Login {
-    /// Nothing was asked.
+    /// No exchange has started.
     #[default]
     Fresh,
-    /// The client has the challenge.
+    /// The challenge has been sent to the client.
     Asked(Exchange),
-    /// It shows a ticket.
+    /// A Kerberos exchange is in progress.
     Ticket(gssapi::Exchange),
-    /// What it has said is being judged.
+    /// The client's token is being verified on the Kerberos thread.
     Away,
-    /// It has ended. Another one needs another connection, as in ZooKeeper.
+    /// The exchange has ended. Another one requires a new connection, as in ZooKeeper.
     Over,
 }
 
-/// What a packet leads to.
+/// The outcome of one SASL packet.
 #[derive(Debug)]
 pub enum Step {
-    /// Go on with this token.
+    /// Continue by sending this token.
     Said(Option<Vec<u8>>),
-    /// It is this user.
+    /// The client is authenticated.
     Known {
-        /// The name.
+        /// The user name.
         user: String,
-        /// For the client: proves that we know the password too.
+        /// The final token for the client, which proves that the server knows the password too.
         token: Option<Vec<u8>>,
     },
-    /// It is nobody whom we know, and why.
+    /// Authentication failed for the given reason.
     Failed(String),
-    /// This exchange goes on elsewhere, by a keytab.
+    /// The token must be verified against this keytab on the Kerberos thread.
     Judge(gssapi::Exchange, PathBuf),
 }
 
 impl Login {
-    /// Judges what the client says.
+    /// Processes one token from the client.
     pub fn step(&mut self, settings: &Sasl, token: &[u8]) -> Step {
         if let Some(keytab) = &settings.keytab {
             return match mem::replace(self, Login::Away) {
@@ -63,7 +64,7 @@ impl Login {
                 }
             };
         }
-        // Without anybody who could log in ZooKeeper answers every packet with success and no token.
+        // If no users are configured, ZooKeeper answers every packet with success and no token.
         let Some(users) = &settings.users else { return Step::Said(None) };
         match mem::replace(self, Login::Over) {
             Login::Fresh => {
@@ -76,7 +77,9 @@ impl Login {
                 let known = exchange.judge(token, |user| users.get(user).map(|password| password.reveal()));
                 match known.and_then(|known| Some((settings.names.identity(&known.user)?, known.token))) {
                     Some((user, token)) => Step::Known { user, token: Some(token.into_bytes()) },
-                    None => Step::Failed("no such user, another password, or not DIGEST-MD5".to_owned()),
+                    None => {
+                        Step::Failed("unknown user, wrong password, or a mechanism other than DIGEST-MD5".to_owned())
+                    }
                 }
             }
             Login::Ticket(_) | Login::Away | Login::Over => Step::Failed(TWICE.to_owned()),
@@ -84,7 +87,7 @@ impl Login {
     }
 }
 
-/// Who somebody is that has logged in.
+/// Returns the identities of an authenticated user.
 pub fn identities(settings: &Sasl, user: &str) -> Vec<Identity> {
     let is_super = settings.super_users.iter().any(|name| **name == *user);
     let own = [Identity::new("sasl", user)].into_iter();
@@ -104,11 +107,11 @@ mod tests {
         let mut other = Login::default();
         assert!(
             !matches!(other.step(&settings, b""), Step::Said(Some(same)) if same == challenge),
-            "nobody can foresee it"
+            "each challenge is different"
         );
         assert!(matches!(login.step(&settings, b"username=\"bob\""), Step::Failed(_)));
         assert!(matches!(login.step(&settings, b""), Step::Failed(_)));
-        // Nobody could log in.
+        // No users are configured.
         assert!(matches!(Login::default().step(&Sasl::default(), b""), Step::Said(None)));
     }
 

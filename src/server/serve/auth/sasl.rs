@@ -12,7 +12,7 @@ use crate::serve::connection::Question;
 use crate::serve::{Frontend, Next};
 
 impl Frontend {
-    /// Handles one packet. One without a token ends the connection, as in ZooKeeper.
+    /// Handles one packet. A packet without a token closes the connection, as in ZooKeeper.
     pub(crate) fn sasl(&mut self, question: Question, body: &[u8]) -> Option<Next> {
         let Ok(SaslRequest { token: Some(token) }) = decode(body) else { return Some(Next::Close) };
         let settings = Rc::clone(&self.settings);
@@ -27,7 +27,7 @@ impl Frontend {
         }
     }
 
-    /// Answers what was judged.
+    /// Replies with the outcome of a SASL step.
     pub(crate) fn answer_login(&mut self, question: Question, step: Step) -> Option<Next> {
         let settings = Rc::clone(&self.settings);
         let settings = &settings.auth;
@@ -35,15 +35,15 @@ impl Frontend {
         let (code, token, next) = match step {
             Step::Said(token) => (0, token, None),
             Step::Known { user, token } if conn.add_identities(identities(&settings.sasl, &user)) => {
-                tracing::debug!(peer = ?self.peer(question.conn), user, "logged in by SASL");
+                tracing::debug!(peer = ?self.peer(question.conn), user, "SASL authentication succeeded");
                 (0, token, None)
             }
             step => {
                 let reason = if let Step::Failed(reason) = step { reason } else { "too many identities".to_owned() };
                 let is_enforced = settings.enforced_schemes.iter().any(|scheme| &**scheme == "sasl");
                 let stays = settings.sasl.is_failure_allowed && !is_enforced;
-                let goes_on = if stays { "goes on as nobody" } else { "closing the connection" };
-                self.tell_trouble(question.conn, &format!("{reason}; {goes_on}"), "not logged in by SASL");
+                let goes_on = if stays { "continuing unauthenticated" } else { "closing the connection" };
+                self.tell_trouble(question.conn, &format!("{reason}; {goes_on}"), "SASL authentication failed");
                 match (stays, is_enforced) {
                     (true, _) => (0, None, None),
                     (false, true) => (Code::SessionClosedRequireSaslAuth.to_i32(), None, Some(Next::Finish)),

@@ -1,7 +1,8 @@
-//! Tickets of Kerberos, judged on a thread of their own: files are read for each, and names may be looked up.
+//! Verifies Kerberos tickets on a separate thread, because each verification reads files and may resolve names.
 //!
-//! Flow       a client's token -> the thread -> a task of the core -> the client's answer.
-//! Invariant  nothing more is read of a client until it has its answer.
+//! A client's token is sent to the thread, and a task on the core sends the result to the client.
+//!
+//! Invariant: a connection is not read while its token is being verified.
 
 use std::path::PathBuf;
 
@@ -14,33 +15,33 @@ use super::login::{Login, Step};
 use crate::serve::connection::Question;
 use crate::serve::{Frontend, Next};
 
-/// A token that somebody has sent.
+/// A client's token to verify.
 pub struct Task {
-    /// What is to be answered.
+    /// The request to reply to.
     pub question: Question,
-    /// How far the client has come.
+    /// The state of the client's exchange.
     pub exchange: Exchange,
-    /// What it says.
+    /// The token that the client sent.
     pub token: Vec<u8>,
-    /// By which tickets are read.
+    /// The keytab that decrypts tickets.
     pub keytab: PathBuf,
-    /// Who is whom.
+    /// The rules that map principals to user names.
     pub names: Names,
 }
 
-/// What has come of it.
+/// The result of verifying a token.
 pub struct Judged {
     question: Question,
-    /// `None` when it is over.
+    /// `None` if the exchange has ended.
     exchange: Option<Exchange>,
     step: Step,
 }
 
-/// One core's thread, which begins with the first ticket.
+/// One core's verification thread, which starts with the first ticket.
 pub struct Tickets {
     pool: ThreadPool,
     answers: UnboundedSender<Judged>,
-    /// For the core's task.
+    /// The receiver of results, which the core's task takes.
     pub judged: Option<UnboundedReceiver<Judged>>,
 }
 
@@ -52,7 +53,7 @@ impl Default for Tickets {
 }
 
 impl Tickets {
-    /// Has a token judged.
+    /// Submits a token for verification.
     pub fn judge(&mut self, task: Task) {
         let answers = self.answers.clone();
         // The send fails only if the executor has already stopped.
@@ -64,7 +65,7 @@ impl Tickets {
 }
 
 impl Frontend {
-    /// A ticket is judged.
+    /// Handles the result of a verification.
     pub fn on_ticket(&mut self, judged: Judged) {
         let Judged { question, exchange, step } = judged;
         let Some(conn) = self.conn(question.conn) else { return };
@@ -73,7 +74,10 @@ impl Frontend {
         if let Some(conn) = self.conn(question.conn) {
             conn.resume.ring();
         }
-        debug_assert!(next.is_none_or(|next| next == Next::Finish), "its task looks what comes next");
+        debug_assert!(
+            next.is_none_or(|next| next == Next::Finish),
+            "the reader task can derive its next action from the connection's phase"
+        );
     }
 }
 
@@ -83,7 +87,7 @@ fn judge(task: Task) -> Judged {
         Ok(Answer::Said(token)) => (Step::Said(Some(token)), true),
         Ok(Answer::Known(principal)) => match names.identity(&principal) {
             Some(user) => (Step::Known { user, token: None }, false),
-            None => (Step::Failed(format!("{principal} is no name of Kerberos")), false),
+            None => (Step::Failed(format!("{principal} is not a valid Kerberos principal name")), false),
         },
         Err(error) => (Step::Failed(error.to_string()), false),
     };

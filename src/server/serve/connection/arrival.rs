@@ -1,10 +1,10 @@
-//! Somebody who has connected and whom nobody serves yet: on the way from the core that accepts to the one that serves.
+//! A new connection on its way from the core that accepted it to the core that will serve it.
 
 use net::listener::Accepted;
 
 use crate::mailbox::Weigh;
 
-/// See the head of the file.
+/// An accepted connection that is not yet being served.
 #[derive(Debug)]
 pub struct Arrival {
     /// The connection.
@@ -13,12 +13,12 @@ pub struct Arrival {
     pub greeting: Option<Greeting>,
 }
 
-/// How a port greets those who connect.
+/// Whether a port with TLS also accepts plaintext.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Greeting {
-    /// As they like: TLS, or without.
+    /// The client may use TLS or plaintext.
     Either,
-    /// By TLS.
+    /// The client must use TLS.
     Tls,
 }
 

@@ -1,7 +1,9 @@
-//! A client's connection, as a serving core sees it: where answers go, and how it ends.
+//! The interface through which a serving core writes to a client's connection and closes it.
 //!
-//! Invariant  no method waits. What the client does not take at once is sent by a task of the connection's own.
-//! Absent     receiving: whoever reads the connection hands its bytes to the core. The simulator has another kind of these.
+//! Invariant: no method waits. Bytes that the client does not accept immediately are sent by a separate task.
+//!
+//! Receiving is not part of the interface: the reader task passes received bytes to the core. The simulator has its own
+//! implementation.
 
 use std::cell::RefMut;
 use std::io;
@@ -13,36 +15,36 @@ use net::conn::Flushed;
 
 use crate::task::notify::Notify;
 
-/// See the head of the file.
+/// The sending side of a client connection.
 pub trait ClientLink {
-    /// The client's end.
+    /// Returns the client's address.
     fn peer_addr(&self) -> SocketAddr;
 
-    /// Whether it speaks TLS.
+    /// Returns whether the connection uses TLS.
     fn is_sealed(&self) -> bool;
 
-    /// Answers to be sent. No borrow of it may live when another method is called.
+    /// Returns the buffer of outgoing replies. The borrow must end before another method is called.
     fn outbox(&self) -> RefMut<'_, ReplyBuffer>;
 
-    /// Bytes that the client has not taken yet.
+    /// Returns the number of bytes not yet sent.
     fn pending_bytes(&self) -> usize;
 
-    /// Sends what the client takes at once.
+    /// Sends as much as the client accepts without waiting.
     ///
     /// # Errors
-    /// When the connection is broken. Whoever reads it learns that too.
+    /// If the connection is broken. The reader task will also notice that.
     fn try_flush(&self) -> io::Result<Flushed>;
 
-    /// Has the rest sent as the client takes it, with all that is answered meanwhile. Then, or when the connection is
-    /// broken and closed for that, rings `resume`.
+    /// Sends the remaining bytes in the background, including replies added meanwhile. Notifies `resume` when done, or
+    /// after closing a broken connection.
     fn flush_rest(self: Rc<Self>, resume: Rc<Notify>);
 
-    /// Ends it. What has been sent still arrives.
+    /// Closes the connection. Bytes already sent still arrive.
     fn close(&self);
 
-    /// Closes it and drops what the client has not taken.
+    /// Closes the connection and discards unsent bytes.
     fn abandon(&self);
 
-    /// Whether it was closed here.
+    /// Returns whether the connection was closed by this side.
     fn is_closed(&self) -> bool;
 }

@@ -1,8 +1,10 @@
-//! Handshake: the first frame of a connection, which asks for a session, new or known.
+//! The session handshake: a connection's first frame, which creates or resumes a session.
 //!
-//! Flow       ConnectRequest -> a new session's transaction, answered when committed | password, then the replica's word.
-//! Invariant  a wrong password changes nothing for anybody: ZooKeeper closes the owner's connection first, which lets
-//!            whoever knows a session id disconnect its owner.
+//! A new session is a transaction and is confirmed when it commits. For an existing session, the password is checked
+//! here and the replica makes the decision.
+//!
+//! Invariant: a wrong password has no effect on the session. ZooKeeper closes the owner's connection first, so there
+//! any client that knows a session id can disconnect its owner.
 
 use std::rc::Rc;
 
@@ -28,12 +30,13 @@ impl Frontend {
         };
         self.metrics.count(Counter::ConnectionRequest, 1);
         if !self.takes_clients() {
-            let reason = if self.mode == Mode::Idle { "it has no leader" } else { "it leads, and leaderServes=no" };
-            tracing::debug!(peer = ?self.peer(id), reason, "closing a connection: this member takes no clients");
+            let reason =
+                if self.mode == Mode::Idle { "it has no leader" } else { "it is the leader, and leaderServes=no" };
+            tracing::debug!(peer = ?self.peer(id), reason, "closing a connection: this member is not serving clients");
             return Some(Next::Close);
         }
         if self.mode == Mode::ReadOnly && !self.may_read_only(&request) {
-            tracing::info!(peer = ?self.peer(id), "closing a connection: this member has no leader, and the client wants more than to read");
+            tracing::info!(peer = ?self.peer(id), "closing a connection: this member is read-only, and the client needs a read-write session");
             return Some(Next::Close);
         }
         if self.throttle_handshake(request.session_id != 0, now) {
@@ -54,7 +57,7 @@ impl Frontend {
             large_bytes: 0,
             wait: Wait::Commit { ticket: asked.ticket },
         });
-        // Whether the client has seen a later state is for the replica to say: this core may be a moment behind it.
+        // The replica checks whether the client has seen a later state, because this core may lag slightly behind it.
         let seen = Zxid::from_wire(request.last_zxid_seen);
         if request.session_id == 0 {
             self.to_replica.post(ToReplica::Open { asked, timeout_ms, seen });
@@ -67,20 +70,21 @@ impl Frontend {
         Some(Next::Wait)
     }
 
-    /// Whether a member without a leader takes a client: one that says it is content, and has no session that the others
-    /// know. Whether that lives cannot be said here, and its client must not be told that it has expired.
+    /// Returns whether a member without a leader accepts a client. The client must allow read-only mode and must not
+    /// have a global session. This member cannot know whether such a session is still alive, and must not report it as
+    /// expired.
     fn may_read_only(&self, request: &ConnectRequest<'_>) -> bool {
         request.read_only == Some(true) && !self.tree.borrow().has_session(SessionId::new(request.session_id))
     }
 
-    /// The replica has given the session to this connection.
+    /// Completes the handshake after the replica has attached the session to this connection.
     pub(crate) fn attached(&mut self, id: ConnId, session: SessionId, now: Now) {
         let Some((question, _)) = self.dequeue(id) else { return };
         self.established(question, session, now);
         self.run_queue(id, now);
     }
 
-    /// There is no such session for this client.
+    /// Rejects the handshake because the session is unknown or expired, or the password is wrong.
     pub(crate) fn unknown_session(&mut self, id: ConnId, session: SessionId, now: Now) {
         let Some((question, _)) = self.dequeue(id) else { return };
         let is_read_only = self.mode == Mode::ReadOnly;
@@ -91,7 +95,7 @@ impl Frontend {
         self.finish(id);
     }
 
-    /// The client must find a server that has what it has seen.
+    /// Closes the connection of a client that has seen a later zxid. It must find a more up-to-date server.
     pub(crate) fn ahead(&mut self, id: ConnId, seen: Zxid) {
         let applied = self.tree.borrow().last_zxid();
         let Some(conn) = self.conn(id) else { return };
@@ -99,7 +103,7 @@ impl Frontend {
         self.close(id);
     }
 
-    /// The session exists: tells the client and serves it.
+    /// Sends the ConnectResponse and starts serving the session.
     pub(crate) fn established(&mut self, question: Question, session: SessionId, now: Now) {
         let is_read_only = self.mode == Mode::ReadOnly;
         let Some(conn) = self.conn(question.conn) else { return };

@@ -1,6 +1,6 @@
-//! Comings and goings of connections: taken in below the limits, closed for a reason, forgotten.
+//! The lifecycle of connections: admitting them within the limits, closing them and removing their state.
 //!
-//! Invariant  whoever is told to close is forgotten by the task that reads it, which `resume` wakes if it waits.
+//! Invariant: a closed connection is removed by its reader task, which `resume` wakes if it is waiting.
 
 use std::rc::Rc;
 
@@ -19,7 +19,7 @@ use crate::task::clock::{self, Now};
 use crate::task::notify::Notify;
 
 impl Frontend {
-    /// Takes a new connection in, unless a limit forbids it: then it is to be closed at once.
+    /// Registers a new connection. Returns `None` if a limit is reached, in which case the caller must close it.
     pub fn connect(&mut self, link: Rc<dyn ClientLink>, now: Now) -> Option<(ConnId, Rc<Notify>)> {
         let address = link.peer_addr().ip();
         let limits =
@@ -35,7 +35,7 @@ impl Frontend {
             u32::try_from(self.slots.len() - 1).expect("descriptors, and so connections, are fewer than 2^32")
         });
         let place = &mut self.slots[slot as usize];
-        assert!(place.conn.is_none(), "a free slot has no tenant");
+        assert!(place.conn.is_none(), "a free slot is empty");
         place.generation = place.generation.wrapping_add(1);
         let id = ConnId { slot, generation: place.generation };
         let conn = Conn::new(id, link, Queue::new(&self.waiting), &crate::serve::auth::java_address(address), now.wall);
@@ -44,7 +44,7 @@ impl Frontend {
         Some((id, resume))
     }
 
-    /// The connection is over: forgets it, its watches and its place in every queue. Its session lives on.
+    /// Removes a connection, its watches and its wait queue entries. Its session stays alive.
     pub fn disconnect(&mut self, id: ConnId) {
         let Some(place) = self.slots.get_mut(id.slot as usize).filter(|place| place.generation == id.generation) else {
             return;
@@ -54,7 +54,7 @@ impl Frontend {
         }
         self.leave_line(id);
         let Some(conn) = self.slots[id.slot as usize].conn.take() else { return };
-        // Neither side had decided on its end.
+        // Neither side had started an orderly close.
         if matches!(conn.phase, Phase::Handshake | Phase::Serving) && !conn.link.is_closed() {
             self.metrics.count(Counter::ConnectionDrop, 1);
         }
@@ -76,7 +76,7 @@ impl Frontend {
         }
     }
 
-    /// Closes the connection that has `session`, without a word. The client learns when it comes back.
+    /// Closes the connection of `session` without a reply. The client finds out why when it reconnects.
     pub(crate) fn close_session_connection(&mut self, session: SessionId) {
         if let Some(id) = self.by_session.remove(&session)
             && let Some(conn) = self.conn(id)
@@ -89,15 +89,15 @@ impl Frontend {
         }
     }
 
-    /// Another connection has taken over this one's session, or it has expired.
+    /// Closes a connection whose session has moved to another connection or has expired.
     pub(crate) fn kick(&mut self, id: ConnId) {
         if let Some(conn) = self.conn(id) {
-            tracing::debug!(peer = %conn.link.peer_addr(), session = %conn.session, "the session is no longer this connection's; closing it");
+            tracing::debug!(peer = %conn.link.peer_addr(), session = %conn.session, "closing a connection: its session has moved or expired");
             self.close(id);
         }
     }
 
-    /// Closes a connection without an answer.
+    /// Closes a connection without a reply.
     pub(crate) fn close(&mut self, id: ConnId) {
         if let Some(conn) = self.conn(id) {
             conn.link.close();
@@ -117,7 +117,7 @@ impl Frontend {
         }
     }
 
-    /// Whether clients are served: not without a leader, nor by a leader with `leaderServes=no`.
+    /// Returns whether clients are served. They are not without a leader, or on a leader with `leaderServes=no`.
     pub(crate) fn takes_clients(&self) -> bool {
         match self.mode {
             Mode::Idle => false,
@@ -126,7 +126,8 @@ impl Frontend {
         }
     }
 
-    /// What this server is to clients from now on. Those that it does not serve any more look for another member.
+    /// Sets the server's mode. If the new mode does not serve clients, closes their connections so that they try
+    /// another member.
     pub(crate) fn stand(&mut self, mode: Mode) {
         let is_new = self.mode != mode;
         self.mode = mode;
@@ -144,12 +145,12 @@ impl Frontend {
         }
     }
 
-    /// Goes on with other settings.
+    /// Applies a reloaded configuration.
     pub fn reload(&mut self, config: Config) {
         self.settings = Rc::new(self.settings.reloaded(config));
     }
 
-    /// Clients can connect from now on, and this core is the one that tells the log as what they are served.
+    /// Marks the client port as open, and makes this core the one that logs mode changes.
     pub fn open(&mut self) {
         self.is_open = true;
         self.tell_mode();
@@ -162,7 +163,7 @@ impl Frontend {
         }
     }
 
-    /// Tells every connection's task to finish: the server stops.
+    /// Closes every connection and wakes its task, because the server is stopping.
     pub fn finish_all(&mut self) {
         for place in &mut self.slots {
             if let Some(conn) = &mut place.conn {

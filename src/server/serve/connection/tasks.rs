@@ -1,10 +1,11 @@
-//! The tasks around a serving core's connections: one that accepts for all cores, one that takes in what it hands over,
-//! one per connection that reads, one that ends handshakes which take too long.
+//! The tasks of a serving core: one accepts connections for all cores, one adopts the connections handed to this core,
+//! one per connection reads, and one expires slow handshakes.
 //!
-//! One socket listens for each address, and every connection goes to the core that has the fewest. With a socket per core (SO_REUSEPORT)
-//! the kernel would spread them by hash, which is uneven for the few and long-lived connections that clients keep, and a
-//! second server of the same user would start on the same port without complaint.
-//! Invariant  no borrow of a role is held across an await.
+//! Each address has one listening socket, and every connection goes to the core that has the fewest. With a socket per
+//! core (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
+//! connections. A second server run by the same user would also start on the same port without an error.
+//!
+//! Invariant: no borrow of a role is held across an await.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
@@ -46,20 +47,21 @@ use crate::task::clock::Now;
 use crate::task::notify::Notify;
 use crate::task::request_channel::Desk;
 
-/// How long a client may take to read its last answer and to close its side.
+/// How long a client has to read its last reply and close its side.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// How long a port that is taken is tried, and the pause between two tries.
+/// How long to retry binding a port that is in use, and the pause between attempts.
 const TAKEN_PORT_PATIENCE: Duration = Duration::from_secs(2);
 const TAKEN_PORT_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long accepting rests when a core does not take over what it was given. The kernel's queue holds the rest.
+/// How long accepting pauses when a core's hand-over channel is full. The kernel's backlog holds new connections
+/// meanwhile.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(1);
 
 /// Connections that have not finished their handshake, oldest first.
 type Handshaking = RefCell<VecDeque<(Millis, ConnId)>>;
 
-/// A socket that clients connect to, and how they are greeted there.
+/// A listening socket for clients, and its TLS mode (`None` for plaintext only).
 pub type Door = (Listener, Option<Greeting>);
 
 impl ClientLink for Connection {
@@ -106,11 +108,11 @@ impl ClientLink for Connection {
     }
 }
 
-/// What a serving core's connection tasks share.
+/// The state that a serving core's connection tasks share.
 pub struct Connections {
     roles: Rc<Roles>,
     shared: Arc<Shared>,
-    /// The core's number.
+    /// The core's index.
     number: u16,
     pool: Rc<Pool>,
     handshaking: Handshaking,
@@ -119,7 +121,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates the shared state, with no connections.
     pub fn new(
         roles: Rc<Roles>,
         shared: Arc<Shared>,
@@ -130,13 +132,13 @@ impl Connections {
         Connections { roles, shared, number, pool, handshaking: Handshaking::default(), greeter }
     }
 
-    /// Accepts until a listening socket breaks. `others` are the serving cores from number 1 on; this is number 0.
+    /// Accepts connections until a listening socket fails. Runs on core 0; `others` are the serving cores from 1 on.
     ///
     /// # Errors
-    /// When one has.
+    /// If a listening socket fails.
     pub async fn accept(self: Rc<Self>, doors: Vec<Door>, others: Vec<Outlet<Arrival>>) -> io::Result<()> {
         assert_eq!(self.number, 0, "the first serving core accepts");
-        // One task, so that cancelling it ends all.
+        // Poll all sockets in one task, so that cancelling it stops them all.
         let mut accepting: Vec<_> = doors.iter().map(|door| Box::pin(self.accept_from(door, &others))).collect();
         poll_fn(|context| {
             let mut polled = accepting.iter_mut().map(|accepting| accepting.as_mut().poll(context));
@@ -163,7 +165,7 @@ impl Connections {
         }
     }
 
-    /// Takes in what another core has accepted for this one.
+    /// Serves the connections that the accepting core hands to this one.
     pub async fn take_over(self: Rc<Self>, inlet: Inlet<Arrival>) {
         while let Some(arrivals) = inlet.receive().await {
             arrivals.into_iter().for_each(|arrival| self.welcome(arrival));
@@ -192,10 +194,10 @@ impl Connections {
         };
     }
 
-    /// Serves somebody who speaks TLS first, or may.
+    /// Serves a connection on a port that requires or allows TLS.
     async fn serve_greeted(self: Rc<Self>, link: Rc<Connection>, id: ConnId, resume: Rc<Notify>, greeting: Greeting) {
         let mut inbox = ReceiveBuffer::new(&self.pool);
-        // The handshake needs some KiB, and the connection that follows lives long.
+        // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
         if let Err(refusal) = Box::pin(self.greet(&link, id, &mut inbox, greeting)).await {
             self.roles.frontend().tell_refused(id, &refusal);
             if let Refusal::Told(_) = refusal {
@@ -213,7 +215,7 @@ impl Connections {
         inbox: &mut ReceiveBuffer,
         greeting: Greeting,
     ) -> Result<(), Refusal> {
-        let greeter = self.greeter.as_ref().expect("only a port with TLS has a greeting");
+        let greeter = self.greeter.as_ref().expect("only a port with TLS has a TLS mode");
         if greeter.drops_early() && !self.roles.frontend().takes_clients() {
             return Err(Refusal::Gone);
         }
@@ -224,7 +226,8 @@ impl Connections {
         }
     }
 
-    /// Ends handshakes that take longer than `timeout_ms`, rounded up to a multiple of it as ZooKeeper's queue does.
+    /// Closes connections whose handshake takes longer than `timeout_ms`, rounded up to a multiple of it as in
+    /// ZooKeeper's expiry queue.
     pub async fn expire_handshakes(self: Rc<Self>, timeout_ms: i64) {
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         loop {
@@ -263,7 +266,7 @@ async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<No
     roles.serve(Now::read(), |frontend| frontend.disconnect(id));
 }
 
-/// Writes long answers slice by slice.
+/// Writes long replies slice by slice.
 pub async fn step_long_answers(roles: Rc<Roles>) {
     let work = Rc::clone(&roles.frontend().listing_work);
     loop {
@@ -278,7 +281,7 @@ pub async fn step_long_answers(roles: Rc<Roles>) {
     }
 }
 
-/// Looks after connections that are not read, and after the memory of all.
+/// Periodically checks paused and stalled connections, and returns free memory to the OS.
 pub async fn look_after(roles: Rc<Roles>) {
     let pool = ThreadPool::serial("memory");
     loop {
@@ -293,7 +296,7 @@ pub async fn look_after(roles: Rc<Roles>) {
     }
 }
 
-/// Sends what turns have left to later ones.
+/// Sends the replies that earlier turns have left over.
 pub async fn flush_rest(roles: Rc<Roles>) {
     let work = Rc::clone(&roles.frontend().flush_work);
     loop {
@@ -305,16 +308,16 @@ pub async fn flush_rest(roles: Rc<Roles>) {
     }
 }
 
-/// Connections that may wait for us to accept them, as far as the kernel allows.
+/// Returns the listen backlog to request. The kernel may cap it.
 pub fn accept_queue(local: &Local) -> u32 {
     local.listen_backlog.unwrap_or(ListenOptions::default().backlog.unsigned_abs())
 }
 
-/// The sockets that clients connect to. A port that is taken is tried for a while: the kernel takes the rings of a killed
-/// server down behind its back, and its listening sockets with them, so that its successor may be faster.
+/// Binds the client ports. A port that is in use is retried for a while: the kernel tears down a killed server's
+/// io_uring instances and listening sockets asynchronously, so its successor may start before they are gone.
 ///
 /// # Errors
-/// When the kernel refuses it.
+/// If a port cannot be bound.
 pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<Door>, RunError> {
     let local = &config.local;
     let mut doors = Vec::new();
@@ -357,7 +360,7 @@ async fn listen_at(local: &Local, addresses: &[IpAddr], port: u16, pool: &Rc<Poo
     })
 }
 
-/// Takes up what other threads ask.
+/// Serves status queries from other threads.
 pub async fn answer_desk(roles: Rc<Roles>, desk: Desk<Word, Report>) {
     loop {
         let (question, now) = (desk.next().await, Now::read());
@@ -365,7 +368,7 @@ pub async fn answer_desk(roles: Rc<Roles>, desk: Desk<Word, Report>) {
     }
 }
 
-/// Shows nodes to other threads, several at once.
+/// Serves node queries from other threads, concurrently.
 pub async fn show_nodes(roles: Rc<Roles>, desk: Desk<Wish, Result<Shown, Code>>) {
     loop {
         let question = desk.next().await;
@@ -373,7 +376,7 @@ pub async fn show_nodes(roles: Rc<Roles>, desk: Desk<Wish, Result<Shown, Code>>)
     }
 }
 
-/// Takes over settings that change.
+/// Applies reloaded settings.
 pub async fn hear_reloads(roles: Rc<Roles>, reloads: Reloads) {
     let mut seen = 0;
     loop {
@@ -382,13 +385,13 @@ pub async fn hear_reloads(roles: Rc<Roles>, reloads: Reloads) {
     }
 }
 
-/// Looks after surveys that wait for a core which does not answer.
+/// Times out status queries that wait for an unresponsive core.
 pub async fn watch_surveys(roles: Rc<Roles>) {
     let work = Rc::clone(&roles.frontend().survey_work);
     loop {
         work.wait().await;
         loop {
-            // With one executor every survey has ended in its own turn, and there is nothing to wait for.
+            // With one executor, every query completes in the turn that started it.
             if !roles.serve(Now::read(), |frontend| frontend.has_surveys()) {
                 break;
             }
@@ -399,7 +402,7 @@ pub async fn watch_surveys(roles: Rc<Roles>) {
     }
 }
 
-/// Tells clients what has come of their tickets.
+/// Sends clients the results of their Kerberos ticket verification.
 pub async fn hear_tickets(roles: Rc<Roles>) {
     let Some(mut judged) = roles.frontend().tickets.judged.take() else { return };
     while let Some(judged) = judged.next().await {

@@ -1,7 +1,7 @@
-//! TLS between a client and what reads its requests.
+//! TLS on the client ports.
 //!
-//! Flow       first byte -> plain, or a handshake -> who the client's certificate says that it is -> requests.
-//! Bound      the time in which a connection has to ask for its session is that of its handshake too.
+//! The first byte distinguishes TLS from plaintext. After the handshake, the client's certificate provides its
+//! identity, and requests are read as usual. The timeout for establishing a session also covers the TLS handshake.
 
 use std::io;
 
@@ -21,18 +21,18 @@ use crate::security::certificates::Certificates;
 use crate::serve::Frontend;
 use crate::task::clock;
 
-/// Why somebody is not let in.
+/// Why a connection was rejected during the TLS handshake.
 #[derive(Debug)]
 pub enum Refusal {
-    /// It has gone, or was told to.
+    /// The peer disconnected, or the server dropped the connection.
     Gone,
-    /// Too many are at their handshakes.
+    /// Too many handshakes are in progress.
     Crowded,
-    /// Whoever runs it, or this server, can do something about it.
+    /// A problem that the operator of the client or server can fix. The reason is logged.
     Told(String),
 }
 
-/// Who greets clients on ports with TLS.
+/// Performs TLS handshakes on the client ports.
 #[derive(Debug)]
 pub struct Greeter {
     tls: ClientTls,
@@ -41,12 +41,13 @@ pub struct Greeter {
 }
 
 impl Greeter {
-    /// By the configuration.
+    /// Creates an acceptor from the configuration.
     pub fn new(tls: ClientTls, certificates: Certificates) -> Greeter {
         Greeter { tls, certificates, handshakes: Handshakes::default() }
     }
 
-    /// Sees to TLS, where somebody begins with it or has to. What comes behind it is added to `inbox`.
+    /// Performs the TLS handshake if the client starts one or the port requires it. Plaintext bytes are left in
+    /// `inbox`.
     pub async fn greet(
         &self,
         link: &Connection,
@@ -58,7 +59,7 @@ impl Greeter {
             return Err(Refusal::Gone);
         }
         if inbox.bytes().first() != Some(&FIRST_BYTE) {
-            let text = "it does not speak TLS, and secureClientPort takes nothing else";
+            let text = "the client sent plaintext, but secureClientPort requires TLS";
             return if greeting == Greeting::Either { Ok(()) } else { Err(Refusal::Told(text.into())) };
         }
         let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else { return Err(Refusal::Crowded) };
@@ -73,19 +74,19 @@ impl Greeter {
         self.certificates.check(link.peer_certificates()).await.map_err(Refusal::Told)
     }
 
-    /// Whether nobody is greeted while clients are not served.
+    /// Returns whether connections are dropped before the handshake while clients are not served.
     pub fn drops_early(&self) -> bool {
         self.tls.drops_early
     }
 
-    /// Whether a client's certificate has to name its address.
+    /// Returns whether a client's certificate must match its IP address.
     pub fn checks_addresses(&self) -> bool {
         self.tls.checks_addresses
     }
 }
 
 impl Frontend {
-    /// A client has shown a certificate, which was accepted. Whether it may go on.
+    /// Adds the identities from a client's verified certificate. Fails if the client must be rejected.
     pub fn show_certificate(
         &mut self,
         id: ConnId,
@@ -94,34 +95,35 @@ impl Frontend {
     ) -> Result<(), Refusal> {
         let Some(address) = self.peer(id).map(|peer| peer.ip()) else { return Err(Refusal::Gone) };
         if has_to_fit && !name::is_for(certificate, &address.to_string()) {
-            let text = "its certificate does not name its address, which ssl.clientHostnameVerification asks for";
+            let text =
+                "the certificate does not match the client's address, which ssl.clientHostnameVerification requires";
             return Err(Refusal::Told(text.into()));
         }
         let Some(subject) = name::of(certificate) else {
-            return Err(Refusal::Told("its certificate cannot be read".into()));
+            return Err(Refusal::Told("the certificate cannot be parsed".into()));
         };
         let is_super = self.settings.auth.x509_super.as_deref() == Some(&*subject);
         let own = [Identity::new("x509", &subject)].into_iter();
         let identities = own.chain(is_super.then(|| Identity::new("super", &subject))).collect();
-        tracing::debug!(peer = %address, subject, is_super, "a client has shown its certificate");
+        tracing::debug!(peer = %address, subject, is_super, "client authenticated with a certificate");
         let conn = self.conn(id).ok_or(Refusal::Gone)?;
         match conn.add_identities(identities) {
             true => Ok(()),
-            false => Err(Refusal::Told("the subject of its certificate is too long".into())),
+            false => Err(Refusal::Told("the certificate's subject is too long".into())),
         }
     }
 
-    /// Somebody was not let in.
+    /// Counts and logs a rejected TLS connection.
     pub fn tell_refused(&mut self, id: ConnId, refusal: &Refusal) {
         let is_crowded = matches!(refusal, Refusal::Crowded);
         let counter = if is_crowded { Counter::TlsHandshakeExceeded } else { Counter::UnsuccessfulHandshake };
         self.metrics.count(counter, 1);
         let Refusal::Told(reason) = refusal else { return };
         self.shared.count_failed_auth();
-        self.tell_trouble(id, reason, "a client is not let in");
+        self.tell_trouble(id, reason, "client rejected on a TLS port");
     }
 
-    /// Tells the log why somebody could not prove who he is, unless it knows.
+    /// Logs an authentication failure, unless the same one was logged recently.
     pub(crate) fn tell_trouble(&mut self, id: ConnId, reason: &str, what: &str) {
         if let Some(peer) = self.peer(id)
             && self.troubles.on_failed(&peer.ip().to_string(), reason, clock::monotonic())

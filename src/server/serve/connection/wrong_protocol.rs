@@ -1,8 +1,7 @@
-//! Strangers: who connects to the client port and speaks another language than ZooKeeper's clients. The log says which, and what
-//! to do about it.
+//! Detects peers that use another protocol on the client port, and logs which protocol it is and how to fix it.
 //!
-//! Bound      one warning of each kind in [`QUIET`] on each serving core, with the number of those that had none. A health check
-//!            comes every second, and a fleet of clients with the wrong setting for ever.
+//! Each serving core logs at most one warning per protocol per [`WARNING_INTERVAL`], with the number of suppressed
+//! warnings. A health check may connect every second, and a misconfigured fleet of clients retries forever.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +12,10 @@ use crate::mailbox::messages::ConnId;
 use crate::serve::Frontend;
 use crate::task::clock::Now;
 
-/// How long a kind is not told of again.
+/// Minimum time between two warnings about the same protocol.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// What a connection begins with.
+/// The protocol that a connection's first bytes indicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Tongue {
     Tls,
@@ -28,10 +27,11 @@ enum Tongue {
 impl Tongue {
     const COUNT: usize = 4;
 
-    /// By the four bytes in which a length should stand. All of these are lengths that no first frame has.
+    /// Detects the protocol from the four bytes where the frame length belongs. None of these patterns is a valid
+    /// length for a first frame.
     fn of(first: [u8; 4]) -> Tongue {
         match &first {
-            // A handshake record, of version 3.x as all have called themselves since SSL 3.0.
+            // A TLS handshake record. Every version since SSL 3.0 has major version 3.
             [0x16, 3, ..] => Tongue::Tls,
             b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"CONN" | b"DELE" | b"PRI " => Tongue::Http,
             b"PROX" | b"\r\n\r\n" => Tongue::Proxy,
@@ -42,20 +42,25 @@ impl Tongue {
     fn explain(self) -> &'static str {
         match self {
             Tongue::Tls => {
-                "a client speaks TLS to the plain client port: have it connect to secureClientPort, or set client.portUnification=true"
+                "a client used TLS on the plaintext client port: connect it to secureClientPort, or set \
+                     client.portUnification=true"
             }
             Tongue::Http => {
-                "somebody speaks HTTP to the client port: a health check can send ruok instead, or only connect"
+                "received an HTTP request on the client port: a health check should send ruok or only open a \
+                     TCP connection"
             }
-            Tongue::Proxy => "a load balancer sends a PROXY header to the client port: switch that off in the balancer",
+            Tongue::Proxy => {
+                "received a PROXY header on the client port: disable the PROXY protocol in the load balancer"
+            }
             Tongue::Unknown => {
-                "closing a connection whose first bytes are no ConnectRequest: what runs at that address?"
+                "closing a connection that did not start with a ConnectRequest: check what is running at the \
+                     peer's address"
             }
         }
     }
 }
 
-/// Who was told of.
+/// The warning throttle state for each protocol.
 #[derive(Debug, Default)]
 pub struct Strangers([Told; Tongue::COUNT]);
 
@@ -66,7 +71,7 @@ struct Told {
 }
 
 impl Strangers {
-    /// Whether to tell of one that comes now; then how many of its kind were passed over.
+    /// If a warning may be logged now, returns how many were suppressed for this protocol.
     fn meet(&mut self, tongue: Tongue, now: Instant) -> Option<u64> {
         let told = &mut self.0[tongue as usize];
         if told.at.is_some_and(|at| now.saturating_duration_since(at) < QUIET) {
@@ -79,16 +84,16 @@ impl Strangers {
 }
 
 impl Frontend {
-    /// A frame has a length that it cannot have.
+    /// Logs a frame with an invalid length.
     pub(crate) fn tell_of_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
         if phase == Phase::Handshake {
             return self.tell_of_stranger(id, error.raw.to_be_bytes(), now);
         }
         let peer = self.peer(id);
-        tracing::warn!(?peer, %error, "closing a connection that sent an impossible length (jute.maxbuffer bounds it)");
+        tracing::warn!(?peer, %error, "closing a connection that sent an invalid frame length (the limit is jute.maxbuffer)");
     }
 
-    /// A connection does not begin with a ConnectRequest, but with these bytes.
+    /// Logs a connection that starts with the bytes `first` instead of a ConnectRequest.
     pub(crate) fn tell_of_stranger(&mut self, id: ConnId, first: [u8; 4], now: Now) {
         let tongue = Tongue::of(first);
         if let Some(passed_over) = self.strangers.meet(tongue, now.instant)

@@ -1,4 +1,4 @@
-//! `conf`: the settings as ZooKeeper shows them, in its order, with the layout that is ours.
+//! The `conf` command: the settings in ZooKeeper's format and order, plus Ringkeeper's executor layout.
 
 use std::path::Path;
 
@@ -36,7 +36,7 @@ impl Frontend {
         pairs.push(("ringkeeper.layout", self.settings.layout.clone()));
         pairs.push(("ringkeeper.connectionMemoryMb", local.connection_memory_mib.to_string()));
         let mut text: String = pairs.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
-        // Without a leader nobody knows whether it still is what it was.
+        // Without a leader, the membership may be out of date.
         if membership.is_some() && self.mode != Mode::ReadOnly {
             text.push_str("membership: \n");
             text.push_str(&self.ensemble_text());
@@ -50,13 +50,14 @@ impl Frontend {
         String::from_utf8_lossy(&data.unwrap_or_default()).into_owned()
     }
 
-    /// Bytes in the directory of snapshots and in that of the log. Where both are one, both are all of it, as in ZooKeeper.
+    /// Returns the sizes of the snapshot and log directories in bytes. If they are the same directory, both are its
+    /// full size, as in ZooKeeper.
     pub(crate) fn directory_sizes(&self) -> (u64, u64) {
         (host::directory_bytes(&self.settings.snapshot_dir), host::directory_bytes(&self.settings.log_dir))
     }
 }
 
-/// -1 for none.
+/// Formats a port, or -1 if none is set.
 fn port(port: u16) -> String {
     if port == 0 { "-1".to_owned() } else { port.to_string() }
 }

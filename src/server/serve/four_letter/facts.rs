@@ -1,4 +1,4 @@
-//! What a four-letter word needs to know, as one role tells it another. The texts are made of it in `report`.
+//! The status that roles send each other during a status query. `report` formats it.
 
 use std::net::SocketAddr;
 
@@ -9,44 +9,44 @@ use super::report::ConnFacts;
 use crate::metrics::Metrics;
 use crate::serve::inspect::top::Seen;
 
-/// A four-letter word that needs facts of every core.
+/// Identifies a status query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SurveyId {
-    /// The core that was asked.
+    /// The core that started the query.
     pub core: u16,
-    /// Which of its surveys.
+    /// The query's sequence number on that core.
     pub number: u32,
 }
 
-/// One role's part of a survey.
+/// One role's part of a status query.
 #[derive(Debug)]
 pub enum Facts {
-    /// Of a serving core.
+    /// The status of a serving core.
     Serve(ServeFacts),
-    /// Of the replica.
+    /// The status of the replica.
     Replica(ReplicaFacts),
 }
 
-/// What a serving core knows. Only what the word needs is filled in.
+/// The status of a serving core. Only the fields that the command needs are filled in.
 #[derive(Debug, Default)]
 pub struct ServeFacts {
-    /// Counts and times.
+    /// The core's metrics.
     pub metrics: Option<Metrics>,
-    /// Connections.
+    /// The number of connections.
     pub connections: usize,
     /// Requests with a positive xid in the queues.
     pub in_process: usize,
-    /// Bytes that connections hold.
+    /// The memory used by connections, in bytes.
     pub held_bytes: usize,
-    /// Connections that are not read for now.
+    /// The number of paused connections.
     pub not_read: usize,
     /// Share of handshakes refused by the throttle.
     pub drop_probability: f64,
     /// Watches in all tables.
     pub watch_count: usize,
-    /// Those of the data table.
+    /// The totals of the data watch table.
     pub watches: WatchTotals,
-    /// `cons`, `stat`.
+    /// For `cons` and `stat`: the status of each connection.
     pub conns: Vec<ConnFacts>,
     /// `dump`: peer, session and timeout in ms of each connection.
     pub timeouts: Vec<(SocketAddr, SessionId, i32)>,
@@ -54,89 +54,89 @@ pub struct ServeFacts {
     pub by_session: Vec<(SessionId, Vec<String>)>,
     /// `wchp`, `wchs`: sessions by path.
     pub by_path: Vec<(String, Vec<SessionId>)>,
-    /// The operators' page: the heaviest clients and paths since it was asked last.
+    /// For the web page: the busiest clients and paths since its last query.
     pub seen: Seen,
 }
 
-/// What the replica knows.
+/// The status of the replica.
 #[derive(Debug, Default)]
 pub struct ReplicaFacts {
-    /// Counts and times.
+    /// The replica's metrics.
     pub metrics: Option<Metrics>,
-    /// Sessions that only this server knows.
+    /// The number of local sessions.
     pub local_sessions: usize,
     /// Transactions that are prepared and not committed.
     pub outstanding: usize,
-    /// Whether the log takes writes.
+    /// Whether the log accepts writes.
     pub has_room: bool,
-    /// What a member knows of its ensemble.
+    /// This member's view of its ensemble.
     pub ensemble: Option<EnsembleFacts>,
-    /// `dump`: everybody's sessions by the time at which they expire; `None` where another member sees to that.
+    /// `dump`: global sessions by expiry time, or `None` if another member tracks their expiry.
     pub expiries: Option<Expiries>,
-    /// `dump`: the same of those that only this server knows; `None` where there can be none.
+    /// `dump`: local sessions by expiry time, or `None` if this server cannot have any.
     pub local_expiries: Option<Expiries>,
 }
 
 /// Sessions by the time at which they expire (monotonic).
 pub type Expiries = Vec<(Millis, Vec<SessionId>)>;
 
-/// What a member knows of its ensemble.
+/// A member's view of its ensemble.
 #[derive(Clone, Debug)]
 pub struct EnsembleFacts {
-    /// How many vote.
+    /// The number of voting members.
     pub quorum_size: usize,
-    /// The last epoch whose history it took over.
+    /// The current epoch: the last one whose history this member adopted.
     pub epoch: u32,
-    /// Whom it follows, or itself.
+    /// The leader, which may be this member.
     pub leader: Option<Sid>,
-    /// How often it has given a member up for saying or doing nothing.
+    /// How often this member has given up on another because it was silent or made no progress.
     pub suspicions: u64,
-    /// Members that it has let go as a leader, because they were too far behind to serve.
+    /// The number of members that it disconnected as leader because they lagged too far to serve.
     pub left_behind: u64,
-    /// Syncs that wait.
+    /// The number of pending sync requests.
     pub pending_syncs: usize,
-    /// How long it has led, ms.
+    /// How long it has been the leader, ms.
     pub leads_for_ms: Option<i64>,
-    /// The leader's record of the others.
+    /// The leader's view of the other members.
     pub members: Vec<MemberFacts>,
 }
 
-/// What a leader knows of another member.
+/// The leader's view of another member.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberFacts {
-    /// Who.
+    /// The member's server id.
     pub sid: Sid,
-    /// Whether it only observes.
+    /// Whether it is an observer.
     pub is_observer: bool,
-    /// Whether it follows and is no member yet.
+    /// Whether it follows the leader but is not yet in the configuration.
     pub is_joining: bool,
-    /// Whether it is up to date, so that clients may be there.
+    /// Whether it is up to date and may serve clients.
     pub is_serving: bool,
-    /// In a word.
+    /// The member's replication state.
     pub state: MemberState,
     /// The last transaction that it is known to have.
     pub last: Zxid,
-    /// Transactions that it is behind.
+    /// Its lag in transactions.
     pub lag_zxids: u64,
-    /// How old the oldest of them is, about, ms.
+    /// The approximate age of the oldest transaction that it lacks, ms.
     pub lag_ms: i64,
-    /// When it was last heard, ms ago.
+    /// Time since its last message, ms.
     pub seen_ms: i64,
 }
 
-/// How a member does.
+/// The replication state of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberState {
-    /// In step.
+    /// In sync with the leader.
     Up,
-    /// Connected, and behind.
+    /// Connected, but lagging.
     Lagging,
     /// Not connected.
     Down,
 }
 
 impl MemberState {
-    /// As `mntr` says it.
+    /// Returns the name used in `mntr`.
     pub const fn name(self) -> &'static str {
         match self {
             MemberState::Up => "up",
@@ -147,7 +147,7 @@ impl MemberState {
 }
 
 impl MemberFacts {
-    /// Of a member that is not connected.
+    /// Returns the status of a member that is not connected.
     pub const fn down(sid: Sid, is_observer: bool) -> MemberFacts {
         let state = MemberState::Down;
         let (is_joining, is_serving) = (false, false);

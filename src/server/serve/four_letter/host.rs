@@ -1,9 +1,9 @@
-//! What the host says about itself, for `envi` and `mntr`: name, system, descriptors, sizes of directories.
+//! Information about the host for `envi` and `mntr`: name, operating system, file descriptors and directory sizes.
 
 use std::fs;
 use std::path::Path;
 
-/// Text of a file under /proc, without its line end.
+/// Reads a file under /proc, without its trailing newline.
 fn proc_text(path: &str) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim_end().to_owned())
 }
@@ -26,7 +26,7 @@ pub fn java_arch() -> &'static str {
     }
 }
 
-/// The name and the home directory of this process's user, as the system's list has them, or else the environment.
+/// Returns the name and home directory of this process's user, from /etc/passwd or else the environment.
 pub fn user() -> (String, String) {
     let list = fs::read("/etc/passwd").unwrap_or_default();
     let list = String::from_utf8_lossy(&list);
@@ -40,18 +40,18 @@ pub fn user() -> (String, String) {
     (field(0, "USER"), field(5, "HOME"))
 }
 
-/// Descriptors this process has open; -1 when the system does not say.
+/// Returns the number of open file descriptors, or -1 if it is unavailable.
 pub fn open_descriptors() -> i64 {
     fs::read_dir("/proc/self/fd").map_or(-1, |entries| entries.count() as i64)
 }
 
-/// Descriptors this process may have open; -1 for no limit.
+/// Returns the file descriptor limit, or -1 if there is none.
 pub fn descriptors_max() -> i64 {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX))
 }
 
-/// Free, used and total memory of the process in the words of Java's runtime: `<n>MB`.
+/// Returns the host's available, maximum and total memory in Java's format, `<n>MB`. Maximum and total are the same.
 pub fn memory_mb() -> (String, String, String) {
     let status = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let field = |name: &str| {
@@ -62,7 +62,7 @@ pub fn memory_mb() -> (String, String, String) {
     (text(field("MemAvailable:")), text(field("MemTotal:")), text(field("MemTotal:")))
 }
 
-/// Bytes of all files under `path`, allocated ahead of use included; 0 when it is not there.
+/// Returns the total size of the files under `path`, including preallocated space, or 0 if it does not exist.
 pub fn directory_bytes(path: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(path) else { return 0 };
     let len = |entry: fs::DirEntry| match entry.metadata() {
@@ -73,10 +73,10 @@ pub fn directory_bytes(path: &Path) -> u64 {
     entries.flatten().map(len).sum()
 }
 
-/// What Prometheus's libraries say of each process, from /proc; what the system does not say is left out.
+/// Returns Prometheus's standard process metrics, read from /proc. Unavailable ones are omitted.
 pub fn process() -> Vec<(&'static str, &'static str, f64)> {
     let stat = proc_text("/proc/self/stat").unwrap_or_default();
-    // The program's name, in brackets, may have blanks.
+    // The program name, in parentheses, may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3)?.parse::<f64>().ok();
     let ticks = rustix::param::clock_ticks_per_second() as f64;

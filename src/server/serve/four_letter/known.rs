@@ -1,4 +1,4 @@
-//! What a survey has found out, for whoever makes another text of it than a four-letter word's.
+//! The result of a status query, for callers that format it themselves.
 
 use ids::{SessionId, Zxid};
 use tree::acl::AclList;
@@ -8,32 +8,32 @@ use super::report::Summary;
 use crate::mailbox::messages::Mode;
 use crate::metrics::Metrics;
 
-/// What a server knows when it is asked. Beside the first six, only what the question was about is filled in.
+/// A server's status. The fields up to `root_acl` are always set; the others only if the command needs them.
 #[derive(Debug)]
 pub struct Report {
-    /// What it is to clients.
+    /// The server's mode.
     pub mode: Mode,
-    /// In short.
+    /// The summary that `srvr` prints.
     pub summary: Summary,
-    /// How long it runs, ms.
+    /// Time since the server entered its current mode, ms.
     pub uptime_ms: i64,
-    /// Those that all members know.
+    /// The number of global sessions.
     pub sessions: usize,
-    /// Paths and data of all nodes, about.
+    /// The approximate size of all paths and data, in bytes.
     pub data_bytes: u64,
-    /// The ensemble's members, as the node of its configuration has them.
+    /// The ensemble's membership, as stored in the configuration znode.
     pub membership: Vec<u8>,
-    /// Who may do what with the root.
+    /// The ACL of the root node.
     pub root_acl: AclList,
-    /// `mntr`'s lines but for `metrics`.
+    /// The gauge lines of `mntr`, that is, everything except `metrics`.
     pub gauges: String,
-    /// Of all roles, added up.
+    /// The merged metrics of all roles.
     pub metrics: Metrics,
-    /// Of each serving core.
+    /// The status of each serving core.
     pub serve: Vec<ServeFacts>,
-    /// Of the replica.
+    /// The status of the replica.
     pub replica: ReplicaFacts,
-    /// `dump`.
+    /// `dump`: the ephemeral nodes of each session.
     pub ephemerals: Vec<(SessionId, Vec<String>)>,
     /// `hash`: digests of the tree, oldest first.
     pub digests: Vec<(Zxid, u64)>,

@@ -1,8 +1,9 @@
-//! `mntr`: the lines that depend on what a server is among others, and those of quotas. The rest are numbers that every server
-//! has.
+//! The `mntr` lines that depend on a server's role in the ensemble, and those for quotas. The other lines are numbers
+//! that every server has.
 //!
-//! Form       `zk_<name><tab><value>`. Agents read values as numbers, whole ones without a point, and give a scrape up for a line
-//!            of another form: what is not known has no line. Texts are the version, the states, and a member's last zxid.
+//! Each line is `zk_<name><tab><value>`. Monitoring agents parse values as numbers, with no decimal point in integers,
+//! and abort a scrape on a malformed line. Unknown values are therefore omitted. The only text values are the version,
+//! the states and a member's last zxid.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +17,13 @@ use crate::mailbox::messages::Mode;
 use crate::metrics::families::{self, line};
 use crate::metrics::{Metrics, Sizes};
 
-/// ZooKeeper writes this one as a word.
+/// ZooKeeper treats this value as text, although it is numeric.
 const MASTER: &str = "zk_observer_master_id";
 /// Where quotas are kept.
 const QUOTA_ROOT: &str = "/zookeeper/quota";
 
-/// All lines: gauges, and counts and times as the provider of metrics has them that the configuration names. With Prometheus's,
-/// ZooKeeper shows that one's samples, and what agents know of it there has those names.
+/// Returns the full `mntr` output in the format of the configured metrics provider. With the Prometheus provider,
+/// ZooKeeper prints that provider's samples, and agents expect those names.
 pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
     let mut out = String::new();
     if !has_prometheus {
@@ -39,7 +40,8 @@ pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
     out
 }
 
-/// The words for what a server does. ZooKeeper's states of a member that is not in step cannot be seen: it answers no `mntr`.
+/// Writes the server state and peer state. ZooKeeper's states for a member that is not in sync never appear, because
+/// such a member does not answer `mntr`.
 pub fn states(out: &mut String, mode: Mode, ensemble: Option<&EnsembleFacts>) {
     line(out, "", "server_state", mode.name());
     let peer_state = match mode {
@@ -65,7 +67,7 @@ pub(super) fn certificates(out: &mut String) {
     }
 }
 
-/// Gauges of a member, and a leader's of the others.
+/// Writes a member's ensemble gauges and, on a leader, the gauges of the other members.
 pub fn ensemble(out: &mut String, ensemble: &EnsembleFacts, proposals: Sizes) {
     line(out, "", "quorum_size", ensemble.quorum_size);
     line(out, "", "current_epoch", ensemble.epoch);
@@ -96,7 +98,8 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleFacts, proposals: Sizes) {
     }
 }
 
-/// Limits and usage of all quotas, summed up by first path component, hard limits before soft ones.
+/// Writes the limits and usage of all quotas, summed by first path component. A hard limit takes precedence over a soft
+/// one.
 pub fn quotas(out: &mut String, tree: &Tree) {
     let mut sums: BTreeMap<String, [Option<i64>; 4]> = BTreeMap::new();
     let mut unseen = vec![QUOTA_ROOT.to_owned()];
@@ -128,7 +131,7 @@ pub fn quotas(out: &mut String, tree: &Tree) {
     let names = ["quota_count_limit", "quota_bytes_limit", "quota_count_usage", "quota_bytes_usage"];
     for (namespace, sum) in &sums {
         for (name, value) in names.iter().zip(sum) {
-            // As ZooKeeper says that there is no limit.
+            // ZooKeeper reports -1 if there is no limit.
             line(out, &format!("{namespace}_"), &format!("{name}_per_namespace"), value.unwrap_or(-1));
         }
     }
@@ -152,7 +155,7 @@ mod tests {
             MemberFacts::down(Sid::new(3), false),
             MemberFacts { is_observer: true, ..up(4) },
             MemberFacts { is_joining: true, ..up(5) },
-            // It has connected, and is sent a snapshot.
+            // Connected, and still receiving a snapshot.
             MemberFacts { state: MemberState::Lagging, is_serving: false, ..up(6) },
         ];
         EnsembleFacts {
@@ -173,7 +176,7 @@ mod tests {
         out
     }
 
-    /// As 3.9.5 says it.
+    /// The expected output is that of ZooKeeper 3.9.5.
     #[test]
     fn states_are_zookeepers() {
         let facts = facts(None);
@@ -185,7 +188,8 @@ mod tests {
         assert_eq!(texts(Mode::Standalone, &facts), "zk_server_state\tstandalone\n");
     }
 
-    /// Whoever restarts members one by one waits for `synced_followers`: one that was only connected was counted in.
+    /// Regression: a follower that was merely connected counted towards `synced_followers`, which rolling restarts wait
+    /// for.
     #[test]
     fn a_follower_is_synced_when_it_serves() {
         let mut out = String::new();

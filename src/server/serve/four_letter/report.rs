@@ -1,6 +1,6 @@
-//! The texts of the four-letter words, from facts that the caller has gathered.
+//! Formats the output of four-letter commands from status that the caller has collected.
 //!
-//! Every format is ZooKeeper 3.9's to the letter where a tool may parse it.
+//! Wherever a tool may parse it, the format is exactly that of ZooKeeper 3.9.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use proto::VERSION_TEXT;
 use crate::metrics::{RequestLatency, Sizes};
 use crate::serve::auth::java_address;
 
-/// What `srvr` and `stat` show.
+/// The values that `srvr` and `stat` print.
 #[derive(Clone, Debug)]
 pub struct Summary {
     /// Latency of requests.
@@ -24,28 +24,28 @@ pub struct Summary {
     pub connections: usize,
     /// Requests in process.
     pub outstanding: usize,
-    /// Last applied.
+    /// The last applied zxid.
     pub zxid: Zxid,
-    /// `standalone`, and later the member's role.
+    /// The server's mode: `standalone` or the member's role.
     pub mode: &'static str,
-    /// Whether it serves those who only read, for want of a leader.
+    /// Whether the server is in read-only mode because it has no leader.
     pub is_read_only: bool,
-    /// With the root counted twice, as ZooKeeper does.
+    /// The number of znodes, with the root counted twice as in ZooKeeper.
     pub node_count: u64,
-    /// Of a leader.
+    /// Proposal sizes, on a leader only.
     pub proposals: Option<Sizes>,
 }
 
-/// One connection, as `cons` and `stat` show it.
+/// The status of one connection, for `cons` and `stat`.
 #[derive(Clone, Debug)]
 pub struct ConnFacts {
-    /// The client's end.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// Whether it speaks TLS.
+    /// Whether the connection uses TLS.
     pub is_secure: bool,
-    /// Whether we wait for bytes from it.
+    /// Whether the server is reading from it.
     pub reading: bool,
-    /// Whether it has to take bytes before we go on.
+    /// Whether it has unsent bytes.
     pub writing: bool,
     /// Requests in process.
     pub queued: usize,
@@ -57,24 +57,24 @@ pub struct ConnFacts {
     pub session: Option<SessionFacts>,
 }
 
-/// What a connection with a session adds.
+/// The additional status of a connection that has a session.
 #[derive(Clone, Debug)]
 pub struct SessionFacts {
     /// The session.
     pub id: SessionId,
-    /// The last operation answered, in four letters.
+    /// The abbreviation of the last operation answered.
     pub last_op: &'static str,
     /// When the connection was made, ms since 1970.
     pub established_ms: i64,
     /// Negotiated timeout, ms.
     pub timeout_ms: i32,
-    /// Last xid answered that was not negative.
+    /// The last non-negative xid that was answered.
     pub last_cxid: Option<i32>,
-    /// Zxid of the last answer; -1 after a reset.
+    /// Zxid of the last reply; -1 after a reset.
     pub last_zxid: i64,
-    /// Monotonic time of the last answer, ms.
+    /// Monotonic time of the last reply, ms.
     pub last_response_ms: i64,
-    /// Latency of the last answer, ms.
+    /// Latency of the last reply, ms.
     pub last_latency_ms: u64,
     /// Latencies since connect or reset.
     pub latency: RequestLatency,
@@ -86,7 +86,7 @@ pub fn java_socket(peer: SocketAddr) -> String {
     if address.contains(':') { format!("/[{address}]:{}", peer.port()) } else { format!("/{address}:{}", peer.port()) }
 }
 
-/// `srvr`.
+/// Formats the output of `srvr`.
 pub fn srvr(summary: &Summary) -> String {
     format!("{}{}", head(summary), figures(summary))
 }
@@ -96,7 +96,7 @@ fn head(summary: &Summary) -> String {
     format!("Zookeeper version: {VERSION_TEXT}\n{note}")
 }
 
-/// `stat`.
+/// Formats the output of `stat`.
 pub fn stat(summary: &Summary, connections: &[ConnFacts]) -> String {
     let mut out = format!("{}Clients:\n", head(summary));
     for connection in connections {
@@ -142,7 +142,7 @@ fn brief(connection: &ConnFacts) -> String {
     )
 }
 
-/// `cons`.
+/// Formats the output of `cons`.
 pub fn cons(connections: &[ConnFacts]) -> String {
     let mut out = String::new();
     for connection in connections {
@@ -184,29 +184,29 @@ fn full(out: &mut String, session: &SessionFacts) {
 
 /// `dump`: one bucket of an expiry queue.
 pub struct Bucket {
-    /// When it is due, as a date.
+    /// The expiry time, as a date.
     pub due: String,
-    /// What is in it, one line each.
+    /// The bucket's entries, one line each.
     pub lines: Vec<String>,
 }
 
 /// `dump`: a server's sessions.
 pub struct Sessions {
-    /// Those that only this server knows; `None` where there can be none.
+    /// Local sessions, or `None` if this server cannot have any.
     pub local: Option<Vec<Bucket>>,
-    /// Everybody's.
+    /// Global sessions.
     pub global: GlobalSessions,
 }
 
-/// `dump`: sessions that every member knows.
+/// `dump`: the global sessions, which every member knows.
 pub enum GlobalSessions {
-    /// By whoever sees to their expiry.
+    /// Grouped by expiry time, on the server that tracks their expiry.
     Tracked(Vec<Bucket>),
-    /// By anybody else: with their timeouts in ms.
+    /// Listed with their timeouts in ms, on other members.
     Known(Vec<(SessionId, i32)>),
 }
 
-/// `dump`.
+/// Formats the output of `dump`.
 pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connections: &[Bucket]) -> String {
     let mut out = String::from("SessionTracker dump:\n");
     let has_local = sessions.local.is_some();
@@ -334,7 +334,7 @@ mod tests {
         Bucket { due: "D".to_owned(), lines: vec![line.to_owned()] }
     }
 
-    /// As 3.9.5 wrote it with local sessions: a leader, then a follower.
+    /// The expected output is that of ZooKeeper 3.9.5 with local sessions: first a leader, then a follower.
     #[test]
     fn dump_tells_local_sessions_from_everybodys() {
         let text = |global| dump(Sessions { local: Some(vec![bucket("0x2")]), global }, &[], &[]);

@@ -1,10 +1,11 @@
-//! Everything that `mntr` shows, as Prometheus's provider of ZooKeeper's has it: groups of one name, with kinds and labels.
+//! All `mntr` metrics in the form of ZooKeeper's Prometheus provider: groups of samples with a name, a type and labels.
 //!
 //! ```text
 //! znode_count  gauge     5
 //! fsynctime    summary   fsynctime{quantile="0.5"} 2, fsynctime_count 203, fsynctime_sum 410
 //! ```
-//! The stages of a write, which are ours, are histograms in seconds.
+//!
+//! Ringkeeper's stage latencies are histograms in seconds.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
@@ -18,7 +19,7 @@ use crate::metrics::families::{Value, families};
 use crate::metrics::window::Window;
 use crate::metrics::{Figures, Metrics, Times};
 
-/// Quotas have a namespace, which stands before the name in `mntr` and is a label here.
+/// Quota metrics have a namespace, which is a name prefix in `mntr` and a label here.
 const BY_KEY: &str = "_per_namespace";
 const QUOTAS: [&str; 4] = ["quota_count_limit", "quota_bytes_limit", "quota_count_usage", "quota_bytes_usage"];
 
@@ -31,42 +32,42 @@ const BOUNDS_US: [u64; 16] = [
     10_000_000,
 ];
 
-/// Samples of one name.
+/// The samples of one metric.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Group {
-    /// Without a suffix.
+    /// The metric name, without a suffix.
     pub name: String,
-    /// In Prometheus's words.
+    /// The Prometheus metric type.
     pub kind: &'static str,
-    /// Its parts.
+    /// The metric's samples.
     pub samples: Vec<Sample>,
 }
 
-/// One number.
+/// One sample of a metric.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Sample {
-    /// Behind the group's name.
+    /// Appended to the group's name.
     pub suffix: &'static str,
-    /// What it is of.
+    /// The label names and values.
     pub labels: Vec<(&'static str, String)>,
-    /// As Go and Java write it.
+    /// The sample's value.
     pub value: f64,
 }
 
-/// A value as both write it: with a point, or NaN.
+/// Formats a value as the Go and Java clients do: with a decimal point, or as NaN.
 pub struct Decimal(pub f64);
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // As Rust does, but for this one.
+        // Apart from NaN, this is Rust's debug format.
         if self.0.is_nan() { f.write_str("NaN") } else { write!(f, "{:?}", self.0) }
     }
 }
 
-/// What was asked for lately.
+/// Earlier readings, for percentiles over the last minutes.
 static WINDOW: Mutex<Window> = Mutex::new(Window::new());
 
-/// Of `mntr`'s lines that are gauges, in their order, and of numbers that were merged.
+/// Builds the groups from `mntr`'s gauge lines, in their order, and from merged metrics.
 pub fn groups(gauges: &str, metrics: &Metrics) -> Vec<Group> {
     let recent = WINDOW.lock().unwrap_or_else(PoisonError::into_inner).recent(metrics, Instant::now());
     let (mut all, mut places): (Vec<Group>, HashMap<String, usize>) = Default::default();
@@ -79,7 +80,7 @@ pub fn groups(gauges: &str, metrics: &Metrics) -> Vec<Group> {
         all[place].samples.extend(samples);
     };
     for (name, value) in gauges.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t')) {
-        // Words have no place here.
+        // Skip text values.
         let Ok(value) = value.parse() else { continue };
         let (name, key) = split(name);
         add(&name, "gauge", vec![one(key, value)]);
@@ -139,7 +140,7 @@ fn histogram(figures: &Figures, times: &Times) -> Vec<Sample> {
     samples
 }
 
-/// A gauge's name, and what it is of.
+/// Splits a gauge's name into the metric name and its namespace, if it has one.
 fn split(name: &str) -> (String, Option<String>) {
     let found = QUOTAS.iter().find_map(|quota| {
         let key = name.strip_suffix(BY_KEY)?.strip_suffix(quota)?.strip_suffix('_')?;
@@ -148,7 +149,8 @@ fn split(name: &str) -> (String, Option<String>) {
     found.unwrap_or_else(|| (name.to_owned(), None))
 }
 
-/// Labels as Prometheus reads them, `{key="a",}` with a comma behind the last, which only the provider's page has.
+/// Formats the labels for Prometheus. `end` follows the last label, because the provider's HTTP output has a trailing
+/// comma there: `{key="a",}`.
 pub fn labels(sample: &Sample, end: &str) -> String {
     if sample.labels.is_empty() {
         return String::new();
@@ -158,7 +160,8 @@ pub fn labels(sample: &Sample, end: &str) -> String {
     format!("{{{}{end}}}", all.join(","))
 }
 
-/// The lines that `mntr` has with that provider, in place of those of counts and times. Stages stay as they are without it.
+/// Writes the `mntr` lines for the Prometheus provider, which replace the usual metric lines. The stage latencies are
+/// left out, because they keep their usual format.
 pub fn write_mntr(gauges: &str, metrics: &Metrics, out: &mut String) {
     for Group { name, kind, samples } in groups(gauges, metrics) {
         for sample in samples.iter().filter(|_| kind != "histogram" && name != CERTIFICATE_EXPIRY) {
@@ -181,7 +184,7 @@ mod tests {
         assert_eq!(split("znode_count"), ("znode_count".to_owned(), None));
     }
 
-    /// As a ZooKeeper with Prometheus's provider answers.
+    /// The expected output is that of ZooKeeper with the Prometheus provider.
     #[test]
     fn mntr_shows_samples_as_decimals() {
         let (mut metrics, mut out) = (Metrics::new(), String::new());

@@ -1,16 +1,18 @@
-//! Four-letter words: operators' questions on the client port, answered in ZooKeeper's own formats.
+//! The four-letter commands that operators send to the client port.
 //!
-//! Flow       first four bytes of a connection -> `Word` -> whitelist -> text -> close.
-//! Invariant  a word that is known but not allowed says so; four bytes that are no word are a frame's length.
-//! Absent     the facts themselves: whoever answers hands them in (`Facts`, `ConnFacts`), so that the formats are tested
-//!            without a server.
+//! The first four bytes of a connection are parsed as a `FourLetterCommand` and checked against the whitelist. The
+//! server then sends the output, in ZooKeeper's format, and closes the connection. The status is passed in by the
+//! caller (`RoleStatus`, `ConnStatus`), so that the formats can be tested without a server.
+//!
+//! Invariant: a known command that is not allowed gets an error message. Four bytes that are not a command are a frame
+//! length.
 
 use config::Whitelist;
 
-/// A four-letter word.
+/// A four-letter command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Word {
-    /// Reads the configuration.
+    /// Prints the configuration.
     Conf,
     /// Lists connections in full.
     Cons,
@@ -30,7 +32,7 @@ pub enum Word {
     Isro,
     /// Metrics.
     Mntr,
-    /// Are you OK.
+    /// Checks that the server is running.
     Ruok,
     /// Resets the server's statistics.
     Srst,
@@ -40,15 +42,15 @@ pub enum Word {
     Stat,
     /// Sets the trace mask.
     Stmk,
-    /// Telnet's interrupt, which ZooKeeper knows as a word.
+    /// Telnet's interrupt sequence, which ZooKeeper treats as a command.
     TelnetClose,
     /// Watches by session.
     Wchc,
     /// Watches by path.
     Wchp,
-    /// Watches, summed up.
+    /// Watch totals.
     Wchs,
-    /// What the operators' page shows. No client can ask it.
+    /// The web page's status query. Clients cannot send it.
     Page,
 }
 
@@ -75,28 +77,28 @@ impl Word {
         (b"wchs", Word::Wchs, "wchs"),
     ];
 
-    /// The word that these bytes are, if they are one.
+    /// Returns the command that these bytes spell, if any.
     pub fn from_bytes(bytes: [u8; 4]) -> Option<Word> {
         Word::ALL.iter().find(|(letters, ..)| **letters == bytes).map(|(_, word, _)| *word)
     }
 
-    /// Its name, as the whitelist and the refusal spell it.
+    /// Returns the name used in the whitelist and in the rejection message.
     pub fn name(self) -> &'static str {
         Word::ALL.iter().find(|(_, word, _)| *word == self).map_or("", |(.., name)| name)
     }
 
-    /// Whether everybody's counts and times belong to the answer.
+    /// Returns whether the output needs the metrics of all roles.
     pub const fn needs_metrics(self) -> bool {
         matches!(self, Word::Mntr | Word::Srvr | Word::Stat | Word::Page)
     }
 
-    /// Whether a member without a leader has nothing to say to it.
+    /// Returns whether a member without a leader refuses the command.
     pub const fn needs_a_leader(self) -> bool {
         use Word::{Conf, Cons, Crst, Dirs, Dump, Hash, Mntr, Srst, Srvr, Stat, Wchc, Wchp, Wchs};
         matches!(self, Conf | Cons | Crst | Dirs | Dump | Hash | Mntr | Srst | Srvr | Stat | Wchc | Wchp | Wchs)
     }
 
-    /// The refusal, unless the whitelist allows the word.
+    /// Returns the rejection message, or `None` if the whitelist allows the command.
     pub fn refusal(self, whitelist: &Whitelist) -> Option<String> {
         let name = self.name();
         (!whitelist.allows(name)).then(|| format!("{name} is not executed because it is not in the whitelist.\n"))

@@ -1,10 +1,10 @@
-//! What a serving core does, in a few words for the thread dump.
+//! A one-line description of a serving core's state, for the thread dump.
 
 use crate::serve::Frontend;
 use crate::task::clock::Now;
 
 impl Frontend {
-    /// Connections, what waits, and the last answer.
+    /// Describes the connections, the queued requests and the last reply.
     pub fn doing(&self, now: Now) -> String {
         let last = self.all().map(|conn| &conn.stats).filter(|stats| stats.last_response.to_i64() > 0);
         let last = last.max_by_key(|stats| stats.last_response).map_or("nothing answered yet".to_owned(), |stats| {
@@ -12,7 +12,7 @@ impl Frontend {
             format!("last answered {} {ago_ms} ms ago", stats.last_op)
         });
         format!(
-            "as {}, {} connections with {} sessions, {} requests wait, {} connections are not read, {last}",
+            "mode {}, {} connections with {} sessions, {} requests queued, {} connections paused, {last}",
             self.mode.name(),
             self.connections,
             self.by_session.len(),

@@ -1,10 +1,11 @@
-//! A node for the operators' page: its data, its Stat, its ACL, and some of its children in order.
+//! Reads a node for the web page: its data, Stat, ACL, and one sorted page of its children.
 //!
-//! Flow       the desk's question -> [`browse`]: the node at once, its children slice by slice -> [`Shown`].
-//! Invariant  ACLs decide, as for a client that has the identities of the question and no others. An address is none of them: the
-//!            page's readers come from elsewhere than its server.
-//! Bound      [`DATA_LEN_MAX`] and [`CHILDREN_MAX`] of an answer, whatever the node has.
-//! Absent     a promise that the children are those of one moment: some may come and go between two slices.
+//! [`browse`] reads the node immediately and scans its children in slices. The children are therefore not a consistent
+//! snapshot: some may be added or removed between slices. The result is limited by [`DATA_LEN_MAX`] and
+//! [`CHILDREN_MAX`].
+//!
+//! Invariant: ACLs are checked as for a client with exactly the query's identities. These include no IP address,
+//! because the page's users are not on the server's host.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,42 +20,42 @@ use crate::executor::turn::Roles;
 use crate::serve::Frontend;
 use crate::task::clock::{Now, let_others_go};
 
-/// Bytes of data that are shown.
+/// Maximum bytes of data returned.
 pub const DATA_LEN_MAX: usize = 64 * 1024;
-/// Children of one answer.
+/// Maximum number of children returned.
 pub const CHILDREN_MAX: usize = 200;
-/// Names looked at before other tasks get their turn; see `listing`.
+/// Names scanned before other tasks get to run. See `listing`.
 const SLICE_NAMES: usize = 512;
 
-/// What somebody wants to see.
+/// A request to view a node.
 #[derive(Clone, Debug)]
 pub struct Wish {
-    /// Of which node.
+    /// The node's path.
     pub path: Box<str>,
-    /// Who asks.
+    /// The caller's identities.
     pub who: Vec<Identity>,
-    /// Only children behind this name.
+    /// List only children that sort after this name.
     pub after: Box<str>,
-    /// Only children with this in their name.
+    /// List only children whose name contains this string.
     pub part: Box<str>,
 }
 
-/// A node.
+/// A node as the web page displays it.
 #[derive(Clone, Debug)]
 pub struct Shown {
-    /// Its figures.
+    /// The node's Stat.
     pub stat: Stat,
-    /// The beginning of its data; `None` for null.
+    /// The beginning of its data, or `None` for null.
     pub data: Option<Vec<u8>>,
-    /// Who may do what, as `getAcl` says it.
+    /// The node's ACL, as `getAcl` returns it.
     pub acl: Vec<Acl>,
-    /// The first children that were asked for, by name. Who may not read one sees its name alone.
+    /// The first matching children, sorted by name. The Stat is `None` if the caller may not read the child.
     pub children: Vec<(Box<str>, Option<Stat>)>,
-    /// Whether others follow.
+    /// Whether more matching children follow.
     pub has_more: bool,
 }
 
-/// The first names in order, of any number.
+/// Collects the first matching names in sorted order, from any number of children.
 struct First<'w> {
     wish: &'w Wish,
     names: BTreeSet<Box<str>>,
@@ -65,7 +66,7 @@ impl First<'_> {
         let is_early = self.names.len() <= CHILDREN_MAX || self.names.last().is_some_and(|last| name < &**last);
         if is_early && name > &*self.wish.after && name.contains(&*self.wish.part) {
             self.names.insert(name.into());
-            // One more than is shown, which says that there are others.
+            // Keep one extra name, to detect that there are more.
             if self.names.len() > CHILDREN_MAX + 1 {
                 self.names.pop_last();
             }
@@ -73,7 +74,7 @@ impl First<'_> {
     }
 }
 
-/// Answers one question.
+/// Handles one query.
 pub async fn browse(roles: Rc<Roles>, wish: Wish, answer: Sender<Result<Shown, Code>>) {
     let begun = roles.serve(Now::read(), |frontend| frontend.begin_browse(&wish));
     let (mut shown, listing, tree) = match begun {
@@ -81,19 +82,20 @@ pub async fn browse(roles: Rc<Roles>, wish: Wish, answer: Sender<Result<Shown, C
         Err(code) => return drop(answer.send(Err(code))),
     };
     let mut first = First { wish: &wish, names: BTreeSet::new() };
-    // Whoever has given up is not waited for; the listing ends all the same.
+    // The listing runs to its end even if the caller has given up.
     while roles.serve(Now::read(), |frontend| frontend.step_browse(listing, tree, &mut first)) {
         let_others_go().await;
     }
     shown.has_more = first.names.len() > CHILDREN_MAX;
     let names = first.names.into_iter().take(CHILDREN_MAX).collect();
     shown.children = roles.serve(Now::read(), |frontend| frontend.with_stats(&wish, names));
-    // It may have given up.
+    // The caller may have given up.
     drop(answer.send(Ok(shown)));
 }
 
 impl Frontend {
-    /// The node without its children, whose listing is begun, in which of the trees that there were.
+    /// Reads the node and starts listing its children. Also returns the tree's replacement count, to detect a replaced
+    /// tree.
     fn begin_browse(&mut self, wish: &Wish) -> Result<(Shown, ListingId, u64), Code> {
         tree::path::validate(&wish.path).map_err(|_| Code::BadArguments)?;
         let mut tree = self.tree.borrow_mut();
@@ -108,7 +110,7 @@ impl Frontend {
         Ok((shown, listing, self.trees))
     }
 
-    /// Looks at some children; false when that was all. Another tree knows nothing of the listing.
+    /// Scans one slice of children. Returns false when done, or if the tree was replaced, which discards the listing.
     fn step_browse(&mut self, listing: ListingId, tree: u64, first: &mut First<'_>) -> bool {
         tree == self.trees && self.tree.borrow_mut().listing_step(listing, SLICE_NAMES, |name| first.take_in(name))
     }

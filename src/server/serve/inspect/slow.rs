@@ -1,12 +1,13 @@
-//! The log of slow requests: what was asked, by whom, and where the time went (`ringkeeper.slowRequestMs`).
+//! The slow request log (`ringkeeper.slowRequestMs`): the operation, the session, and where the time went.
 //!
 //! ```text
-//! waited    before it was prepared; at a member that does not lead, also on the way to the leader and back
-//! disk      until this server's disk had it
-//! quorum    from then until enough members had it
-//! answer    applied, and behind what its connection had asked before
+//! waited    until it was prepared; on a learner, this includes the round trip to the leader
+//! disk      until it was durable on this server
+//! quorum    from then until a quorum had it
+//! answer    applying it, and waiting for the connection's earlier requests
 //! ```
-//! Bound      [`LINES_MAX`] lines a second: when everything is slow, a few say why.
+//!
+//! At most [`LINES_MAX`] lines are logged per second. When everything is slow, a few are enough to show why.
 
 use std::time::{Duration, Instant};
 
@@ -20,20 +21,20 @@ use crate::task::clock::Now;
 
 const LINES_MAX: u32 = 5;
 const SECOND: Duration = Duration::from_secs(1);
-/// Of a path, letters.
+/// Maximum number of characters of a path that are logged.
 const PATH_MAX: usize = 200;
 
-/// How much was said lately.
+/// The rate limiter of the slow request log.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
     since: Option<Instant>,
     lines: u32,
-    /// Those that were not.
+    /// Slow requests that were not logged.
     untold: u64,
 }
 
 impl SlowLog {
-    /// Whether there is room for a line; and how many had none since the last one.
+    /// If a line may be logged now, returns how many were suppressed since the last one.
     fn take(&mut self, now: Instant) -> Option<u64> {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {
             (self.since, self.lines) = (Some(now), 0);
@@ -56,7 +57,7 @@ fn ms_between(from: Instant, to: Instant) -> u64 {
 }
 
 impl Frontend {
-    /// When it took too long: how long, and how many others were not told of.
+    /// If a request is slow and may be logged, returns its duration and the number of suppressed lines.
     fn is_slow(&mut self, received: Instant, now: Now) -> Option<(u64, u64)> {
         let (took_ms, limit_ms) = (ms_between(received, now.instant), self.settings.slow_request_ms);
         if limit_ms == 0 || took_ms < limit_ms {
@@ -65,7 +66,7 @@ impl Frontend {
         Some((took_ms, self.slow.take(now.instant)?))
     }
 
-    /// A write is about to be answered.
+    /// Logs a write that is about to be answered, if it was slow.
     pub(crate) fn look_at_write(&mut self, op: Option<OpCode>, committed: &Committed, received: Instant, now: Now) {
         let Some((took_ms, untold)) = self.is_slow(received, now) else { return };
         let Committed { txn, stages: Stages { prepared, synced, committed }, .. } = committed;
@@ -83,7 +84,8 @@ impl Frontend {
         );
     }
 
-    /// A read is about to be answered: it has waited for what its connection had asked before, or to be read at all.
+    /// Logs a read that is about to be answered, if it was slow. A read can wait for earlier requests or for
+    /// backpressure.
     pub(crate) fn look_at_read(&mut self, question: Question, body: &[u8], now: Now) {
         let Some((took_ms, untold)) = self.is_slow(question.received, now) else { return };
         let path = path_in_front(body).and_then(|path| str::from_utf8(path).ok());

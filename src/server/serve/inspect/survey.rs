@@ -1,9 +1,12 @@
-//! Surveys: a four-letter word needs what every core knows, and what the replica knows.
+//! Status queries: collect the state of every serving core and of the replica, for a four-letter command or the admin
+//! port.
 //!
-//! Flow       word -> `ToReplica::Ask` -> every core gathers its part -> the parts come back through the replica -> when
-//!            all are there, or after [`SURVEY_MAX`] with those that are, the text is written.
-//! Invariant  the asking connection waits in `Closing`: nothing it sends is read, and its answer is its last.
-//! Absent     the texts, which `words` writes. With one executor all of this happens within the turn of the question.
+//! The query goes to the replica, which forwards it to every core. Each core's part comes back through the replica. The
+//! result is built when all parts have arrived, or from the available parts after [`STATUS_QUERY_TIMEOUT`]. With one
+//! executor, all of this happens in one turn. `four_letter` formats the output.
+//!
+//! Invariant: the requesting connection waits in `Closing`. Nothing more is read from it, and the output is its last
+//! reply.
 
 use std::time::Duration;
 
@@ -19,17 +22,17 @@ use crate::serve::four_letter::known::Report;
 use crate::serve::four_letter::word::Word;
 use crate::task::clock::Now;
 
-/// How long an answer waits for a core that does not say its part. None should ever need a hundredth of it.
+/// How long a query waits for an unresponsive core. A core should never need even 1% of this.
 pub const SURVEY_MAX: Duration = Duration::from_secs(1);
 
-/// The surveys under way on this core.
+/// The status queries in progress on this core.
 #[derive(Debug, Default)]
 pub(crate) struct Surveys {
     last: u32,
     open: Vec<Survey>,
 }
 
-/// What is known so far for one word.
+/// A status query and the parts collected so far.
 #[derive(Debug)]
 pub(crate) struct Survey {
     number: u32,
@@ -37,25 +40,25 @@ pub(crate) struct Survey {
     pub(crate) word: Word,
     missing: usize,
     began: Now,
-    /// Of all roles, added up.
+    /// The merged metrics of all roles.
     pub(crate) metrics: Metrics,
-    /// Of each serving core that has answered.
+    /// The status of each serving core that has responded.
     pub(crate) serve: Vec<ServeFacts>,
-    /// Of the replica.
+    /// The replica's status.
     pub(crate) replica: ReplicaFacts,
 }
 
-/// Who wants to know.
+/// The origin of a query.
 #[derive(Debug)]
 enum Asker {
-    /// A connection, which gets the word's text.
+    /// A connection, which gets the command's text output.
     Client(ConnId),
-    /// Another thread, which makes its own.
+    /// Another thread, which formats the result itself.
     Thread(oneshot::Sender<Report>),
 }
 
 impl Frontend {
-    /// Asks everybody for what a connection's word needs. The answer follows.
+    /// Starts a query for a connection's four-letter command. The reply is sent when it completes.
     pub(crate) fn survey_for(&mut self, id: ConnId, word: Word, now: Now) {
         if let Some(conn) = self.conn(id) {
             conn.phase = Phase::Closing;
@@ -63,7 +66,7 @@ impl Frontend {
         self.begin_survey(Asker::Client(id), word, now);
     }
 
-    /// The same for another thread.
+    /// Starts a query for another thread.
     pub fn survey_for_thread(&mut self, word: Word, answer: oneshot::Sender<Report>, now: Now) {
         self.begin_survey(Asker::Thread(answer), word, now);
     }
@@ -85,7 +88,7 @@ impl Frontend {
         self.survey_work.ring();
     }
 
-    /// Says this core's part of a survey.
+    /// Sends this core's part of a query to the replica.
     pub(crate) fn gather(&mut self, survey: SurveyId, word: Word) {
         let facts = ServeFacts {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),
@@ -103,7 +106,7 @@ impl Frontend {
             Word::Cons | Word::Stat => ServeFacts { conns: self.connections(), ..facts },
             Word::Dump => ServeFacts { timeouts: self.timeouts(), ..facts },
             Word::Wchc => ServeFacts { by_session: self.watched_by_session(), ..facts },
-            // The totals of several cores cannot be added up: they may watch the same paths.
+            // The totals of several cores cannot simply be added, because they may watch the same paths.
             Word::Wchs if self.serve_cores == 1 => facts,
             Word::Wchp | Word::Wchs => ServeFacts { by_path: self.watched_by_path(), ..facts },
             _ => facts,
@@ -118,10 +121,10 @@ impl Frontend {
         self.to_replica.post(ToReplica::Facts(survey, Box::new(Facts::Serve(facts))));
     }
 
-    /// A part has come.
+    /// Handles a part that has arrived.
     pub(crate) fn gathered(&mut self, id: SurveyId, facts: Facts, now: Now) {
         let open = &mut self.surveys.open;
-        // A part that comes after the answer is too late.
+        // Ignore a part that arrives after the query timed out.
         let Some(at) = open.iter().position(|survey| survey.number == id.number) else { return };
         let survey = &mut open[at];
         survey.missing -= 1;
@@ -137,7 +140,7 @@ impl Frontend {
                 metrics
             }
         };
-        // Most words need none, and adding up even empty ones takes a while.
+        // Most commands need no metrics, and merging even empty ones is slow.
         metrics.iter().for_each(|metrics| survey.metrics.merge(metrics));
         if survey.missing == 0 {
             let survey = self.surveys.open.swap_remove(at);
@@ -152,19 +155,19 @@ impl Frontend {
         }
         let report = self.report(&mut survey, now);
         if let Asker::Thread(answer) = survey.asker {
-            // It may have given up.
+            // The caller may have given up.
             drop(answer.send(report));
         }
     }
 
-    /// Answers what has waited too long with what there is. False when nothing waits any more.
+    /// Completes timed-out queries with the parts that have arrived. Returns false if no query remains.
     pub fn expire_surveys(&mut self, now: Now) -> bool {
         let (due, open): (Vec<Survey>, Vec<Survey>) = std::mem::take(&mut self.surveys.open)
             .into_iter()
             .partition(|survey| now.instant.saturating_duration_since(survey.began.instant) >= SURVEY_MAX);
         self.surveys.open = open;
         for survey in due {
-            tracing::warn!(word = ?survey.word, missing = survey.missing, "answering a four-letter word without some cores' part");
+            tracing::warn!(word = ?survey.word, missing = survey.missing, "status query timed out: the result lacks the data of some cores");
             self.end_survey(survey, now);
         }
         !self.surveys.open.is_empty()
@@ -197,7 +200,7 @@ impl Frontend {
 }
 
 impl Frontend {
-    /// Whether any waits for an answer.
+    /// Returns whether any query is in progress.
     pub(crate) fn has_surveys(&self) -> bool {
         !self.surveys.open.is_empty()
     }

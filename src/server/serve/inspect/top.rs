@@ -1,11 +1,14 @@
-//! Who asks most, and for what: an estimate from some of the requests, for the operators' page.
+//! Estimates the busiest clients and paths from a sample of requests, for the web page.
 //!
-//! Flow       one request in [`ONE_IN`], at random -> its path, the node above, and its session in a [`Sketch`] each -> the page
-//!            takes them and sums them up over a minute.
-//! Invariant  whoever makes more than one [`KEPT_MAX`]th of what is sampled is in the sketch (Space-Saving); others may be there with
-//!            more than they did.
-//! Cost       a count-down for most requests; a walk over a few thousand bytes, and rarely an allocation, for the others.
-//! Absent     the answers to requests that wait for others of their connection, or for a commit: only their own bytes count.
+//! One request in [`SAMPLE_INTERVAL`] is chosen at random. Its path, parent path and session are each counted in a
+//! [`TopSketch`]. The page collects the sketches and sums them over a minute.
+//!
+//! Invariant (Space-Saving algorithm): a key with more than 1/[`ENTRIES_MAX`] of the sampled load is in the sketch.
+//! Other keys may be there with an overestimated weight.
+//!
+//! Most requests cost only a counter decrement. A sampled one costs a scan of a few thousand bytes, and rarely an
+//! allocation. If a request waits for a commit or for an earlier request, only its own bytes are counted, not those of
+//! its reply.
 
 use std::borrow::Borrow;
 use std::cmp::Reverse;
@@ -14,27 +17,27 @@ use std::net::SocketAddr;
 
 use ids::SessionId;
 
-/// One request in so many is looked at.
+/// On average, one request in this many is sampled.
 pub const ONE_IN: u32 = 16;
-/// Entries of a sketch.
+/// Maximum number of entries per sketch.
 const KEPT_MAX: usize = 64;
-/// Longest path that is kept, bytes; a longer one counts as its beginning.
+/// Maximum stored path length in bytes. Longer paths are truncated.
 const PATH_LEN_MAX: usize = 200;
-/// So many bytes weigh as much as a request.
+/// This many bytes have the same weight as one request.
 pub const BYTES_OF_A_REQUEST: u64 = 1024;
 /// Digits at the end of a sequential node's name.
 const SEQUENCE_LEN: usize = 10;
 
-/// What was seen of one path or session.
+/// The sampled load of one path or session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Load<K> {
-    /// Which.
+    /// The path or session.
     pub key: K,
-    /// Requests that were looked at, each for [`ONE_IN`].
+    /// The number of sampled requests. Each represents [`SAMPLE_INTERVAL`] real ones.
     pub requests: u64,
-    /// Their bytes, and those of their answers.
+    /// The bytes of those requests and their replies.
     pub bytes: u64,
-    /// What it had when it took another's place, and may be the other's.
+    /// The weight of the entry that this one replaced, which is the maximum overestimate.
     inherited: u64,
 }
 
@@ -44,7 +47,7 @@ impl<K> Load<K> {
     }
 }
 
-/// The heaviest of any number of keys, about.
+/// Tracks the approximately busiest of any number of keys.
 #[derive(Clone, Debug)]
 pub struct Sketch<K>(Vec<Load<K>>);
 
@@ -55,7 +58,7 @@ impl<K> Default for Sketch<K> {
 }
 
 impl<K> Sketch<K> {
-    /// Counts a request, and says where.
+    /// Counts a request and returns the index of its entry.
     fn note<Q>(&mut self, key: &Q, bytes: u64) -> usize
     where
         K: Borrow<Q>,
@@ -69,7 +72,7 @@ impl<K> Sketch<K> {
             }
             None => {
                 let (at, lightest) =
-                    self.0.iter_mut().enumerate().min_by_key(|(_, load)| load.weight()).expect("it is full");
+                    self.0.iter_mut().enumerate().min_by_key(|(_, load)| load.weight()).expect("the sketch is full");
                 *lightest = Load { key: key.to_owned(), requests: 0, bytes: 0, inherited: lightest.weight() };
                 at
             }
@@ -79,14 +82,14 @@ impl<K> Sketch<K> {
         at
     }
 
-    /// What is known, in no order.
+    /// Returns the entries, unordered.
     pub fn loads(&self) -> &[Load<K>] {
         &self.0
     }
 }
 
 impl<K: PartialEq> Sketch<K> {
-    /// Takes in what another core has seen. The heaviest stay.
+    /// Merges another core's sketch, keeping the busiest entries.
     fn merge(&mut self, other: Sketch<K>) {
         for load in other.0 {
             match self.0.iter_mut().find(|mine| mine.key == load.key) {
@@ -102,28 +105,28 @@ impl<K: PartialEq> Sketch<K> {
     }
 }
 
-/// What one core has seen since somebody took it.
+/// One core's samples since they were last collected.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// By path. Numbers of sequential nodes are left out.
+    /// By path, without the sequence number of sequential nodes.
     pub paths: Sketch<Vec<u8>>,
-    /// By the node above: thousands of light ones may be heavy together. Not those below the root.
+    /// By parent path, because thousands of quiet nodes may be busy together. Children of the root are excluded.
     pub parents: Sketch<Vec<u8>>,
     /// By session.
     pub clients: Sketch<Client>,
 }
 
-/// A session, and where it is.
+/// A session and its client's address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// Which.
+    /// The session id.
     pub session: SessionId,
-    /// The client's end.
+    /// The client's address.
     pub peer: SocketAddr,
 }
 
 impl Seen {
-    /// Takes in what another core has seen. The heaviest stay.
+    /// Merges another core's samples, keeping the busiest entries.
     pub fn merge(&mut self, other: Seen) {
         self.paths.merge(other.paths);
         self.parents.merge(other.parents);
@@ -131,7 +134,7 @@ impl Seen {
     }
 }
 
-/// Where a request is in the sketches.
+/// The indexes of one request's entries in the sketches.
 #[derive(Clone, Copy, Debug)]
 struct Places {
     client: usize,
@@ -139,14 +142,14 @@ struct Places {
     parent: Option<usize>,
 }
 
-/// The samples of one core.
+/// The request sampler of one core.
 #[derive(Debug)]
 pub(crate) struct Heavy {
     seen: Seen,
-    /// Requests until the next that is looked at.
+    /// Requests remaining until the next sample.
     left: u32,
     random: u32,
-    /// Where the request is that is being answered.
+    /// The entries of the sampled request that is currently being answered.
     answering: Option<Places>,
 }
 
@@ -155,13 +158,14 @@ impl Heavy {
         Heavy { seen: Seen::default(), left: ONE_IN, random: random::bits() as u32 | 1, answering: None }
     }
 
-    /// Whether the request that has come is one to look at.
+    /// Returns whether the current request should be sampled.
     pub(crate) fn is_due(&mut self) -> bool {
         self.left -= 1;
         if self.left > 0 {
             return false;
         }
-        // Xorshift: even distances would always meet the same request of a client that repeats itself.
+        // Randomise with xorshift. A fixed interval would always hit the same request of a client with a repeating
+        // pattern.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 17;
         self.random ^= self.random << 5;
@@ -169,7 +173,8 @@ impl Heavy {
         true
     }
 
-    /// Looks at a request of so many bytes. Some are about no path, or about several, of which the first is meant.
+    /// Records a sampled request of `len` bytes. `path` is `None` if it has no path, and the first path if it has
+    /// several.
     pub(crate) fn note(&mut self, client: Client, path: Option<&[u8]>, len: usize) {
         let len = len as u64;
         let client = self.seen.clients.note(&client, len);
@@ -179,7 +184,7 @@ impl Heavy {
         self.answering = Some(Places { client, path, parent });
     }
 
-    /// An answer was given. If it is that of the request that was looked at, it counts.
+    /// Adds a reply's bytes, if it belongs to the sampled request.
     pub(crate) fn answered(&mut self, len: usize) {
         let Some(Places { client, path, parent }) = self.answering.take() else { return };
         let len = len as u64;
@@ -188,19 +193,19 @@ impl Heavy {
         parent.into_iter().for_each(|at| self.seen.parents.0[at].bytes += len);
     }
 
-    /// What is answered from now on was asked by others.
+    /// Ends the current request, so that later replies are not attributed to it.
     pub(crate) fn leave(&mut self) {
         self.answering = None;
     }
 
-    /// What was seen since the last time.
+    /// Returns and clears the samples.
     pub(crate) fn take(&mut self) -> Seen {
         self.answering = None;
         mem::take(&mut self.seen)
     }
 }
 
-/// A path without the number of a sequential node: there are many such nodes, and few requests for each.
+/// Strips the sequence number from a path. Sequential nodes are numerous, and each gets few requests.
 fn kind(path: &[u8]) -> &[u8] {
     match path.split_last_chunk::<SEQUENCE_LEN>() {
         Some((rest, digits)) if digits.iter().all(u8::is_ascii_digit) && !rest.ends_with(b"/") => rest,
@@ -208,7 +213,7 @@ fn kind(path: &[u8]) -> &[u8] {
     }
 }
 
-/// The path of the node above, unless that is the root.
+/// Returns the parent path, unless the parent is the root.
 pub fn parent(path: &[u8]) -> Option<&[u8]> {
     let end = path.iter().rposition(|byte| *byte == b'/')?;
     (end > 0).then(|| &path[..end])

@@ -1,10 +1,12 @@
-//! Lines: connections that are not read for now, although they have sent something, in the order in which they came.
+//! Backpressure: FIFO wait queues of connections that have sent requests but are not being read.
 //!
-//! Flow       a frame that must wait -> `hold` -> (the end of a turn finds the way free) -> the bell of whoever has waited
-//!            longest -> it leaves its line and looks again -> the end of its turn rings for the next.
-//! Invariant  nobody overtakes in a line: who comes while others wait goes behind them, and who wakes in vain keeps its place.
-//!            Only sleeping connections stand in one. A session does not expire because its connection does.
-//! Bound      one place a connection.
+//! `pause` queues a connection whose next frame must wait. When the end of a turn finds the resource available, it
+//! wakes the connection that has waited longest. That connection leaves the queue and checks again, and the end of its
+//! turn wakes the next.
+//!
+//! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
+//! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
+//! does not expire because its connection is paused.
 
 use std::collections::BTreeMap;
 
@@ -17,23 +19,23 @@ use crate::metrics::Counter;
 use crate::serve::{Frontend, Next};
 use crate::task::clock::Now;
 
-/// What a connection waits for.
+/// Why reading from a connection is paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// Its own doing: for its requests to be answered, or its answers to be taken. That wakes it.
+    /// The connection's own backlog of unanswered requests or unsent replies. It is woken when that shrinks.
     Itself,
-    /// Fewer requests in process: `globalOutstandingLimit` and relatives.
+    /// Too many outstanding requests: `globalOutstandingLimit` and related limits.
     Limit,
-    /// The log, or the way there. Only what is written waits for it.
+    /// The log is behind, or the mailbox to the replica is full. Only writes wait for this.
     Log,
-    /// Memory: `ringkeeper.connectionMemoryMb`.
+    /// Memory is short: `ringkeeper.connectionMemoryMb`.
     Memory,
 }
 
-/// A place in a line. The least has waited longest.
+/// A position in a wait queue. The lowest has waited longest.
 pub type Place = u64;
 
-/// All lines of a core.
+/// A core's wait queues, one per cause.
 #[derive(Debug, Default)]
 pub struct Lines {
     of: [BTreeMap<Place, ConnId>; 4],
@@ -45,34 +47,35 @@ impl Lines {
         self.of[cause as usize].first_key_value().map(|(place, id)| (*place, *id))
     }
 
-    /// Connections that are not read.
+    /// Returns the number of paused connections.
     pub fn count(&self) -> usize {
         self.of.iter().map(BTreeMap::len).sum()
     }
 }
 
-/// A connection's stay in `on_bytes`: what it has of a place, and whether it has had its turn.
+/// A connection's backpressure state during one call of `on_bytes`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Turn {
-    /// The place that it woke up in.
+    /// The queue position that the connection had when it was woken.
     pub place: Option<Place>,
-    /// A frame was handled.
+    /// At least one frame was handled.
     pub is_served: bool,
-    /// It was its turn to write: the rest of what it has sent may follow.
+    /// The connection reached the front of the write queue, so its remaining requests may follow.
     pub may_write: bool,
-    /// The way to the log was free for it. It writes once although others may have been faster: they always would.
+    /// The connection was woken because the log had room. It may write once even if others have used that room since;
+    /// otherwise it could starve.
     pub is_called: bool,
 }
 
 impl Turn {
-    /// A frame was handled: what it waited for has come, and another wait begins at the end of a line.
+    /// Records that a frame was handled. If the connection has to wait again, it starts at the back of the queue.
     pub fn serve(&mut self) {
         (self.place, self.is_served) = (None, true);
     }
 }
 
 impl Frontend {
-    /// Takes a connection that goes on out of its line.
+    /// Removes a resuming connection from its wait queue.
     pub(crate) fn leave_line(&mut self, id: ConnId) -> Turn {
         let Some(conn) = self.conn(id) else { return Turn::default() };
         let place = conn.place.take();
@@ -83,7 +86,7 @@ impl Frontend {
         Turn { place: place.map(|(_, place)| place), is_called, ..Turn::default() }
     }
 
-    /// Has a connection wait for `cause`. Its task is woken when the way may be free.
+    /// Pauses a connection for `cause`. Its task is woken when it may be able to continue.
     pub(crate) fn hold(&mut self, id: ConnId, cause: Cause, turn: Turn, now: Now) -> Next {
         let place = turn.place.unwrap_or_else(|| {
             self.lines.last += 1;
@@ -102,13 +105,13 @@ impl Frontend {
         Next::Wait
     }
 
-    /// Whether somebody else's turn comes before this connection's.
+    /// Returns whether another connection is ahead of this one in the queue for `cause`.
     pub(crate) fn has_to_queue(&self, cause: Cause, turn: Turn) -> bool {
         let first = self.lines.first(cause).map(|(place, _)| place);
         first.is_some_and(|first| turn.place.is_none_or(|place| first < place))
     }
 
-    /// Whether the next frame has to wait for the log. Who only reads is not held up by who writes.
+    /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
     pub(crate) fn waits_for_log(&self, inbox: &ReceiveBuffer, turn: &mut Turn) -> bool {
         let is_held_up = self.is_held_up();
         if !is_held_up && self.lines.of[Cause::Log as usize].is_empty() {
@@ -127,7 +130,8 @@ impl Frontend {
         }
     }
 
-    /// Wakes whoever may go on. In the lines for log and memory that is one: the end of its turn wakes the next.
+    /// Wakes the connections that may continue. From the log and memory queues it wakes only one; the end of that
+    /// connection's turn wakes the next.
     pub(crate) fn release_held_back(&mut self) {
         if self.lines.count() == 0 {
             return;
@@ -156,8 +160,8 @@ impl Frontend {
         }
     }
 
-    /// Speaks for the sessions whose pings we do not read. Of those that wait for themselves only whose client takes its
-    /// answers: one that takes nothing may be dead.
+    /// Touches the sessions of paused connections, whose pings are not being read. A connection paused by its own
+    /// backlog is touched only while it reads its replies, because a client that reads nothing may be dead.
     pub(crate) fn touch_held_back(&mut self, now: Now) {
         let held: Vec<(usize, ConnId)> = (self.lines.of.iter().enumerate())
             .flat_map(|(cause, line)| line.values().map(move |id| (cause, *id)))

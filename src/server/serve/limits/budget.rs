@@ -1,12 +1,14 @@
-//! Budget: the memory that connections hold, all together: what they have sent, requests that wait, answers and notifications
-//! that are not taken.
+//! The memory budget of all connections: received bytes, queued requests, and unsent replies and notifications.
 //!
-//! Flow       a connection comes to hold more or less -> `weigh` -> this core's sum -> in steps, everybody's (`Shared`).
-//!            Memory is short from [`SHORT_PARTS`] of the limit on: who holds more than a little is not read. At the limit who
-//!            holds most is let go.
-//! Invariant  what is begun can end: a frame counts in full before it is received, and is then received to its end.
-//!            A client that holds little never notices.
-//! Absent     an exact sum: cores tell each other of steps, and a value that many are sent counts for each until it matters.
+//! `update_memory_usage` updates this core's total whenever a connection's usage changes. The total is published to
+//! `Shared` in steps. Above [`PRESSURE_PARTS`] eighths of the limit, memory is short, and connections that use more
+//! than a little are not read. At the limit, the connections that use the most are closed.
+//!
+//! Invariant: a frame that was admitted can always complete. It is charged in full before it is received, and then
+//! received to its end. A client that uses little memory is never affected.
+//!
+//! The total is approximate. Cores publish it only in steps, and a value sent to many clients is charged to each until
+//! the limit is reached.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -21,45 +23,45 @@ use crate::serve::queue::Wait;
 use crate::serve::{Frontend, Next};
 use crate::task::clock::Now;
 
-/// What a connection may always hold: requests and answers of ordinary size.
+/// The memory that a connection may always use: enough for requests and replies of ordinary size.
 const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;
 
-/// Memory is short when so many of [`PARTS`] of the limit are held.
+/// Memory is short when usage exceeds this many of the limit's [`PARTS`].
 const SHORT_PARTS: usize = 6;
 const PARTS: usize = 8;
 
-/// A core tells the others when its sum has changed by its part of the limit over this.
+/// A core publishes its total when it has changed by 1/N of the core's share of the limit.
 const STEPS: usize = 64;
 
-/// How long a client may stand still with much in our memory while that is short.
+/// How long a client that uses much memory may make no progress while memory is short.
 const STANDSTILL_MAX: Duration = Duration::from_secs(2);
 
-/// Between two looks at connections that are not read, or stand still.
+/// Interval between checks of paused and stalled connections.
 pub const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Memory that was held and is free again is given back to the system from this much on, when it has not been wanted for
-/// so long. The allocator does that by itself only while it is busy.
+/// Freed memory is returned to the OS once at least this much has been unused for `RELEASE_DELAY`. The allocator does
+/// so by itself only while it is busy.
 const GIVE_BACK_BYTES: usize = 16 << 20;
 const CALM: Duration = Duration::from_secs(3);
 
-/// This core's part.
+/// This core's view of the memory budget.
 #[derive(Debug)]
 pub struct Budget {
     limit_bytes: usize,
-    /// Of this core's connections.
+    /// The memory used by this core's connections.
     held_bytes: usize,
-    /// What the others know of it.
+    /// The value of `held_bytes` that was last published to the other cores.
     told_bytes: usize,
-    /// The most that was held since memory was last given back.
+    /// Peak usage since memory was last returned to the OS.
     most_bytes: usize,
-    /// Since when much less is held.
+    /// Since when usage has been well below the peak.
     calm_since: Option<Instant>,
-    /// If all hold no more than this, the limit is kept.
+    /// This core's share. If every core stays within its share, the limit holds.
     part_bytes: usize,
 }
 
 impl Budget {
-    /// Nothing held yet, of what `serve_cores` share.
+    /// Creates an empty budget for a limit that `serve_cores` cores share.
     pub fn new(limit_bytes: usize, serve_cores: usize) -> Budget {
         let part_bytes = limit_bytes / serve_cores;
         Budget { limit_bytes, held_bytes: 0, told_bytes: 0, most_bytes: 0, calm_since: None, part_bytes }
@@ -67,7 +69,8 @@ impl Budget {
 }
 
 impl Conn {
-    /// Bytes that it holds. What a closed one holds goes with it, within turns.
+    /// Returns the bytes that the connection uses. A closed connection counts as 0, because it is dropped within a few
+    /// turns.
     fn weight(&self) -> usize {
         if self.link.is_closed() {
             return 0;
@@ -86,7 +89,7 @@ impl Conn {
 }
 
 impl Frontend {
-    /// Counts what a connection holds now.
+    /// Recomputes a connection's memory usage.
     pub(crate) fn weigh(&mut self, id: ConnId) {
         let Some(conn) = self.conn(id) else { return };
         let weight = conn.weight();
@@ -94,7 +97,7 @@ impl Frontend {
         self.change_held(before, weight);
     }
 
-    /// A connection that held `before` holds `after`.
+    /// Updates the totals for a connection whose usage changed from `before` to `after`.
     pub(crate) fn change_held(&mut self, before: usize, after: usize) {
         let budget = &mut self.budget;
         budget.held_bytes = budget.held_bytes - before + after;
@@ -105,7 +108,8 @@ impl Frontend {
         }
     }
 
-    /// Whether much less is held than before, and has been for a while: then what is free may go back to the system.
+    /// Returns whether usage has been well below its peak for a while, so that free memory should be returned to the
+    /// OS.
     pub fn has_memory_to_give_back(&mut self, now: Now) -> bool {
         let budget = &mut self.budget;
         if budget.held_bytes + GIVE_BACK_BYTES > budget.most_bytes {
@@ -120,32 +124,33 @@ impl Frontend {
         is_calm
     }
 
-    /// What all connections of the server hold, as far as it is known here.
+    /// Returns the memory used by all of the server's connections, as far as this core knows.
     fn held_by_all(&self) -> usize {
         (self.shared.held_bytes() + self.budget.held_bytes).saturating_sub(self.budget.told_bytes)
     }
 
-    /// Bytes that connections of this core hold.
+    /// Returns the memory used by this core's connections.
     pub(crate) fn held_here(&self) -> usize {
         self.budget.held_bytes
     }
 
-    /// Bytes that one answer may have at most, where it can be refused.
+    /// Returns the maximum size of a reply, for requests that can be rejected.
     pub(crate) fn answer_max_bytes(&self) -> usize {
         self.budget.limit_bytes / PARTS
     }
 
-    /// Whether who holds much must not come to hold more.
+    /// Returns whether memory is short, so that large consumers must not grow.
     pub(crate) fn is_memory_short(&self) -> bool {
         self.held_by_all() > self.budget.limit_bytes / PARTS * SHORT_PARTS
     }
 
-    /// Whether a connection holds so much that it is not read now. A frame on its way does not count: it has to end.
+    /// Returns whether a connection uses too much memory to be read now. A partly received frame is excluded, because
+    /// it must be able to complete.
     pub(crate) fn is_too_heavy(&self, weight: usize, received: usize) -> bool {
         weight - received.min(weight) > LIGHT_BYTES && self.is_memory_short()
     }
 
-    /// Everything that was received is handled, but for a frame that is cut: goes on receiving, when there is memory for it.
+    /// Called when all complete frames are handled. Continues receiving if there is memory for the next frame.
     pub(crate) fn receive_more(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn, now: Now) -> Next {
         let (claimed, arrived) = (inbox.claimed_bytes(), inbox.bytes().len());
         let Some(conn) = self.conn(id) else { return Next::Close };
@@ -167,7 +172,7 @@ impl Frontend {
         Next::Receive
     }
 
-    /// A connection is not read on: what it has sent stays where it is.
+    /// Accounts for the bytes that remain in the receive buffer of a paused connection.
     pub(crate) fn keep_received(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn) {
         let arrived = inbox.bytes().len();
         let Some(conn) = self.conn(id) else { return };
@@ -175,14 +180,15 @@ impl Frontend {
         self.weigh(id);
     }
 
-    /// The end of a turn: nobody's load may become everybody's outage.
+    /// Enforces the limit at the end of a turn, so that one client's load cannot cause an outage for all.
     pub(crate) fn keep_to_budget(&mut self) {
         if self.budget.held_bytes > self.budget.part_bytes && self.held_by_all() > self.budget.limit_bytes {
             self.let_heaviest_go();
         }
     }
 
-    /// Lets go who holds most, until memory is only short. Looks closely first: a value that a thousand are being sent is one.
+    /// Closes the largest consumers until usage falls to the pressure threshold. First recomputes usage exactly,
+    /// counting each shared value only once.
     fn let_heaviest_go(&mut self) {
         let mut seen = HashSet::new();
         let mut weights = Vec::new();
@@ -200,7 +206,7 @@ impl Frontend {
             if self.held_by_all() <= self.budget.limit_bytes / PARTS * SHORT_PARTS {
                 return;
             }
-            self.let_go(id, "it holds more than any other");
+            self.let_go(id, "it uses the most memory");
         }
     }
 
@@ -209,7 +215,8 @@ impl Frontend {
         let Some(conn) = self.conn(id) else { return };
         tracing::warn!(
             peer = %conn.link.peer_addr(), session = %conn.session, bytes = conn.weight, limit_mib,
-            "closing a connection for its memory: {why}, and ringkeeper.connectionMemoryMb is nearly used up; its client can come back"
+            "closing a connection because ringkeeper.connectionMemoryMb is nearly exhausted and {why}; the \
+                 client can reconnect"
         );
         conn.link.abandon();
         self.close(id);
@@ -217,10 +224,11 @@ impl Frontend {
         self.metrics.count(Counter::ConnectionsLetGo, 1);
     }
 
-    /// Looks after those who are not read, and lets go who stands still with much in memory while that is short.
+    /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections that use much
+    /// of it.
     pub fn look_after(&mut self, now: Now) {
         self.touch_held_back(now);
-        // What tasks have sent meanwhile is not counted off yet.
+        // Account for the bytes that flush tasks have sent meanwhile.
         for id in std::mem::take(&mut self.sending) {
             self.weigh(id);
             if self.conn(id).is_some_and(|conn| conn.link.pending_bytes() > 0) {
@@ -245,7 +253,7 @@ impl Frontend {
             }
         }
         for id in still {
-            self.let_go(id, "it neither sends nor takes what it has begun");
+            self.let_go(id, "it has stalled in the middle of a request or reply");
         }
     }
 }

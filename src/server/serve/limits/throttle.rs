@@ -1,10 +1,12 @@
-//! Throttles: what an operator may set against floods of handshakes, of requests and of large requests. All off unless
-//! asked for.
+//! Optional throttles for floods of handshakes, requests and large requests. All are off by default.
 //!
-//! Handshakes take tokens from a bucket; when it stays empty a growing share of them is refused at random, so that a
-//! fleet that reconnects is spread instead of served in bursts (ZooKeeper's BlueThrottle, after the BLUE queue).
-//! Requests beyond the pipeline's limit stay unread; those that have waited too long are refused unexecuted, or dropped
-//! with their connection when their session would have given up. Absent: a thread that stalls; the bell is enough.
+//! Handshakes take tokens from a bucket. While it stays empty, a growing share of handshakes is rejected at random,
+//! which spreads out a reconnecting fleet instead of serving it in bursts. This is ZooKeeper's BlueThrottle, based on
+//! the BLUE queue algorithm.
+//!
+//! Requests beyond the pipeline's limit stay unread. Those that have waited too long are rejected without being
+//! executed, or are dropped with their connection if they waited longer than the session timeout. No thread stalls:
+//! paused connections are woken by a notification.
 
 use std::time::{Duration, Instant};
 
@@ -21,14 +23,14 @@ use crate::serve::queue::Wait;
 use crate::serve::{Frontend, Next};
 use crate::task::clock::Now;
 
-/// What a handshake asks for.
+/// The kind of session that a handshake requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// A session that everybody is told of.
+    /// A new global session.
     Global,
-    /// One that only this server knows.
+    /// A new local session, known only to this server.
     Local,
-    /// One that it had.
+    /// An existing session.
     Renewal,
 }
 
@@ -39,18 +41,19 @@ pub struct HandshakeBucket {
     tokens: u32,
     filled: Millis,
     adjusted: Millis,
-    /// Share of handshakes refused although there may be tokens.
+    /// The share of handshakes that is rejected even if tokens are available.
     drop_probability: f64,
 }
 
 impl HandshakeBucket {
-    /// A full bucket.
+    /// Creates a full bucket.
     pub fn new(settings: ConnectionThrottle, now: Millis) -> HandshakeBucket {
         let tokens = settings.tokens.unwrap_or(0);
         HandshakeBucket { settings, tokens, filled: now, adjusted: now, drop_probability: 0.0 }
     }
 
-    /// Takes what a handshake costs; `Err` with what was lacking when it is to be refused. `dice` is in 0..1.
+    /// Takes the tokens for a handshake. If it must be rejected, returns `Err` with the token deficit. `dice` is a
+    /// random number in 0..1.
     pub fn take(&mut self, wish: Wish, now: Millis, dice: f64) -> Result<(), u32> {
         let Some(size) = self.settings.tokens else { return Ok(()) };
         let cost = match wish {
@@ -68,7 +71,7 @@ impl HandshakeBucket {
         Ok(())
     }
 
-    /// Share of handshakes refused although there may be tokens.
+    /// Returns the share of handshakes that is rejected even if tokens are available.
     pub fn drop_probability(&self) -> f64 {
         self.drop_probability
     }
@@ -99,7 +102,7 @@ impl HandshakeBucket {
 }
 
 impl Frontend {
-    /// Whether a handshake is refused. The connection is then closed without an answer.
+    /// Returns whether a handshake is rejected. The connection is then closed without a reply.
     pub(crate) fn throttle_handshake(&mut self, is_renewal: bool, now: Now) -> bool {
         if self.handshakes.settings.tokens.is_none() {
             self.metrics.note(Summary::ConnectionTokenDeficit, 0);
@@ -119,18 +122,18 @@ impl Frontend {
         lacking.is_some()
     }
 
-    /// Whether the pipeline holds as many requests as it may.
+    /// Returns whether the pipeline has reached its request limit.
     pub(crate) fn is_pipeline_full(&self) -> bool {
         let throttle = &self.settings.config.local.request_throttle;
         throttle.max_requests.is_some_and(|max| self.waiting.get().requests >= max as usize)
     }
 
-    /// When the request that is read now began to wait, if its connection was held back.
+    /// Returns when the current request began to wait if its connection was paused, or otherwise the current time.
     pub(crate) fn waiting_since(&mut self, id: ConnId, now: Now) -> Instant {
         self.conn(id).and_then(|conn| conn.held_since).unwrap_or(now.instant)
     }
 
-    /// Judges a request that has waited to be read: `Some` when it is not to be executed.
+    /// Checks a request that had to wait before it was read. Returns `Some` if it must not be executed.
     pub(crate) fn throttle_request(&mut self, question: Question, now: Now) -> Option<Option<Next>> {
         let throttle = &self.settings.config.local.request_throttle;
         let waited = now.instant.saturating_duration_since(question.received);
@@ -153,7 +156,7 @@ impl Frontend {
         None
     }
 
-    /// Whether a request is large and the large ones in process leave no room for it. Its connection is closed then.
+    /// Returns whether a request is large and would exceed `largeRequestMaxBytes`. Its connection is then closed.
     pub(crate) fn refuse_large(&mut self, frame_len: usize) -> bool {
         let settings = &self.settings.config.local.large_requests;
         let is_large = settings.threshold_bytes.is_some_and(|threshold| frame_len > threshold as usize);
@@ -166,15 +169,15 @@ impl Frontend {
         refused
     }
 
-    /// What a queued request of this size counts towards `largeRequestMaxBytes`.
+    /// Returns how many bytes a queued request of this size counts towards `largeRequestMaxBytes`.
     pub(crate) fn large_part(&self, frame_len: usize) -> u32 {
         let threshold = self.settings.config.local.large_requests.threshold_bytes;
         let is_large = threshold.is_some_and(|threshold| frame_len > threshold as usize);
         if is_large { u32::try_from(frame_len).unwrap_or(u32::MAX) } else { 0 }
     }
 
-    /// `enableEagerACLCheck`: the code with which a write is refused before it enters the pipeline, judged by the tree
-    /// as it is applied here.
+    /// Implements `enableEagerACLCheck`: checks a write against this core's applied tree before it enters the pipeline.
+    /// Returns the error code if it is rejected.
     pub(crate) fn eager_refusal(&mut self, question: Question, op: OpCode, body: &[u8]) -> Option<Code> {
         let is_checked =
             matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
@@ -237,7 +240,10 @@ mod tests {
         }
         assert!(bucket.take(Wish::Global, Millis::new(7), 0.9).is_err());
         assert!((bucket.drop_probability() - 0.5).abs() < 1e-9);
-        assert!(bucket.take(Wish::Global, Millis::new(12), 0.4).is_err(), "the dice are below the probability");
+        assert!(
+            bucket.take(Wish::Global, Millis::new(12), 0.4).is_err(),
+            "the random number is below the drop probability"
+        );
         assert!(bucket.take(Wish::Global, Millis::new(200), 0.9).is_ok());
         assert!((bucket.drop_probability() - 0.25).abs() < 1e-9, "full again: the probability falls");
     }

@@ -1,8 +1,11 @@
-//! Listings: getChildren of a node with very many children, written slice by slice so that nobody else waits for it.
+//! Listings: getChildren replies for nodes with very many children. They are written in slices, so that other requests
+//! need not wait.
 //!
-//! Invariant  the answer is the list as it was when the request's turn came, with the Stat and zxid of that moment.
-//!            Notifications of the connection wait for its end, since none may come before the reply it is later than.
-//! Bound      one listing a connection, because requests behind it wait for their turn.
+//! Invariant: the reply has the children, Stat and zxid from the time when the request reached the head of its queue.
+//! The connection's notifications are held until the listing ends, because they must not overtake a reply with older
+//! data.
+//!
+//! A connection has at most one listing, because later requests wait for it.
 
 use std::rc::Rc;
 
@@ -22,14 +25,15 @@ use crate::serve::connection::Question;
 use crate::serve::queue::Wait;
 use crate::task::clock::Now;
 
-/// Children from which on a list is written in slices: below, it takes some tens of microseconds.
+/// Lists with at least this many children are written in slices. Shorter ones take a few tens of microseconds.
 const CHILDREN_MIN: usize = 1024;
 
-/// Names written before other tasks get their turn: about 100 us when every name is a cache miss.
+/// Names written before other tasks get to run: about 100 us if every name is a cache miss.
 const SLICE_NAMES: usize = 512;
 
 impl Frontend {
-    /// Starts a listing if the request asks for a list long enough. False when it is to be answered at once.
+    /// Starts a listing if the node has enough children. Returns false if the request should be answered immediately
+    /// instead.
     pub(crate) fn begin_listing(&mut self, question: Question, op: OpCode, body: &[u8], who: &[Identity]) -> bool {
         let Ok(request) = decoded::<GetChildrenRequest<'_>>(body) else { return false };
         let mut tree = self.tree.borrow_mut();
@@ -51,8 +55,8 @@ impl Frontend {
         true
     }
 
-    /// Writes one slice of every long answer under way; of the oldest alone while memory is short, so that one comes to its
-    /// end. False when none is left.
+    /// Writes one slice of every long reply in progress. While memory is short, only the oldest advances, so that it
+    /// completes. Returns false when none is left.
     pub fn step_long_answers(&mut self, now: Now) -> bool {
         let mut at = 0;
         while at < self.long_answers.len() && (at == 0 || !self.is_memory_short()) {
@@ -69,7 +73,7 @@ impl Frontend {
         !self.long_answers.is_empty()
     }
 
-    /// Writes one slice; false when the answer is complete, or its connection gone.
+    /// Writes one slice. Returns false if the reply is complete or its connection is closed.
     fn step_long_answer(&mut self, id: ConnId) -> Result<bool, Code> {
         let tree = Rc::clone(&self.tree);
         let Some(conn) = self.conn(id).filter(|conn| !conn.link.is_closed()) else { return Ok(false) };
@@ -83,7 +87,7 @@ impl Frontend {
     }
 
     fn end_long_answer(&mut self, id: ConnId, refusal: Option<Code>, now: Now) {
-        // Of a connection that is closed nothing is complete; it is forgotten with all that it waits for.
+        // The reply of a closed connection is incomplete. It is dropped together with the connection.
         if self.conn(id).is_none_or(|conn| conn.link.is_closed()) {
             return;
         }

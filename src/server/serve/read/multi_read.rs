@@ -1,10 +1,14 @@
-//! multiRead: many reads in one request. One that is long is written slice by slice, so that nobody else waits for it.
+//! multiRead: many reads in one request. A long one is written in slices, so that other requests need not wait.
 //!
-//! Flow       a slice at its turn, which is all of most -> else `Wait::MultiRead` at the head of the queue: a slice between
-//!            other requests -> when something was applied meanwhile, everything is looked at once more -> the answer.
-//! Invariant  the answer is the tree at the moment of its end: what has changed since it was read makes it begin anew, and
-//!            the last attempt is not interrupted. So notifications need not wait for it.
-//! Bound      one a connection, [`ANSWER_MAX_BYTES`], and a part of what connections may hold.
+//! Most fit in one slice and are answered immediately. A longer one becomes a `Wait::MultiRead` at the head of its
+//! queue and advances one slice at a time. If a transaction was applied meanwhile, all nodes are checked again before
+//! the reply is sent.
+//!
+//! Invariant: the reply reflects the tree at the time when it completes. If a node has changed since it was read, the
+//! request restarts, and the last attempt runs without interruption. Notifications therefore need not wait for it.
+//!
+//! A connection has at most one. Its size is limited by [`ANSWER_MAX_BYTES`] and by a fraction of the connection memory
+//! limit.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,17 +34,17 @@ use crate::serve::connection::Question;
 use crate::serve::queue::{Entry, Wait};
 use crate::task::clock::Now;
 
-/// Bytes of an answer beyond which it is refused: a request of 1 MiB could ask for gigabytes.
+/// Replies larger than this are rejected. A 1 MiB request could otherwise ask for gigabytes.
 const ANSWER_MAX_BYTES: usize = 64 << 20;
 
-/// Reads, and bytes of answers, before others have their turn: some 100 us.
+/// Maximum reads and reply bytes per slice: about 100 us of work.
 const SLICE_READS: usize = 256;
 const SLICE_BYTES: usize = 256 * 1024;
 
-/// How often one begins because something that it has read has changed.
+/// Maximum number of attempts. An attempt fails if a node that it read has changed.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// Who reads what of a tree.
+/// A tree as seen by a client with certain identities.
 struct Sight<'t> {
     tree: &'t Tree,
     schemes: &'t Schemes,
@@ -56,7 +60,7 @@ impl Sight<'_> {
         self.tree.readable(path, self.who, self.schemes)
     }
 
-    /// Answers one read. Returns what tells whether its answer would be another one later.
+    /// Writes the result of one read. Returns a fingerprint for detecting a later change.
     fn answer(&self, op: &MultiReadOp<'_>, out: &mut impl Sink) -> u64 {
         let found = self.find(op);
         let mark = mark(&found);
@@ -79,7 +83,7 @@ impl Sight<'_> {
         mark
     }
 
-    /// Answers all reads of `body`; false when they are too many for one slice.
+    /// Writes the results of all reads in `body`. Returns false if they do not fit in one slice.
     fn answer_short(&self, body: &[u8], out: &mut ReplyFrame<'_>) -> Result<bool, Code> {
         let mut reader = Reader::new(body);
         for _ in 0..SLICE_READS {
@@ -95,7 +99,7 @@ impl Sight<'_> {
         Ok(false)
     }
 
-    /// Whether a later look finds all nodes as they were.
+    /// Returns whether all nodes still have the fingerprints in `seen`.
     fn is_as_before(&self, body: &[u8], seen: &[u64]) -> bool {
         let mut reader = Reader::new(body);
         let mut next = || MultiReadOp::next(&mut reader).ok().flatten();
@@ -103,7 +107,7 @@ impl Sight<'_> {
     }
 }
 
-/// Differs when anything about a node does, but for what quotas count.
+/// Returns a fingerprint that changes whenever the node does, except for its quota usage.
 fn mark(found: &Result<NodeRef<'_>, Code>) -> u64 {
     const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
     match found {
@@ -117,7 +121,7 @@ fn mark(found: &Result<NodeRef<'_>, Code>) -> u64 {
 }
 
 impl Frontend {
-    /// Answers a multiRead that one slice can answer; begins a longer one, which is then at the head of the queue.
+    /// Answers a multiRead that fits in one slice. A longer one is put at the head of the queue.
     pub(crate) fn multi_read(&mut self, question: Question, body: &[u8], who: &[Identity], now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
@@ -153,10 +157,10 @@ impl Frontend {
         self.begin_long(question, Wait::MultiRead(Box::new(pending)));
     }
 
-    /// Writes one slice of a connection's multiRead; false when it is complete.
+    /// Writes one slice of a connection's multiRead. Returns false when it is complete.
     ///
     /// # Errors
-    /// With the code that is its answer in place of one that is too long, or asks what cannot be read.
+    /// The code to reply with, if the reply is too long or the request is malformed.
     pub(crate) fn step_multi_read(&mut self, id: ConnId) -> Result<bool, Code> {
         let answer_max = ANSWER_MAX_BYTES.min(self.answer_max_bytes());
         let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
@@ -193,7 +197,7 @@ impl Frontend {
         Ok(true)
     }
 
-    /// The answer is written: sends it.
+    /// Sends the completed reply.
     pub(crate) fn end_multi_read(&mut self, question: Question, pending: PendingMultiRead, now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let zxid = self.tree.borrow().last_zxid().to_wire();
@@ -206,7 +210,7 @@ impl Frontend {
         self.answered(question, zxid, body_len, now);
     }
 
-    /// Puts an answer that takes many turns at the head of its connection's queue.
+    /// Puts a request whose reply takes several turns at the head of its connection's queue.
     pub(crate) fn begin_long(&mut self, question: Question, wait: Wait) {
         let Some(conn) = self.conn(question.conn) else { return };
         let (xid, op, received) = (question.xid, question.op, question.received);

@@ -1,4 +1,4 @@
-//! Long answers on their way: what is kept of one between two slices of it. `listing` and `multi_read` write them.
+//! The state of long replies between two slices. `listing` and `multi_read` write them.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use tree::listing::ListingId;
 
 use super::pieces::Pieces;
 
-/// A list being written.
+/// A listing in progress.
 #[derive(Debug)]
 pub struct PendingListing {
     pub(crate) id: ListingId,
-    /// Count and names as far as they are written.
+    /// The count and the names written so far.
     pub(crate) encoded: Pieces,
     /// For getChildren2.
     pub(crate) stat: Option<WireStat>,
@@ -22,33 +22,33 @@ pub struct PendingListing {
 }
 
 impl PendingListing {
-    /// The tree's handle of it.
+    /// Returns the tree's handle for the listing.
     pub fn id(&self) -> ListingId {
         self.id
     }
 
-    /// What it keeps in memory so far.
+    /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.encoded.held_bytes()
     }
 }
 
-/// One on its way.
+/// A multiRead in progress.
 #[derive(Debug)]
 pub struct PendingMultiRead {
     pub(crate) body: Bytes,
     pub(crate) identities: Arc<[Identity]>,
-    /// Bytes of `body` that are answered.
+    /// The number of bytes of `body` already processed.
     pub(crate) read_bytes: usize,
     pub(crate) answer: Pieces,
-    /// What each node was like when it was read.
+    /// The fingerprint of each node when it was read.
     pub(crate) seen: Vec<u64>,
     pub(crate) began: Zxid,
     pub(crate) attempts: u32,
 }
 
 impl PendingMultiRead {
-    /// What it keeps in memory so far.
+    /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.body.len() + self.answer.held_bytes() + self.seen.capacity() * size_of::<u64>()
     }

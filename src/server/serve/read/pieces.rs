@@ -1,17 +1,17 @@
-//! Pieces of a long answer: written over many turns, then sent from where they lie.
+//! A long reply that is written in chunks over many turns and then sent without copying.
 //!
-//! Why        one buffer that grows would be copied each time, and keep twice what it needs.
+//! A single growing buffer would be copied on every reallocation and could hold twice the memory that it needs.
 
 use bytes::Bytes;
 use net::buffer::{ReplyFrame, SHARED_MIN_BYTES};
 use proto::jute::Writer;
 
-/// Length at which a piece is closed.
+/// The length at which a chunk is closed.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// What an answer's fields are written to.
+/// A destination for the fields of a reply.
 pub trait Sink {
-    /// Appends fields.
+    /// Returns a writer that appends fields.
     fn writer(&mut self) -> Writer<'_>;
 
     /// Appends a jute buffer whose bytes are shared, by reference when it is large.
@@ -28,7 +28,7 @@ impl Sink for ReplyFrame<'_> {
     }
 }
 
-/// An answer on its way.
+/// A reply that is being built in chunks.
 #[derive(Debug, Default)]
 pub struct Pieces {
     closed: Vec<Bytes>,
@@ -37,17 +37,17 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// Bytes so far.
+    /// Returns the length so far, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.closed_bytes + self.open.len()
     }
 
-    /// What it keeps in memory.
+    /// Returns the memory used, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.closed_bytes + self.open.capacity()
     }
 
-    /// The end of a slice: a piece that is long enough is not added to.
+    /// Ends a slice, closing the current chunk if it is long enough.
     pub fn end_slice(&mut self) {
         if self.open.len() >= PIECE_BYTES {
             self.close();
@@ -65,7 +65,7 @@ impl Pieces {
         self.closed.push(piece);
     }
 
-    /// Appends everything to an answer.
+    /// Appends all chunks to `frame`.
     pub fn give(mut self, frame: &mut ReplyFrame<'_>) {
         self.close();
         self.closed.iter().for_each(|piece| frame.shared_raw(piece));
