@@ -1,13 +1,14 @@
-//! The seam between this crate and a disk: the few operations that the log and the snapshots need, and what each promises.
+//! The disk interface: the few operations that the log and the snapshots need, and their guarantees.
 //!
-//! Implemented by [`OsDisk`](crate::os::OsDisk) (io_uring) and [`MemDisk`](crate::mem::MemDisk) (memory, with faults).
+//! It is implemented by [`OsDisk`](crate::os::OsDisk) (io_uring) and [`MemDisk`](crate::mem::MemDisk) (in memory, with
+//! fault injection).
 //!
-//! Promises
-//! - `write_durable` and `sync` cover the file's bytes, never its name; `sync_dir` covers names, never bytes.
-//! - What isn't synced may survive a crash whole, in part, not at all, and in any order.
-//! - A failed `write_durable` or `sync` leaves the file's unsynced bytes in an unknown state for ever.
+//! - `write_durable` and `sync` make a file's contents durable, but not its name. `sync_dir` makes names durable, but
+//!   not contents.
+//! - Unsynced writes may survive a crash completely, partly or not at all, and in any order.
+//! - After a failed `write_durable` or `sync`, the state of the file's unsynced bytes is permanently unknown.
 //!
-//! Absent: locking (see `lock.rs`), reads other than maps, and any policy.
+//! Files are read only through memory maps. Locking is in [`lock`](crate::lock), and all policy is left to the callers.
 
 use std::future::Future;
 use std::io;
@@ -15,139 +16,144 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Unit of every write, in bytes: the page size, and at least the block size of every disk worth serving from.
+/// The unit of every write, in bytes. It is the page size, and at least the physical block size of any suitable disk.
 ///
-/// The logical block size may be 512, but such disks mostly emulate it; a write of less than a physical block would
-/// make the disk read before it writes.
+/// Disks with 512-byte logical blocks mostly emulate them. A write of less than a physical block would force a
+/// read-modify-write.
 pub const BLOCK: usize = 4096;
 
-/// Zeros that are written at once, in bytes: what a sync that comes meanwhile has to wait for.
+/// Bytes of zeros per write. A concurrent sync may have to wait for this much.
 const ZEROS_LEN: u64 = 64 * 1024;
 
-/// How a batch reaches the disk. All are correct everywhere; `benches/log_append` says which is fast.
+/// How a batch is written to disk. All strategies are correct everywhere; `benches/log_append` measures their speed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Strategy {
-    /// Write through the page cache, then fdatasync.
+    /// A write through the page cache, then fdatasync.
     #[default]
     Buffered,
-    /// O_DIRECT write, then fdatasync (a flush of the disk's cache, as no page is dirty).
+    /// An O_DIRECT write, then fdatasync, which only flushes the disk's cache because no page is dirty.
     Direct,
     /// One O_DIRECT write to a file that was opened with O_DSYNC.
     DirectDsync,
-    /// Store into a shared map of the segment, then fdatasync.
+    /// A store into a shared memory map of the segment, then fdatasync.
     Mapped,
 }
 
 impl Strategy {
-    /// Every strategy, in the order of the docs.
+    /// All strategies, in the order used by the documentation.
     pub const ALL: [Strategy; 4] = [Strategy::Buffered, Strategy::Direct, Strategy::DirectDsync, Strategy::Mapped];
 }
 
-/// Who waits while the disk syncs.
+/// Whether a sync blocks only the task or the whole thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Wait {
-    /// The task; others of its executor go on.
+    /// Only the task waits. Other tasks on the executor keep running.
     #[default]
     Async,
-    /// The whole thread, by a plain system call. Two sleeping threads less have to be woken, and nothing else runs meanwhile.
-    /// What has no such call ([`Strategy::Direct`], a disk in memory) waits as the other way.
+    /// The thread blocks in a plain system call. This saves two thread wake-ups, but nothing else runs in the meantime.
+    ///
+    /// Where there is no such call ([`Strategy::Direct`], an in-memory disk), it behaves like `Async`.
     Blocking,
 }
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
-    /// It must exist.
+    /// The file must exist.
     Existing,
-    /// It is made, and made empty if it exists.
+    /// The file is created, or emptied if it exists.
     Fresh,
 }
 
-/// A name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// The last part of the path. A name that isn't UTF-8 is none of ours and isn't listed.
+    /// The file name. Names that are not UTF-8 do not belong to this crate and are not listed.
     pub name: String,
     /// Length of the file, in bytes.
     pub len: u64,
 }
 
-/// Why a page of a map is lost, for messages.
-pub const UNREADABLE: &str = "the disk can't read it (the kernel's log says more), or the file was cut short";
+/// The reason given in error messages for an unreadable page of a mapped file.
+pub const UNREADABLE: &str = "the disk cannot read this page (see the kernel log), or the file was truncated";
 
-/// The bytes of a whole file.
+/// The contents of a whole file, mapped into memory.
 ///
-/// A page that the disk can't read, or that is gone because somebody has cut the file, reads as zeros from the first touch
-/// on. Zeros can mean anything, also that a log ends: so what was made of the bytes counts only when [`lost`](DiskMap::lost)
-/// was asked behind it. That may happen to any page at any time, also to one that was read before.
+/// A page that the disk cannot read, or that is gone because another process truncated the file, reads as zeros from
+/// the first access on. This can happen to any page at any time, even to one that was read before. Zeros can be
+/// mistaken for the end of a log, so anything derived from the bytes is valid only if a later call to
+/// [`lost`](DiskMap::lost) returns `None`.
 pub trait DiskMap: Deref<Target = [u8]> {
-    /// Offset of the first page that was touched and couldn't be read. Costs next to nothing.
+    /// Returns the offset of the first page that was accessed and could not be read. This call is very cheap.
     fn lost(&self) -> Option<u64>;
 }
 
-/// Memory loses nothing.
+/// A plain slice has no unreadable pages.
 impl DiskMap for &[u8] {
     fn lost(&self) -> Option<u64> {
         None
     }
 }
 
-/// Room that a disk has left, as [`Disk::free`] finds it.
+/// The free space of a disk, as returned by [`Disk::free`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Free {
-    /// Bytes that may still be written.
+    /// Bytes that can still be written.
     pub bytes: u64,
-    /// Whether writing over what was written before needs room again.
+    /// Whether overwriting existing blocks needs free space (copy-on-write).
     pub is_copied: bool,
 }
 
-/// A place for files. Cheap to clone: clones are the same disk.
+/// A file system. Cloning is cheap, and clones refer to the same disk.
 pub trait Disk: Clone + 'static {
     /// An open file.
     type File: DiskFile;
-    /// The bytes of a whole file, for reading.
+    /// The contents of a whole file, for reading.
     type Map: DiskMap;
 
-    /// Makes `dir` and its missing parents, durably; fine if it exists.
+    /// Creates `dir` and its missing parents durably. Succeeds if it already exists.
     fn create_dir(&self, dir: &Path) -> impl Future<Output = io::Result<()>>;
     /// Removes an empty directory. Durable after [`sync_dir`](Disk::sync_dir) of its parent.
     fn remove_dir(&self, dir: &Path) -> impl Future<Output = io::Result<()>>;
-    /// The files in `dir`, without directories, sorted by name.
+    /// Lists the files in `dir`, sorted by name. Subdirectories are left out.
     fn list(&self, dir: &Path) -> impl Future<Output = io::Result<Vec<Entry>>>;
-    /// Opens a file for writing by `strategy`. Where the file system can't do it the nearest that works is taken.
+    /// Opens a file for writing with `strategy`, or with the closest strategy that the file system supports.
     fn open(&self, path: &Path, open: Open, strategy: Strategy) -> impl Future<Output = io::Result<Self::File>>;
-    /// Gives the file another name, replacing what had it. Durable after [`sync_dir`](Disk::sync_dir).
+    /// Renames a file, replacing any file at `to`. Durable after [`sync_dir`](Disk::sync_dir).
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
-    /// Removes a name. Durable after [`sync_dir`](Disk::sync_dir).
+    /// Removes a file. Durable after [`sync_dir`](Disk::sync_dir).
     fn remove(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
-    /// Removes a large file that nobody reads any more. Its name is gone when this returns; its room comes back bit by bit, so
-    /// that the disk is never asked to forget much at once.
+    /// Removes a large file that is no longer being read. Its name is gone when this returns. Its space is freed
+    /// gradually, so that the disk never has to discard many blocks at once.
     fn remove_large(&self, path: &Path) -> impl Future<Output = io::Result<()>> {
         self.remove(path)
     }
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> impl Future<Output = io::Result<()>>;
-    /// What is free where `dir` is, or `None` if that is unknown or has no end.
+    /// Returns the free space of the file system that holds `dir`, or `None` if it is unknown or unlimited.
     fn free(&self, _dir: &Path) -> Option<Free> {
         None
     }
-    /// Lets others have the disk for a while.
+    /// Sleeps, so that other tasks can use the disk.
     fn rest(&self, time: Duration) -> impl Future<Output = ()>;
-    /// Maps a whole file for reading. We never cut a file while a map of it lives; see [`DiskMap`] for when somebody else does.
+    /// Maps a whole file for reading. This crate never truncates a mapped file; see [`DiskMap`] for what happens if
+    /// another process does.
     fn map(&self, path: &Path) -> io::Result<Self::Map>;
 }
 
 /// A file that is open for writing.
 pub trait DiskFile: 'static {
-    /// Memory that this file can be written from without a copy.
+    /// A buffer from which this file can be written without a copy.
     type Buffer: AsRef<[u8]> + AsMut<[u8]>;
 
-    /// A buffer of at least `len` bytes, a multiple of [`BLOCK`]. Its content is arbitrary.
+    /// Returns a buffer of at least `len` bytes, rounded up to a multiple of [`BLOCK`]. Its content is arbitrary.
     fn buffer(&self, len: usize) -> Self::Buffer;
     /// Writes the first `len` bytes of `buffer` at `offset` (both multiples of [`BLOCK`]), without making them durable.
     fn write(&self, buffer: Self::Buffer, len: usize, offset: u64) -> impl Future<Output = io::Result<()>>;
-    /// As [`write`](DiskFile::write); when it returns, these and all earlier bytes of this file are durable. Where writing over
-    /// what was allocated needs room again and there is none, it waits for some: nobody was promised anything yet.
+    /// Like [`write`](DiskFile::write), but on return these and all earlier writes to this file are durable.
+    ///
+    /// If overwriting allocated blocks needs free space and there is none, it waits for space. That is safe, because
+    /// nothing has been acknowledged yet.
     fn write_durable(
         &self,
         buffer: Self::Buffer,
@@ -155,10 +161,10 @@ pub trait DiskFile: 'static {
         offset: u64,
         wait: Wait,
     ) -> impl Future<Output = io::Result<()>>;
-    /// Reserves room for the first `len` bytes and makes the file at least that long. New bytes read as zero.
+    /// Allocates the first `len` bytes, extending the file if necessary. New bytes read as zero.
     fn allocate(&self, len: u64) -> impl Future<Output = io::Result<()>>;
-    /// As [`allocate`](DiskFile::allocate), if that needs no writing. False if it does: then nothing is reserved, and the
-    /// file has to be filled.
+    /// Like [`allocate`](DiskFile::allocate), but only if that is possible without writing. Returns false otherwise:
+    /// nothing is reserved, and the caller must fill the file.
     fn reserve(&self, len: u64) -> impl Future<Output = io::Result<bool>> {
         async move {
             match self.allocate(len).await {
@@ -169,24 +175,24 @@ pub trait DiskFile: 'static {
     }
     /// Makes all bytes of this file durable.
     fn sync(&self) -> impl Future<Output = io::Result<()>>;
-    /// Gives the file back. Dropping it does so too, later.
+    /// Closes the file. Dropping it also closes it, but later.
     fn close(self) -> impl Future<Output = io::Result<()>>;
 }
 
-/// `len` up to the next multiple of [`BLOCK`].
+/// Rounds `len` up to a multiple of [`BLOCK`].
 pub const fn block_up(len: u64) -> u64 {
     len.next_multiple_of(BLOCK as u64)
 }
 
-/// `len` down to a multiple of [`BLOCK`].
+/// Rounds `len` down to a multiple of [`BLOCK`].
 pub const fn block_down(len: u64) -> u64 {
     len - len % BLOCK as u64
 }
 
-/// Writes `bytes` at `offset` in whole blocks, padded with zeros, through a buffer of the file's own.
+/// Writes `bytes` at `offset`, padded with zeros to whole blocks, through one of the file's buffers.
 ///
 /// # Errors
-/// What the disk says.
+/// If the write fails.
 pub async fn write_padded<F: DiskFile>(file: &F, bytes: &[u8], offset: u64) -> io::Result<()> {
     let len = block_up(bytes.len() as u64) as usize;
     if len == 0 {
@@ -198,19 +204,19 @@ pub async fn write_padded<F: DiskFile>(file: &F, bytes: &[u8], offset: u64) -> i
     file.write(buffer, len, offset).await
 }
 
-/// Fills `from..to` (multiples of [`BLOCK`]) with zeros, a slice at a time so that nobody waits long behind one.
+/// Fills `from..to` (multiples of [`BLOCK`]) with zeros, in small slices so that other I/O is not delayed for long.
 ///
 /// # Errors
-/// What the disk says.
+/// If a write fails.
 pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Result<()> {
     write_zeros_while(file, from, to, async |_| true).await
 }
 
-/// As [`write_zeros`], as long as `goes_on` says so, which is asked behind each slice, with the offset reached, and may
-/// rest.
+/// Like [`write_zeros`], but stops when `goes_on` returns false. It is called after each slice with the offset reached,
+/// and may sleep.
 ///
 /// # Errors
-/// What the disk says.
+/// If a write fails.
 pub async fn write_zeros_while<F: DiskFile>(
     file: &F,
     from: u64,
@@ -231,12 +237,13 @@ pub async fn write_zeros_while<F: DiskFile>(
     Ok(())
 }
 
-/// A purged file that is not there is removed: an earlier try may have come further than it knew, and must not stop the next.
+/// Treats a missing file as successfully removed. An earlier attempt may have removed it and still failed, which must
+/// not block later purges.
 pub(crate) fn or_gone(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// `dir` and `name` as one path.
+/// Joins `dir` and `name`.
 pub(crate) fn join(dir: &Path, name: &str) -> PathBuf {
     dir.join(name)
 }

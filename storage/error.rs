@@ -1,4 +1,4 @@
-//! What can go wrong, one enum per operation, and what the operator can do about it.
+//! The error types of this crate, one per operation. Their messages include the next step for the operator.
 
 mod ensemble;
 
@@ -10,20 +10,20 @@ use std::rc::Rc;
 
 pub use ensemble::{GenerationError, ReadError, RegisterError, TruncateError};
 
-/// Why the log did not open.
+/// Why the log could not be opened.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The kernel refused. `doing` is a verb: "map", "sync".
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb: "map", "sync".
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Bytes that were durable are damaged: an acknowledged record may be lost here.
+    /// Durable bytes are damaged, so an acknowledged record may be lost.
     Corrupt {
         /// The damaged file.
         path: PathBuf,
@@ -32,18 +32,18 @@ pub enum OpenError {
         /// What is wrong there.
         reason: &'static str,
     },
-    /// A segment that must exist doesn't.
+    /// A required segment does not exist.
     Missing {
-        /// Its name.
+        /// The path of the missing segment.
         path: PathBuf,
     },
-    /// The oldest segment begins after the snapshot: the records between are nowhere.
+    /// The oldest segment starts after the end of the snapshot, so the records in between are missing.
     Gap {
         /// The log's directory.
         dir: PathBuf,
-        /// The state to start from has everything up to this seq.
+        /// The snapshot contains everything up to this seq.
         from_seq: u64,
-        /// The log only has what is above this seq.
+        /// The log contains only records above this seq.
         log_after_seq: u64,
     },
     /// There is a snapshot but no log at all.
@@ -53,30 +53,30 @@ pub enum OpenError {
         /// Seq of the snapshot.
         from_seq: u64,
     },
-    /// Written by a version that this one doesn't know.
+    /// The file has an unknown format version.
     Version {
         /// The file.
         path: PathBuf,
         /// The format version in it.
         version: u32,
     },
-    /// The caller could not take a record that is whole.
+    /// The caller rejected an intact record.
     Refused {
-        /// The file it is in.
+        /// The file that contains the record.
         path: PathBuf,
-        /// Its seq.
+        /// The record's seq.
         seq: u64,
-        /// What the caller said.
+        /// The caller's error.
         source: VisitError,
     },
-    /// The options contradict each other.
+    /// The options are invalid.
     Options {
-        /// Which, and how.
+        /// The rule that they violate.
         reason: &'static str,
     },
 }
 
-/// What the caller says of a record that it can't take.
+/// The error with which a caller rejects a record.
 pub type VisitError = Box<dyn Error + Send + Sync>;
 
 impl OpenError {
@@ -91,31 +91,38 @@ impl fmt::Display for OpenError {
             OpenError::Io { doing, path, source } => write_io(f, doing, path, source),
             OpenError::Corrupt { path, offset, reason } => write!(
                 f,
-                "the log is damaged: {} at byte {offset}: {reason}. What follows was acknowledged and may be lost: restore \
-                 the file from a copy, or repair the log, which cuts it there and keeps the rest beside it",
+                "the log is damaged: {} at byte {offset}: {reason}. Acknowledged writes after this point may be \
+                     lost: restore the file from a backup, or repair the log, which truncates it there and saves the \
+                     removed part next to it",
                 path.display()
             ),
             OpenError::Missing { path } => write!(
                 f,
-                "the log lacks {}: restore the file from a copy, or repair the log, which ends it before that file",
+                "the log segment {} is missing: restore the file from a backup, or repair the log, which \
+                     truncates it before that segment",
                 path.display()
             ),
             OpenError::Gap { dir, from_seq, log_after_seq } => write!(
                 f,
-                "the log in {} begins after {log_after_seq:#x}, the snapshot ends at {from_seq:#x}: what is between is \
-                 lost. Restore the missing segments or a newer snapshot from a copy",
+                "the log in {} starts after {log_after_seq:#x}, but the snapshot ends at {from_seq:#x}: the \
+                     records in between are missing. Restore the missing segments or a newer snapshot from a backup",
                 dir.display()
             ),
             OpenError::NoLog { dir, from_seq } => write!(
                 f,
-                "there is a snapshot of {from_seq:#x} but no log in {}: is the log's directory mounted and right?",
+                "there is a snapshot at {from_seq:#x} but no log in {}: check that the log directory is correct \
+                     and mounted",
                 dir.display()
             ),
             OpenError::Version { path, version } => {
-                write!(f, "{} has format version {version}, this program knows 1: start a newer one", path.display())
+                write!(
+                    f,
+                    "{} has format version {version}, but this program supports only version 1: use a newer release",
+                    path.display()
+                )
             }
             OpenError::Refused { path, seq, .. } => {
-                write!(f, "record {seq:#x} in {} is whole but can't be understood", path.display())
+                write!(f, "record {seq:#x} in {} has a valid checksum but cannot be decoded", path.display())
             }
             OpenError::Options { reason } => f.write_str(reason),
         }
@@ -132,50 +139,55 @@ impl Error for OpenError {
     }
 }
 
-/// Why a record was not taken. The record is not in the log, and nothing before it is harmed.
+/// Why a record was not appended. Earlier records are not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// The preallocated room is used up and the next segment isn't there: the disk is full, or slower than the writers.
+    /// The preallocated space is used up and the next segment is not ready: the disk is full, or slower than the
+    /// writers.
     NoSpace,
-    /// Too much waits for the disk already.
+    /// Too many bytes are already waiting for a sync.
     Busy,
-    /// Longer than a record may be.
+    /// The record exceeds the maximum length.
     TooLong,
-    /// A sync failed before: this log takes nothing any more.
+    /// An earlier sync failed, so the log accepts no more records.
     Failed,
 }
 
 impl fmt::Display for AppendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            AppendError::NoSpace => "no room in the log: its next segment could not be allocated yet",
-            AppendError::Busy => "too much waits to be written to the log",
-            AppendError::TooLong => "the record is longer than a record may be",
-            AppendError::Failed => "a sync of the log has failed before",
+            AppendError::NoSpace => "no space in the log: its next segment has not been allocated yet",
+            AppendError::Busy => "too much data is waiting to be written to the log",
+            AppendError::TooLong => "the record exceeds the maximum record length",
+            AppendError::Failed => "the log is closed because an earlier sync failed",
         })
     }
 }
 
 impl Error for AppendError {}
 
-/// Why what was appended isn't durable, for ever: the log must be opened anew, by a new process.
+/// A failed sync. The failure is permanent: the log must be reopened by a new process.
 ///
-/// The kernel reports a failed write-back once and then calls the pages clean, so a second sync would lie.
+/// The kernel reports a failed write-back once and then marks the pages clean, so a second sync would falsely report
+/// success.
 #[derive(Clone, Debug)]
 pub struct SyncError {
-    /// What was tried: "write", "sync".
+    /// The operation that failed, as a verb: "write", "sync".
     pub doing: &'static str,
-    /// On which segment.
+    /// The affected segment.
     pub path: PathBuf,
-    /// What the kernel said, then.
+    /// The error of the first failure.
     pub source: Rc<io::Error>,
 }
 
 impl fmt::Display for SyncError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_io(f, self.doing, &self.path, &self.source)?;
-        f.write_str("; the log is closed, as trying again can't be trusted. Check the disk, then start again")
+        f.write_str(
+            "; the log is closed, because a failed sync cannot be retried safely. Check the disk, then restart the \
+             server",
+        )
     }
 }
 
@@ -185,26 +197,26 @@ impl Error for SyncError {
     }
 }
 
-/// Why the next segment isn't ready. Nothing is lost: try again later.
+/// Why the next segment could not be prepared. No data is lost, and the caller can retry later.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PrepareError {
     /// The disk or the quota is full.
     NoSpace {
-        /// The directory that has no room.
+        /// The directory that is out of space.
         dir: PathBuf,
-        /// Bytes that were asked for.
+        /// The number of bytes requested.
         wanted: u64,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The kernel refused.
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -214,7 +226,8 @@ impl fmt::Display for PrepareError {
         match self {
             PrepareError::NoSpace { dir, wanted, .. } => write!(
                 f,
-                "no room for a log segment of {wanted} bytes in {}: free some, writing goes on by itself",
+                "no space for a log segment of {wanted} bytes in {}: free some space, and writes resume \
+                     automatically",
                 dir.display()
             ),
             PrepareError::Io { doing, path, source } => write_io(f, doing, path, source),
@@ -230,14 +243,14 @@ impl Error for PrepareError {
     }
 }
 
-/// Why old files were not removed. They are in nobody's way: try again with the next snapshot.
+/// Why old files could not be removed. They do no harm, and the caller can retry after the next snapshot.
 #[derive(Debug)]
 pub struct PurgeError {
-    /// What was tried.
+    /// The operation that failed, as a verb.
     pub doing: &'static str,
-    /// On which file.
+    /// The affected file.
     pub path: PathBuf,
-    /// What the kernel said.
+    /// The underlying error.
     pub source: io::Error,
 }
 
@@ -257,17 +270,17 @@ impl Error for PurgeError {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// The log opens: there is nothing to repair.
+    /// The log is not damaged, so there is nothing to repair.
     Sound,
-    /// Cutting can't help here; the cause says what can.
+    /// Truncation cannot fix this problem. The cause explains what can.
     Hopeless(OpenError),
-    /// The kernel refused.
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -275,8 +288,8 @@ pub enum RepairError {
 impl fmt::Display for RepairError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RepairError::Sound => f.write_str("the log is sound: nothing was changed"),
-            RepairError::Hopeless(_) => f.write_str("the log can't be repaired by cutting it: nothing was changed"),
+            RepairError::Sound => f.write_str("the log is not damaged: nothing was changed"),
+            RepairError::Hopeless(_) => f.write_str("the log cannot be repaired by truncating it: nothing was changed"),
             RepairError::Io { doing, path, source } => write_io(f, doing, path, source),
         }
     }
@@ -292,27 +305,28 @@ impl Error for RepairError {
     }
 }
 
-/// Why a snapshot was not written or read.
+/// Why a snapshot could not be written or read.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The disk or the quota is full: the snapshot is given up, the ones before stay. Try again later.
+    /// The disk or the quota is full. This snapshot is abandoned and the earlier ones remain. The caller can retry
+    /// later.
     NoSpace {
-        /// The file that had no room.
+        /// The file that could not be written.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The kernel refused.
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file isn't what was written.
+    /// The file is damaged.
     Damaged {
         /// The file.
         path: PathBuf,
@@ -321,18 +335,18 @@ pub enum SnapshotError {
         /// What is wrong there.
         reason: &'static str,
     },
-    /// Its bytes hold, but the caller can't make a state of them.
+    /// The file is intact, but the caller cannot build a state from it.
     Refused {
         /// The file.
         path: PathBuf,
-        /// What the caller said.
+        /// The caller's error.
         source: VisitError,
     },
-    /// There are snapshots, and none can be read.
+    /// Snapshots exist, but none can be read.
     NoneReadable {
         /// Their directory.
         dir: PathBuf,
-        /// Why each can't, newest first. Never empty.
+        /// The error for each snapshot, newest first. Never empty.
         causes: Vec<SnapshotError>,
     },
 }
@@ -350,19 +364,19 @@ impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SnapshotError::NoSpace { path, .. } => {
-                write!(f, "no room for the snapshot {}: free some", path.display())
+                write!(f, "no space for the snapshot {}: free some disk space", path.display())
             }
             SnapshotError::Io { doing, path, source } => write_io(f, doing, path, source),
             SnapshotError::Damaged { path, offset, reason } => {
                 write!(f, "the snapshot {} is damaged at byte {offset}: {reason}", path.display())
             }
             SnapshotError::Refused { path, .. } => {
-                write!(f, "the snapshot {} is whole but can't be understood", path.display())
+                write!(f, "the snapshot {} has valid checksums but cannot be decoded", path.display())
             }
             SnapshotError::NoneReadable { dir, causes } => {
                 let (count, dir) = (causes.len(), dir.display());
-                write!(f, "none of the {count} snapshots in {dir} can be read: restore one from a copy")?;
-                // Here too, as in `write_io`: they are few, as few are kept.
+                write!(f, "none of the {count} snapshots in {dir} can be read: restore one from a backup")?;
+                // Include the causes, as `write_io` does. The list is short, because few snapshots are kept.
                 causes.iter().try_for_each(|cause| write!(f, "; {cause}"))
             }
         }
@@ -380,24 +394,24 @@ impl Error for SnapshotError {
     }
 }
 
-/// Why the directory isn't ours.
+/// Why a directory could not be locked.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Another process has it.
+    /// Another process holds the lock.
     Held {
         /// The lock file.
         path: PathBuf,
         /// The owner's process id, if it could be read.
         pid: Option<u32>,
     },
-    /// The kernel refused.
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -411,7 +425,7 @@ impl fmt::Display for LockError {
                     Some(pid) => write!(f, " by process {pid}")?,
                     None => f.write_str(" by another process")?,
                 }
-                f.write_str(": stop that server first, or give this one a directory of its own")
+                f.write_str(": stop that server first, or give this one its own directory")
             }
             LockError::Io { doing, path, source } => write_io(f, doing, path, source),
         }
@@ -427,17 +441,19 @@ impl Error for LockError {
     }
 }
 
-/// `source` is printed here too, as this line is often all that an operator sees.
+/// Formats an I/O error. It includes `source`, because this line is often all that an operator sees.
 fn write_io(f: &mut fmt::Formatter<'_>, doing: &str, path: &Path, source: &io::Error) -> fmt::Result {
-    write!(f, "can't {doing} {}: {source}", path.display())?;
+    write!(f, "cannot {doing} {}: {source}", path.display())?;
     match source.kind() {
-        io::ErrorKind::PermissionDenied => f.write_str(" (who owns it, and as whom does the server run?)"),
-        io::ErrorKind::ReadOnlyFilesystem => f.write_str(" (was it remounted read-only after an error?)"),
+        io::ErrorKind::PermissionDenied => f.write_str(" (check its owner, and the user that the server runs as)"),
+        io::ErrorKind::ReadOnlyFilesystem => {
+            f.write_str(" (check whether the file system was remounted read-only after an error)")
+        }
         _ => Ok(()),
     }
 }
 
-/// Whether there may be room later.
+/// Returns whether the error means that the disk or the quota is full, so that a later retry may succeed.
 pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

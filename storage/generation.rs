@@ -1,14 +1,22 @@
-//! Generations: a whole state with its log in a directory of its own, so that another one can take its place at once.
+//! Generations: each complete state has its own directory for snapshots and log, so that another state can replace it
+//! atomically.
 //!
 //! ```text
 //! <base>/...               generation 0: the base itself
 //! <base>/history-<n>/...   generation n
 //! ```
-//! Flow       a leader sends a whole state: prepare_generation(n + 1) -> snapshot and an empty log in it, both durable ->
-//!            `Register::save` of n + 1 -> remove_generation(n)
-//! Invariant  the register names a generation that is whole; only that one is ever read.
-//! Absent     looking for generations: their numbers rise by one, so what a crash can leave is the one before the register's
-//!            and the one behind it. Both are removed at start, before anything else.
+//!
+//! When a leader sends a complete state:
+//!
+//! 1. Call [`prepare_generation`] for n + 1.
+//! 2. Write a snapshot and an empty log into it, both durably.
+//! 3. Save n + 1 with `Register::save`.
+//! 4. Call [`remove_generation`] for n.
+//!
+//! Invariant: the register names a complete generation, and only that one is ever read.
+//!
+//! There is no need to search for generations. Their numbers increase by one, so a crash can only leave the one before
+//! and the one after the register's. Startup removes both before doing anything else.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +25,7 @@ use crate::disk::{Disk, join};
 use crate::error::GenerationError;
 use crate::{segment, snapshot};
 
-/// Where generation `number` is, below `base`.
+/// Returns the directory of generation `number` under `base`.
 pub fn generation_dir(base: &Path, number: u64) -> PathBuf {
     match number {
         0 => base.to_owned(),
@@ -25,20 +33,22 @@ pub fn generation_dir(base: &Path, number: u64) -> PathBuf {
     }
 }
 
-/// Makes `dir` empty of what an earlier try left there, durably, for a generation that is to be written into it.
+/// Creates `dir` for a new generation, and durably removes anything that an earlier attempt left in it.
 ///
 /// # Errors
-/// The kernel refused; may be called again.
+/// If a system call fails. The call can be retried.
 pub async fn prepare_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), GenerationError> {
     remove_generation(disk, dir).await?;
-    disk.create_dir(dir).await.map_err(GenerationError::at("make the directory", dir))
+    disk.create_dir(dir).await.map_err(GenerationError::at("create the directory", dir))
 }
 
-/// Removes the segments and snapshots in `dir`, and `dir` itself if nothing else is in it: the lock, a register and what a
-/// repair has kept stay. Fine if there is none. It may come back in part after a crash; then this is to be called again.
+/// Removes the segments and snapshots in `dir`, and `dir` itself if it is then empty. The lock, registers and files
+/// saved by a repair remain.
+///
+/// Succeeds if `dir` does not exist. After a crash some files may reappear, and the caller must call this again.
 ///
 /// # Errors
-/// The kernel refused; may be called again.
+/// If a system call fails. The call can be retried.
 pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), GenerationError> {
     let entries = match disk.list(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -48,7 +58,7 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
         let path = join(dir, &entry.name);
         disk.remove(&path).await.map_err(GenerationError::at("remove", &path))?;
     }
-    // When the numbers have gone on nobody looks here any more.
+    // Sync now, because startup no longer cleans this directory once later generations exist.
     disk.sync_dir(dir).await.map_err(GenerationError::at("sync the directory", dir))?;
     match disk.remove_dir(dir).await {
         Err(error) if matches!(error.kind(), io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::ResourceBusy) => Ok(()),
@@ -56,7 +66,7 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
     }
 }
 
-/// Whether a file of this name belongs to a log or to its snapshots.
+/// Returns whether a file with this name belongs to a log or its snapshots.
 fn is_state(name: &str) -> bool {
     let is_log = segment::index_of(name).or(segment::new_number_of(name)).or(segment::spare_number_of(name));
     is_log.is_some() || snapshot::seq_of(name).is_some() || snapshot::is_left_over(name)

@@ -1,19 +1,23 @@
-//! Durable records keyed by an increasing sequence number, and snapshots of what they add up to.
+//! A durable log of records, keyed by an increasing sequence number (seq), and snapshots of the resulting state.
 //!
-//! ```text
-//! log.rs       append (memory) -> sync (one batch, one write) -> durable      prepare.rs  the next segment, ahead of use
-//!   read.rs    cursors over what is durable    truncate.rs  the end of the log taken back
-//! record.rs    batches and records as bytes                                   segment.rs  headers, names, the scan
-//! recover.rs   what a directory of segments means: a decision table           repair.rs   cut at a damage, when asked to
-//! look.rs      which log a directory holds
-//! snapshot/    chunked, checksummed, renamed into place, the newest readable one
-//! register.rs  a few bytes in two slots      generation.rs  one whole state in the place of another
-//! disk.rs      the seam;  os.rs io_uring through glommio;  mem/ a disk that tears, loses and refuses
-//! sys/         maps of files, also where the disk can't read them
-//! lock.rs      one server per directory                                       error.rs    one enum per operation
-//! ```
+//! - [`log`]: appends records in memory, syncs them in batches, reads them back and truncates them. It prepares its
+//!   segments ahead of use.
+//! - [`record`] and [`segment`]: the byte formats of batches, records and segment headers.
+//! - [`recover`]: decides at startup what a directory of segments contains.
+//! - [`repair`](mod@repair): truncates a damaged log on request.
+//! - [`inspect`]: identifies the log in a directory.
+//! - [`snapshot`]: writes chunked, checksummed snapshots atomically, and loads the newest readable one.
+//! - [`register`]: stores a small value that is replaced atomically.
+//! - [`generation`]: replaces one complete state with another.
+//! - [`disk`]: the disk interface. [`os`] implements it with io_uring through glommio, and [`mem`] in memory, with
+//!   fault injection.
+//! - [`lock`]: allows one server per directory.
+//! - [`error`]: one error type per operation.
 //!
-//! Payloads are opaque: this crate has never heard of a proposal or a znode. `DESIGN.md` has the bytes and crash cases.
+//! The private `sys` module maps files into memory and handles unreadable pages.
+//!
+//! Payloads are opaque: this crate knows nothing about proposals or znodes. `DESIGN.md` describes the file formats and
+//! crash cases.
 
 pub mod disk;
 pub mod error;

@@ -1,6 +1,7 @@
-//! One server per directory: a lock that the kernel drops with the process, whatever way it dies.
+//! A lock that allows one server per directory. The kernel releases it when the process ends, however it ends.
 //!
-//! The file stays; only the flock on it counts. It holds the owner's process id, for the message to whoever comes second.
+//! The file is never removed; only the flock on it matters. It contains the owner's process id, for the error message
+//! of a second server.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -13,24 +14,25 @@ use crate::error::{LockError, is_no_space};
 /// File name of the lock.
 pub const LOCK_NAME: &str = "lock";
 
-/// The lock on a directory, until it is dropped.
+/// The lock on a directory. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DirLock {
     _file: File,
 }
 
 impl DirLock {
-    /// Locks `dir`, which is made if it doesn't exist. Blocking calls; to be used before the server serves.
+    /// Locks `dir`, creating it if necessary. This uses blocking calls, so it should run before the server starts
+    /// serving.
     ///
     /// # Errors
-    /// Another process has it, or the kernel refused.
+    /// If another process holds the lock, or a system call fails.
     pub fn take(dir: &Path) -> Result<DirLock, LockError> {
         let path = dir.join(LOCK_NAME);
         let fail = |doing: &'static str, at: &Path| {
             let path = at.to_owned();
             move |source: io::Error| LockError::Io { doing, path, source }
         };
-        std::fs::create_dir_all(dir).map_err(fail("make the directory", dir))?;
+        std::fs::create_dir_all(dir).map_err(fail("create the directory", dir))?;
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -44,7 +46,7 @@ impl DirLock {
             Err(error) => return Err(fail("lock", &path)(error.into())),
         }
         match write_pid(&mut file) {
-            // The lock holds without its text, and a full disk can still be served from.
+            // The lock works without the process id, and a server can still serve reads from a full disk.
             Err(error) if is_no_space(&error) => {}
             written => written.map_err(fail("write", &path))?,
         }
@@ -58,7 +60,7 @@ fn write_pid(file: &mut File) -> io::Result<()> {
     writeln!(file, "{}", std::process::id())
 }
 
-/// The owner may just be writing it.
+/// Reads the owner's process id. Returns `None` if there is none, as when the owner is still writing it.
 fn read_pid(file: &mut File) -> Option<u32> {
     let mut text = String::new();
     file.take(16).read_to_string(&mut text).ok()?;

@@ -1,16 +1,21 @@
-//! The log: records are appended in memory, and one sync makes everything that waits durable in one write.
+//! The log: records are appended in memory, and a sync makes all pending records durable with one write.
 //!
-//! Flow       append -> open chunk -> (full segment: sealed) -> sync -> write_durable -> durable
-//! Invariant  durable <= appended; a chunk is written only when all before it is durable, so that a batch on disk proves
-//!            everything before it; seqs rise.
-//! Absent     retrying a sync: a failure is for ever.
+//! Records go into the open chunk, an in-memory batch. When its segment is full, the chunk is sealed and a new one is
+//! opened in the next segment. A sync writes the sealed chunks and then the open one with `write_durable`.
 //!
-//! A record that no segment of the usual length holds gets one of its own, which is made when it comes: until then it has no
-//! room, and whoever has it tries again.
+//! Invariants:
 //!
-//! Everything is single-threaded and no borrow is held across an await: appends may arrive while a sync is in flight and
-//! go with the next. `prepare.rs` has the half of this type which brings segments and takes them away, `log/read.rs` reads
-//! back what is durable, `log/truncate.rs` takes the end of the log back.
+//! - durable <= appended, and seqs increase.
+//! - A chunk is written only when everything before it is durable, so a batch on disk proves that all earlier ones were
+//!   durable.
+//! - A failed sync is never retried. The failure is permanent.
+//!
+//! A record that does not fit into a segment of the usual length gets its own segment, which is created on demand.
+//! Until then the append fails for lack of space, and the caller retries.
+//!
+//! The log is single-threaded, and no borrow is held across an await. Records may be appended during a sync, and are
+//! written by the next one. Other modules add the methods that prepare and purge segments (`prepare`), read durable
+//! records back (`read`), and truncate the log (`truncate`).
 
 mod chunk;
 #[cfg(test)]
@@ -37,27 +42,30 @@ use state::Take;
 pub(crate) use state::{Active, Part, Prepared, State};
 pub use truncate::Truncated;
 
-/// How a log is kept.
+/// The options of a log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Its directory, which holds nothing else.
+    /// The log's directory, which holds nothing else.
     pub dir: PathBuf,
     /// Length of a new segment, in bytes; a multiple of [`BLOCK`]. ZooKeeper's preAllocSize maps onto it.
     pub segment_len: u64,
-    /// The longest payload, in bytes. At most a quarter of the longest segment that can be.
+    /// The maximum payload length, in bytes. At most a quarter of the maximum segment length.
     pub record_len_max: usize,
-    /// The most that may wait to be written, in bytes. At most half a segment. A longer record waits alone.
+    /// The most bytes that may wait for a sync. At most half a segment. A longer record is accepted only if nothing
+    /// else is pending.
     pub pending_len_max: usize,
-    /// How batches reach the disk.
+    /// How batches are written to disk.
     pub strategy: Strategy,
-    /// A random number, used when the log is made, so that no client can craft a payload that looks like a batch.
+    /// A random number that is stored when the log is created, so that no client can craft a payload that looks like a
+    /// batch.
     pub salt: u64,
-    /// Make a new log though there is a snapshot: for an import. Otherwise a snapshot without a log is an error.
+    /// Whether to create a new log although a snapshot exists, as an import needs. Otherwise a snapshot without a log
+    /// is an error.
     pub may_create_after_snapshot: bool,
 }
 
 impl LogOptions {
-    /// The defaults, for a log in `dir`.
+    /// Returns the default options for a log in `dir`.
     pub fn new(dir: impl Into<PathBuf>, salt: u64) -> LogOptions {
         LogOptions {
             dir: dir.into(),
@@ -70,7 +78,8 @@ impl LogOptions {
         }
     }
 
-    /// As asked for, or as near as a segment can be. A `record_len_max` that no segment could hold is lowered.
+    /// Sets the segment length to the nearest valid value, and `pending_len_max` to half of it. Also lowers a
+    /// `record_len_max` that no segment could hold.
     #[must_use]
     pub fn with_segment_len(mut self, segment_len: u64) -> LogOptions {
         self.record_len_max = self.record_len_max.min(RECORD_LEN_MAX);
@@ -87,59 +96,65 @@ impl LogOptions {
             return wrong("a log segment must be 64 KiB to 1 GiB long and a multiple of 4 KiB");
         }
         if self.record_len_max > RECORD_LEN_MAX {
-            return wrong("the longest log record must fit into a quarter of the longest segment");
+            return wrong("the maximum record length must not exceed a quarter of the maximum segment length");
         }
         if self.pending_len_max as u64 > self.segment_len / 2 {
-            return wrong("what may wait for the log must fit into half a segment");
+            return wrong("the limit on pending log data must not exceed half a segment");
         }
         Ok(())
     }
 
-    /// The longest payload for which room is kept ahead, in bytes: longer ones wait for it.
+    /// Returns the longest payload for which space is reserved in advance, in bytes. Longer ones have to wait for
+    /// space.
     fn usual_len_max(&self) -> usize {
         self.record_len_max.min((self.segment_len / 4) as usize)
     }
 }
 
-/// The longest payload that any log can have.
+/// The upper limit of `record_len_max` for any log.
 const RECORD_LEN_MAX: usize = (SEGMENT_LEN_MAX / 4) as usize - BLOCK;
 
-/// Length of the shortest segment that holds a record of `len` bytes.
+/// Returns the length of the shortest segment that holds a record of `len` bytes.
 fn segment_len_for(len: usize) -> u64 {
-    // Behind it there must be place for a batch that closes the segment.
+    // Leave space after the record for the batch that closes the segment.
     block_up(BATCHES_AT + (2 * BATCH_HEADER_LEN + len) as u64)
 }
 
-/// The log. See the module's head.
+/// An append-only log of records with increasing seqs, stored in segment files. Appends go to memory, and a sync makes
+/// them durable.
 pub struct Log<D: Disk> {
     pub(crate) disk: D,
     pub(crate) options: LogOptions,
     /// Shared with cursors.
     pub(crate) state: Rc<RefCell<State<D::File>>>,
-    /// What is in flight. The caller keeps apart what must not be so at once; these find where it does not.
+    /// These flags mark the operations in progress. The caller must serialize conflicting operations, and the flags
+    /// detect when it does not.
     syncing: Cell<bool>,
     pub(crate) preparing: Cell<bool>,
     pub(crate) purging: Cell<bool>,
     pub(crate) truncating: Cell<bool>,
-    /// Whether the next segment is needed sooner than it can be filled.
+    /// Whether the next segment is needed before it can be filled with zeros.
     pub(crate) is_urgent: Cell<bool>,
     /// Length of the next segment, if there is one.
     pub(crate) next_len: Cell<u64>,
-    /// Length that a record needs which was refused because the next segment is too short, or 0.
+    /// The segment length needed by a record that was rejected because the next segment is too short, or 0.
     pub(crate) wanted_len: Cell<u64>,
-    /// Bytes that must be free beside what is allocated, as far as is known, and whether they are not.
+    /// The free bytes needed in addition to the allocated ones, as of the last check. The next field records whether
+    /// they were lacking.
     free_wanted: Cell<u64>,
     is_short: Cell<bool>,
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log in `options.dir`, or makes a new one, and shows `visit` every record above `from_seq`, in order.
+    /// Opens the log in `options.dir`, or creates one, and passes every record above `from_seq` to `visit`, in order.
     ///
-    /// The caller must hold the directory's lock. `progress` hears of bytes read and bytes to read, now and then.
-    /// What was recovered is synced before this returns: it may have been in the page cache only.
+    /// The caller must hold the directory's lock. `progress` is called periodically with the bytes read and the total
+    /// bytes to read. The recovered records are synced before this returns, because they may have been in the page
+    /// cache only.
     ///
     /// # Errors
-    /// Nothing was changed on disk, but for left-overs of an earlier crash and a torn tail, which may have been removed.
+    /// If the log cannot be read or created. Nothing was changed on disk, except that a torn tail and leftovers of an
+    /// earlier crash may have been removed.
     pub async fn open(
         disk: D,
         options: LogOptions,
@@ -150,11 +165,11 @@ impl<D: Disk> Log<D> {
         Log::open_by(disk, options, from_seq, |reader| reader.read(visit, progress)).await
     }
 
-    /// As [`open`](Log::open), for a caller with a way of its own to have the log read, as on another thread. `read` must
-    /// return what [`LogReader::read`] does.
+    /// Like [`open`](Log::open), but the caller reads the log itself, for example on another thread. `read` must return
+    /// the result of [`LogReader::read`].
     ///
     /// # Errors
-    /// As `open`, and those of `read`.
+    /// As `open`, and any error from `read`.
     pub async fn open_by(
         disk: D,
         options: LogOptions,
@@ -181,18 +196,19 @@ impl<D: Disk> Log<D> {
         Ok((log, recovered))
     }
 
-    /// Takes a record, in memory. It is durable when a [`sync`](Log::sync) that began later has returned.
+    /// Appends a record in memory. It is durable once a [`sync`](Log::sync) that started later has returned.
     ///
     /// # Errors
-    /// The record was not taken; see [`AppendError`] for what the caller can do.
+    /// The record was not appended. See [`AppendError`] for what the caller can do.
     ///
     /// # Panics
-    /// If `seq` doesn't rise, or a truncation is in flight: two histories would be mixed.
+    /// If `seq` does not increase, or a truncation is in progress. Either would mix two histories.
     pub fn append(&self, seq: u64, payload: &[u8]) -> Result<(), AppendError> {
         self.append_parts(seq, &[payload])
     }
 
-    /// As [`append`](Log::append), with a payload that is in several places, so that nobody copies it together first.
+    /// Like [`append`](Log::append), but takes the payload in several parts, so that the caller need not concatenate
+    /// them.
     ///
     /// # Errors
     /// As [`append`](Log::append).
@@ -221,14 +237,15 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Whether a record may wait beside what waits. Alone it may be longer than that: nothing comes behind it before it is
-    /// on its way.
+    /// Returns whether a record of `len` bytes fits within `pending_len_max`. If nothing else is pending, it may exceed
+    /// the limit; further appends then fail until its write has started.
     fn may_wait(&self, state: &State<D::File>, len: usize) -> bool {
         let is_alone = state.pending_len == 0 && state.sealed_count() == 0;
         is_alone || state.pending_len + len <= self.options.pending_len_max
     }
 
-    /// Goes on in the next segment, if there is one that holds a record of `len` bytes; else a longer one is wanted.
+    /// Rolls over to the next segment if that is ready and holds a record of `len` bytes. If the record needs a longer
+    /// segment, requests one.
     fn go_on(&self, state: &mut State<D::File>, len: usize) -> bool {
         let needed = segment_len_for(len);
         if state.next.is_some() && needed <= self.next_len.get() {
@@ -244,23 +261,25 @@ impl<D: Disk> Log<D> {
         false
     }
 
-    /// Writes everything that waits as one batch per segment, makes it durable, and returns the highest durable seq.
+    /// Writes all pending records as one batch per segment, makes them durable, and returns the highest durable seq.
     ///
-    /// What is appended meanwhile goes with the next sync. With nothing waiting it returns at once.
+    /// Records that are appended in the meantime are written by the next sync. Returns immediately if nothing is
+    /// pending.
     ///
     /// # Errors
-    /// The log is closed for ever: what is durable is unknown, the process must end. Later calls return the same error.
+    /// The log is permanently closed. It is unknown what is durable, so the process must exit. Later calls return the
+    /// same error.
     ///
     /// # Panics
-    /// If another sync of this log is in flight.
+    /// If another sync of this log is in progress.
     ///
     /// # Cancel safety
-    /// Not cancel safe: dropped before it returns, it closes the log as an error does.
+    /// Not cancel safe: dropping the future before it completes closes the log, as an error does.
     pub async fn sync(&self) -> Result<u64, SyncError> {
         self.sync_by(Wait::Async).await
     }
 
-    /// As [`sync`](Log::sync), in the way that the caller wants to wait.
+    /// Like [`sync`](Log::sync), but `wait` selects whether the thread blocks.
     ///
     /// # Errors
     /// As `sync`.
@@ -277,16 +296,18 @@ impl<D: Disk> Log<D> {
         for _ in 0..sealed {
             self.write_chunk(Take::Sealed, wait).await?;
         }
-        // What waits is at most half a segment, so the open chunk can't have filled its segment meanwhile.
-        assert_eq!(self.state.borrow().sealed_count(), 0, "older chunks go first");
+        // At most half a segment can be pending, so the open chunk cannot have filled its segment in the meantime.
+        assert_eq!(self.state.borrow().sealed_count(), 0, "sealed chunks are written before the open one");
         self.write_chunk(Take::Open, wait).await?;
         std::mem::forget(guard);
         self.syncing.set(false);
         Ok(self.state.borrow().durable_seq)
     }
 
-    /// Writes an empty batch which proves that the last one was durable, so that a later damage of it isn't taken for a
-    /// torn tail. To be called when the log is idle and when it is closed; does nothing if there is nothing to prove.
+    /// Writes an empty batch that proves that the previous batch was durable, so that later damage to it is not
+    /// mistaken for a torn tail.
+    ///
+    /// Call this when the log is idle and before closing it. It writes nothing if the last batch needs no proof.
     ///
     /// # Errors
     /// As [`sync`](Log::sync).
@@ -306,18 +327,19 @@ impl<D: Disk> Log<D> {
         self.sync().await.map(|_| ())
     }
 
-    /// Bytes of records that wait for a sync.
+    /// Returns the bytes of records that are waiting for a sync.
     pub fn pending(&self) -> usize {
         self.state.borrow().pending_len
     }
 
-    /// Whether the log goes on taking records: each now, but for one that is longer than a quarter of a segment, for which
-    /// room is made when it comes. If not, the server refuses writes, and goes on when it does.
+    /// Returns whether the log can accept another record. The server rejects writes while this is false.
+    ///
+    /// A record longer than a quarter of a segment may still have to wait, because its space is allocated on demand.
     pub fn has_room(&self) -> bool {
         !self.is_short.get() && self.has_room_for(self.options.usual_len_max())
     }
 
-    /// Whether [`append`](Log::append) would take a payload of this length now.
+    /// Returns whether [`append`](Log::append) would accept a payload of this length now.
     pub fn has_room_for(&self, payload_len: usize) -> bool {
         let state = self.state.borrow();
         let len = record::record_len(payload_len);
@@ -327,14 +349,16 @@ impl<D: Disk> Log<D> {
             && (state.fits(len) || (state.next.is_some() && segment_len_for(len) <= self.next_len.get()))
     }
 
-    /// Whether the disk lacked room beside what is allocated when somebody last [looked](Log::look_at_disk).
+    /// Returns whether the disk was low on free space at the last [check](Log::check_free_space).
     pub fn is_short(&self) -> bool {
         self.is_short.get()
     }
 
-    /// Looks whether the disk has the room that can't be allocated ahead: for a segment of the longest record's own, and,
-    /// where writing over a block needs another one, for everything that may wait. Others fill disks, too: to be called now
-    /// and then, unless it returns false, as the answer never changes then.
+    /// Checks whether the disk has the space that cannot be allocated in advance: a dedicated segment for the longest
+    /// record and, on copy-on-write file systems, all data that may be pending.
+    ///
+    /// Call this periodically, because other processes also fill the disk. It returns false if the free space is
+    /// unknown or unlimited, in which case further calls are pointless.
     pub fn look_at_disk(&self) -> bool {
         let Some(free) = self.disk.free(&self.options.dir) else { return false };
         let longest = segment_len_for(record::record_len(self.options.record_len_max));
@@ -345,22 +369,22 @@ impl<D: Disk> Log<D> {
         true
     }
 
-    /// The highest seq that was appended, durable or not.
+    /// Returns the highest appended seq, durable or not.
     pub fn last_seq(&self) -> u64 {
         self.state.borrow().active.cursor.last_seq
     }
 
-    /// The highest seq that is durable.
+    /// Returns the highest durable seq.
     pub fn durable_seq(&self) -> u64 {
         self.state.borrow().durable_seq
     }
 
-    /// The options that it was opened with.
+    /// Returns the options that the log was opened with.
     pub fn options(&self) -> &LogOptions {
         &self.options
     }
 
-    /// Writes one chunk, if there is one to take.
+    /// Writes the next chunk of the given kind, if there is one.
     async fn write_chunk(&self, take: Take, wait: Wait) -> Result<(), SyncError> {
         let taken = {
             let state = &mut *self.state.borrow_mut();
@@ -399,11 +423,11 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What is in flight until this is dropped.
+/// Marks an operation as in progress until it is dropped.
 pub(crate) struct Doing<'a>(&'a Cell<bool>);
 
 impl<'a> Doing<'a> {
-    /// Panics with `rule` when the same is in flight already.
+    /// Sets `flag`. Panics with the message `rule` if it is already set.
     pub(crate) fn begin(flag: &'a Cell<bool>, rule: &str) -> Doing<'a> {
         assert!(!flag.replace(true), "{rule}");
         Doing(flag)
@@ -416,7 +440,7 @@ impl Drop for Doing<'_> {
     }
 }
 
-/// Closes the log if a sync is dropped in the middle.
+/// Closes the log if a sync is cancelled.
 struct SyncGuard<'a, D: Disk> {
     log: &'a Log<D>,
 }
@@ -424,7 +448,7 @@ struct SyncGuard<'a, D: Disk> {
 impl<D: Disk> Drop for SyncGuard<'_, D> {
     fn drop(&mut self) {
         let index = self.log.state.borrow().active.home.index;
-        // After an error this changes nothing: the first one stands.
+        // After an error this has no effect, because the first error is kept.
         self.log.fail("finish the sync of", index, io::Error::from(io::ErrorKind::Interrupted));
         self.log.syncing.set(false);
     }

@@ -1,7 +1,7 @@
-//! A look at a log's directory: which log is there, told by names and headers. Nothing is read through or changed.
+//! Identifies the log in a directory from its file names and segment headers, without changing anything.
 //!
-//! A log is known by its salt, one random number that stands in each of its segments. So a log that was moved is still
-//! the one that a caller remembers, and another one in its place isn't.
+//! A log is identified by its salt, a random number that is stored in each of its segments. A caller can therefore
+//! recognise a log that was moved, and detect one that was replaced.
 
 use std::io;
 use std::path::Path;
@@ -12,30 +12,30 @@ use crate::log::LogOptions;
 use crate::recover;
 use crate::segment::{self, Found};
 
-/// What a directory holds.
+/// Whether a directory holds a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLook {
     /// No log, or no directory.
     Nothing,
-    /// A log that was being made, and never had a record.
+    /// A log whose creation was interrupted. It never had a record.
     Unfinished,
-    /// A log. `None` when no segment says which.
+    /// A log, with `None` if no segment has a valid header.
     Log(Option<LogSign>),
 }
 
-/// What a log's newest segment says.
+/// The identifying fields of a log's newest valid segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSign {
-    /// The log's own number.
+    /// The log's random salt.
     pub salt: u64,
     /// The highest seq before that segment.
     pub prev_seq: u64,
 }
 
-/// Looks into `dir`.
+/// Determines which log `dir` holds, if any.
 ///
 /// # Errors
-/// The kernel refused.
+/// If a system call fails.
 pub async fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogLook> {
     let entries = match disk.list(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LogLook::Nothing),
@@ -47,7 +47,7 @@ pub async fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogLook> {
         let is_begun = entries.iter().any(|entry| segment::new_number_of(&entry.name).is_some());
         return Ok(if is_begun { LogLook::Unfinished } else { LogLook::Nothing });
     }
-    // The newest may wait to be used: then it has no header yet.
+    // The newest segment may be prepared but unused, and then has no header yet.
     for index in indices.into_iter().rev() {
         if let Found::Header(header) = segment::mapped_header(&disk.map(&join(dir, &segment::name(index)))?) {
             return Ok(LogLook::Log(Some(LogSign { salt: header.home.salt, prev_seq: header.prev_seq })));
@@ -56,11 +56,10 @@ pub async fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogLook> {
     Ok(LogLook::Log(None))
 }
 
-/// The last seq of the log in `dir`, for a state that has everything up to `from_seq`: reads what is above. Nothing is
-/// changed.
+/// Returns the last seq of the log in `dir`, by reading the records above `from_seq`. Changes nothing.
 ///
 /// # Errors
-/// The log can't be opened from there.
+/// If the log could not be opened for a state that ends at `from_seq`.
 pub async fn last_seq<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<u64, OpenError> {
     let exam = recover::examine(disk, &LogOptions::new(dir, 0), from_seq).await?;
     Ok(exam.recovered.last_seq)
@@ -85,7 +84,7 @@ mod tests {
         assert_eq!(sign.salt, options().salt);
         assert!((1..400).contains(&sign.prev_seq), "{sign:?}");
         assert_eq!(block_on(last_seq(&disk, dir, sign.prev_seq)).unwrap(), 400);
-        assert!(block_on(last_seq(&disk, dir, 401)).is_err(), "a later state than the log's");
+        assert!(block_on(last_seq(&disk, dir, 401)).is_err(), "the state is newer than the log");
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! A page that can't be read, at every kind of place. Before, the first touch ended the process by SIGBUS.
+//! Tests with an unreadable page at every kind of position. The first access used to kill the process with SIGBUS.
 //!
-//! The disk in memory hands out real maps where it has lost pages, so the kernel's signal is part of these tests.
+//! The in-memory disk returns real maps for files with lost pages, so these tests exercise the kernel's signal.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ fn path(index: u64) -> PathBuf {
     PathBuf::from("/log").join(segment::name(index))
 }
 
-/// A log over several segments, with one more that is prepared.
+/// Writes a log of several segments, with one more prepared.
 fn written() -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -39,7 +39,7 @@ fn files(disk: &MemDisk) -> Vec<Option<Vec<u8>>> {
     disk.paths().iter().map(|path| disk.bytes(path)).collect()
 }
 
-/// The last seq before a segment.
+/// Returns the last seq before a segment.
 fn prev_seq(disk: &MemDisk, index: u64) -> u64 {
     match segment::header(&disk.bytes(&path(index)).unwrap()) {
         Found::Header(header) => header.prev_seq,
@@ -57,13 +57,16 @@ fn no_page_of_the_log_is_taken_for_its_end_and_each_is_cut_by_a_repair() {
         let place = format!("page {page} of segment {index}");
         disk.lose_page(&path(index), page * 4096);
         let before = files(&disk);
-        let error = open_from(&disk, 0).err().unwrap_or_else(|| panic!("{place} may have held anything")).to_string();
+        let error = open_from(&disk, 0)
+            .err()
+            .unwrap_or_else(|| panic!("the log opened although {place} is unreadable"))
+            .to_string();
         for part in [&*format!("{} at byte {}", path(index).display(), page * 4096), UNREADABLE, "repair the log"] {
             assert!(error.contains(part), "{place}: {part} in {error}");
         }
         assert!(files(&disk) == before, "{place}: nothing is changed");
         let repaired = block_on(repair(&disk, &options(), 0)).unwrap_or_else(|error| panic!("{place}: {error}"));
-        assert!(repaired.last_seq >= prev_seq(&whole, index), "{place}: only what is behind it is cut");
+        assert!(repaired.last_seq >= prev_seq(&whole, index), "{place}: only later records are removed");
         let (log, _, seen) = open(&disk.crash());
         assert_eq!(seen, expected(1..=repaired.last_seq), "{place}");
         write(&log, repaired.last_seq + 1..=repaired.last_seq + 100);
@@ -78,7 +81,7 @@ fn what_can_be_read_behind_a_lost_page_is_kept_by_a_repair() {
     let repaired = block_on(repair(&disk, &options(), 0)).unwrap();
     let saved = disk.bytes(repaired.saved.last().unwrap()).unwrap();
     let behind = &whole[6 * 4096..7 * 4096];
-    assert!(saved.windows(behind.len()).any(|part| part == behind), "the page behind it");
+    assert!(saved.windows(behind.len()).any(|part| part == behind), "the following page is saved");
     assert!(!saved.windows(64).any(|part| part == &whole[5 * 4096..5 * 4096 + 64]));
 }
 
@@ -114,7 +117,7 @@ fn a_log_that_is_open_goes_on_and_is_read_up_to_the_page_and_behind_it() {
         "{error}"
     );
     assert!((second + 1..third).contains(&cursor.after()), "{}", cursor.after());
-    assert!(cursor.next().is_err() && cursor.confirm().is_err(), "a cursor that failed goes on failing");
+    assert!(cursor.next().is_err() && cursor.confirm().is_err(), "a failed cursor keeps failing");
     assert!(matches!(log.locate(third - 1), Err(ReadError::Damaged { .. })));
     let cut = block_on(log.truncate_after(third - 1)).unwrap_err();
     assert!(matches!(cut, TruncateError::Unreachable(ReadError::Damaged { .. })), "{cut}");
@@ -163,7 +166,7 @@ fn a_snapshot_with_a_lost_page_means_the_one_before() {
     }
 }
 
-/// The slot that can't be read may hold the newest promise.
+/// The unreadable slot may hold the newest value.
 #[test]
 fn a_register_with_a_lost_slot_does_not_open_with_the_other() {
     let (disk, path) = (MemDisk::new(), Path::new("/register"));
@@ -181,7 +184,7 @@ fn a_register_with_a_lost_slot_does_not_open_with_the_other() {
     }
 }
 
-/// With real files, of which somebody cuts one.
+/// Truncates a real segment file, as another process might.
 fn cut(dir: &Path, index: u64, len: u64) {
     let file = OpenOptions::new().write(true).open(dir.join(segment::name(index))).unwrap();
     file.set_len(len).unwrap();
@@ -214,9 +217,9 @@ fn a_file_that_is_cut_while_it_is_read_is_a_damage() {
             Ok(())
         };
         let opened = Log::open(OsDisk::new(), options, 0, visit, |_, _| ()).await;
-        let error = opened.err().expect("the log isn't whole any more");
+        let error = opened.err().expect("the log is damaged");
         assert!(matches!(error, OpenError::Corrupt { offset: 4096.., reason: UNREADABLE, .. }), "{error}");
-        assert_eq!((shown, lost), (3, 0), "nobody believes what was lost while it was shown");
+        assert_eq!((shown, lost), (3, 0), "reading stops at a record that was lost during its visit");
         cursor.confirm().unwrap();
         assert!(matches!(cursor.next(), Err(ReadError::Damaged { reason: UNREADABLE, .. })));
     });
@@ -235,7 +238,7 @@ fn a_record_that_reaches_no_page_is_not_acknowledged() {
         let error = log.sync().await.unwrap_err().to_string();
         assert!(error.contains(UNREADABLE) && error.contains("the log is closed"), "{error}");
         assert_eq!(log.durable_seq(), 1);
-        assert!(log.append(3, b"three").is_err() && log.sync().await.is_err(), "for ever");
+        assert!(log.append(3, b"three").is_err() && log.sync().await.is_err(), "the failure is permanent");
     });
 }
 
@@ -246,7 +249,7 @@ fn a_repair_of_a_disk_that_stays_bad_says_so() {
     disk.fail(Call::Write, 1, 1, std::io::ErrorKind::Other);
     let error = block_on(repair(&disk, &options(), 0)).unwrap_err();
     assert!(matches!(error, RepairError::Io { .. }), "{error}");
-    assert!(open_from(&disk, 0).is_err(), "it still says that it is damaged");
+    assert!(open_from(&disk, 0).is_err(), "the log is still reported as damaged");
     block_on(repair(&disk, &options(), 0)).unwrap();
     open(&disk);
 }

@@ -1,18 +1,22 @@
-//! The kernel's disk: every call that may wait goes through the executor's io_uring, so that nobody else waits with it.
+//! The real disk. Calls that may wait go through the executor's io_uring, so that they do not block other tasks. It
+//! must be used inside a glommio executor.
 //!
-//! Two exceptions. The buffered strategy writes with a plain call: ext4 hands a buffered write from the ring to a worker
-//! thread, which costs more than the copy into the page cache; it may wait for the journal now and then. The blocking
-//! strategy syncs with one, too, because nobody is there who would wait: a worker and its two wake-ups cost a third of
-//! a sync.
+//! These operations use plain system calls instead:
 //!
-//! Must run inside a glommio executor. Making, listing and removing a directory and mapping a file are plain calls: they
-//! happen at start, once per snapshot, and when a member catches up.
+//! - Writes of the buffered strategy. ext4 hands a buffered write from the ring to a worker thread, which costs more
+//!   than the copy into the page cache. Such a write may occasionally wait for the journal.
+//! - Syncs with [`Wait::Blocking`], which is used when no other task would be delayed. A worker thread and its two
+//!   wake-ups cost a third of a sync.
+//! - Creating, listing and removing a directory, and mapping a file. These happen at startup, once per snapshot, and
+//!   when a member catches up.
 //!
-//! O_DIRECT isn't everywhere (some network and overlay file systems refuse it), and glommio panics where sysfs has no
-//! queue for the device. Both are found when a file is opened, and the page cache is taken instead, with one warning. Some
-//! have no `fallocate` (ext3, ramfs, NFS before 4.2, many in user space): writing zeros does the same there. Where blocks are
-//! copied on write, a store into a map would end the process when there is no room, and a write that syncs, too, can't be
-//! tried again: writes and syncs are apart there.
+//! There are fallbacks for file systems that lack a feature:
+//!
+//! - Some network and overlay file systems reject O_DIRECT, and glommio panics if sysfs has no queue for the device.
+//!   Both cases are detected when a file is opened. The page cache is then used, with one warning.
+//! - Without `fallocate` (ext3, ramfs, NFS before 4.2, many FUSE file systems), zeros are written instead.
+//! - Copy-on-write file systems always use a separate write and sync. On a full disk, a store into a map would kill the
+//!   process, and a combined write and sync could not be retried.
 
 mod room;
 
@@ -34,11 +38,11 @@ use crate::error::is_no_space;
 use crate::sys::map::{ReadMap, WriteMap};
 use room::Room;
 
-/// What a large file that was removed gives back at a time, and how often: 400 MB/s.
+/// The space of a removed large file is freed in steps of this size, at the interval below: 400 MB/s.
 const GIVEN_BACK_BYTES: u64 = 4 << 20;
 const GIVEN_BACK_EVERY: Duration = Duration::from_millis(10);
 
-/// The kernel's disk.
+/// The operating system's file system, accessed through io_uring.
 #[derive(Clone, Default)]
 pub struct OsDisk {
     warned: Rc<Cell<bool>>,
@@ -46,7 +50,7 @@ pub struct OsDisk {
 }
 
 impl OsDisk {
-    /// The disk of this executor.
+    /// Creates a disk for use on the current executor.
     pub fn new() -> OsDisk {
         OsDisk::default()
     }
@@ -55,9 +59,9 @@ impl OsDisk {
         if !sysfs_knows_queue(path) {
             return Ok(None);
         }
-        // Write-only, which keeps it off the polled ring. glommio 0.9 polls a disk for good if one polled read of its first file
-        // succeeds, and that of an empty file does on any disk. Then the executor spins during each write, and a disk without queues
-        // for polling may refuse it (EOPNOTSUPP).
+        // Open write-only, which keeps the file off the polled ring. glommio 0.9 polls a disk permanently if one polled
+        // read of its first file succeeds, and a read of an empty file succeeds on any disk. The executor would then
+        // spin during each write, and a disk without poll queues may reject the write (EOPNOTSUPP).
         match options(open).read(false).custom_flags(flags).dma_open(path).await.map_err(plain) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
@@ -90,7 +94,7 @@ impl OsDisk {
 
     fn warn_indirect(&self, path: &Path) {
         if !self.warned.replace(true) {
-            tracing::warn!(path = %path.display(), "no O_DIRECT here: writing through the page cache, which is slower");
+            tracing::warn!(path = %path.display(), "O_DIRECT is not available: writing through the page cache, which is slower");
         }
     }
 }
@@ -104,7 +108,7 @@ impl Disk for OsDisk {
         fs::create_dir_all(dir)?;
         missing.iter().try_for_each(|made| sync_parent(made))?;
         match sync_parent(dir) {
-            // It isn't ours, so whoever made `dir` there has to answer for it.
+            // The parent is not accessible to us, so the creator of `dir` is responsible for syncing it.
             Err(error) if missing.is_empty() && error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             synced => synced,
         }
@@ -149,12 +153,12 @@ impl Disk for OsDisk {
     }
 
     async fn remove_large(&self, path: &Path) -> io::Result<()> {
-        // Held open, the file keeps its blocks.
+        // While the file is open, it keeps its blocks.
         let file = fs::OpenOptions::new().write(true).open(path)?;
         self.remove(path).await?;
-        // Or a crash could bring the name back, with a part of what it stood for.
+        // Otherwise a crash could bring the file back with only part of its content.
         self.sync_dir(path.parent().unwrap_or(path)).await?;
-        // Without the thread everything is given back at once, when the file is closed.
+        // If the thread is unavailable or its queue is full, closing the file frees all its space at once.
         let _ = GIVER_BACK.try_send(file);
         Ok(())
     }
@@ -174,10 +178,10 @@ impl Disk for OsDisk {
     }
 }
 
-/// Files that wait for the one thread that gives their room back; what comes beyond gives it back at once.
+/// The maximum number of files queued for the thread that frees their space. Further files are freed at once.
 const GIVING_BACK_MAX: usize = 64;
 
-/// To that thread.
+/// The queue of the thread that frees the space of removed files.
 static GIVER_BACK: LazyLock<mpsc::SyncSender<fs::File>> = LazyLock::new(|| {
     let (sender, files) = mpsc::sync_channel(GIVING_BACK_MAX);
     let _ =
@@ -185,8 +189,8 @@ static GIVER_BACK: LazyLock<mpsc::SyncSender<fs::File>> = LazyLock::new(|| {
     sender
 });
 
-/// Shortens a file without a name step by step. Where the disk is told of every block that is free again (the mount option
-/// `discard`), those of a snapshot or of several segments held up the log's syncs for 30 to 60 ms.
+/// Shrinks an unlinked file step by step. With the `discard` mount option, freeing a whole snapshot or several segments
+/// at once delayed the log's syncs by 30 to 60 ms.
 fn give_back(file: &fs::File) {
     let mut len = file.metadata().map_or(0, |metadata| metadata.len());
     while len > 0 {
@@ -204,40 +208,40 @@ pub struct OsFile {
     room: Rc<Room>,
 }
 
-/// A file by the strategy that it was opened with.
+/// The handles of a file, by the strategy that it was opened with.
 enum Access {
     /// Through the page cache.
     Buffered {
-        /// For what waits.
+        /// Used for the operations that go through io_uring.
         file: BufferedFile,
-        /// For writes, see [`write`](DiskFile::write).
+        /// Used for plain system calls: writes and blocking syncs.
         direct: fs::File,
-        /// The buffer of the last write, to be used again.
+        /// The buffer of the last write, kept for reuse.
         spare: RefCell<Option<Vec<u8>>>,
     },
-    /// Past the page cache.
+    /// With O_DIRECT, bypassing the page cache.
     Direct {
         /// The file.
         file: DmaFile,
         /// Whether a write is durable when it completes.
         dsync: bool,
     },
-    /// By stores into memory.
+    /// Through a memory map.
     Mapped {
         /// The file.
         file: BufferedFile,
-        /// Where it is, as a map is made from a descriptor of its own.
+        /// The file's path, because the map needs its own descriptor.
         path: PathBuf,
-        /// Made with the first write, when the file has its length.
+        /// Created on the first write, when the file has its full length.
         map: RefCell<Option<WriteMap>>,
     },
 }
 
-/// Memory to write from. Direct memory comes from the part that is registered with the ring, and goes back to it.
+/// A buffer to write from. Direct buffers come from the memory registered with the ring, and return to it.
 pub enum OsBuffer {
-    /// Anywhere.
+    /// Ordinary heap memory.
     Heap(Vec<u8>),
-    /// Aligned, and registered if there was room.
+    /// Aligned for O_DIRECT, and registered with the ring if registered memory was available.
     Direct(DmaBuffer),
 }
 
@@ -259,7 +263,7 @@ impl AsMut<[u8]> for OsBuffer {
     }
 }
 
-/// Bytes on their way to the disk, which are still there when it had no room for them.
+/// A filled buffer that survives a failed write, so that the write can be retried when the disk has space.
 enum Filled {
     Heap(Vec<u8>),
     Direct(Rc<DmaBuffer>),
@@ -287,7 +291,7 @@ impl OsFile {
             (Access::Mapped { path, map, .. }, Filled::Heap(bytes)) => store(path, map, &bytes[..len], offset)?,
             (_, Filled::Heap(_) | Filled::Direct(_)) => unreachable!("a file is written from its own buffers"),
         };
-        // The kernel writes less than it was given when the disk fills up in the middle.
+        // A short write means that the disk filled up during the write.
         if written == len { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
@@ -331,7 +335,7 @@ impl DiskFile for OsFile {
 
     async fn write_durable(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
         if let Access::Direct { dsync: true, .. } = self.access {
-            // Which half of it had no room isn't known.
+            // Do not retry: it is unknown whether the write or the sync ran out of space.
             return self.write(buffer, len, offset).await;
         }
         let filled = Filled::of(buffer, len);
@@ -370,7 +374,7 @@ impl DiskFile for OsFile {
             Access::Buffered { file, .. } | Access::Mapped { file, .. } => file.pre_allocate(len, false).await,
         };
         match reserved.map_err(plain) {
-            // What is asked for is valid: whatever the kernel calls it, the file system can't.
+            // The arguments are valid, so either error means that the file system does not support `fallocate`.
             Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) => Ok(false),
             reserved => reserved.map(|()| true),
         }
@@ -391,7 +395,7 @@ impl DiskFile for OsFile {
     }
 }
 
-/// Makes the name of `dir` durable, also one that a process before has made and not synced.
+/// Makes the directory entry of `dir` durable, even if an earlier process created it without syncing.
 fn sync_parent(dir: &Path) -> io::Result<()> {
     match dir.parent() {
         Some(parent) if parent.as_os_str().is_empty() => fs::File::open(".")?.sync_all(),
@@ -400,7 +404,7 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Stores `bytes` into the file's map, which is made now if this is the first write.
+/// Stores `bytes` into the file's map, creating the map on the first write.
 fn store(path: &Path, map: &RefCell<Option<WriteMap>>, bytes: &[u8], offset: u64) -> io::Result<usize> {
     let mut slot = map.borrow_mut();
     if slot.is_none() {
@@ -423,7 +427,7 @@ fn options(open: Open) -> OpenOptions {
     options
 }
 
-/// The io error inside glommio's, with the kernel's number where there is one.
+/// Extracts the I/O error from a glommio error, preserving the OS error code.
 fn plain<T>(error: GlommioError<T>) -> io::Error {
     match error {
         GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. } => source,
@@ -431,8 +435,10 @@ fn plain<T>(error: GlommioError<T>) -> io::Error {
     }
 }
 
-/// Whether sysfs has the request queue where glommio 0.9 looks for it: it takes minor 0 of the device's major for the
-/// whole disk, and panics if that is a partition. Absent altogether is fine, then it takes defaults.
+/// Returns whether sysfs has the request queue where glommio 0.9 looks for it.
+///
+/// glommio assumes that minor 0 of the device's major is the whole disk, and panics if that is a partition. If the
+/// entry does not exist at all, it uses defaults, which is fine.
 fn sysfs_knows_queue(path: &Path) -> bool {
     let Some(dir) = path.parent() else { return false };
     let Ok(stat) = rustix::fs::stat(dir) else { return true };

@@ -1,15 +1,18 @@
-//! The other half of the log: segments are made ahead of use and taken away when a snapshot covers them.
+//! The log's segment management: segments are prepared ahead of use, and purged once a snapshot covers them.
 //!
-//! Flow       prepare_next: new.<n> is made (allocated, filled with zeros, synced), or spare.<n> reused (its name
-//!            synced, its header wiped, synced), renamed to segment.<next>, directory synced. Only then may a batch go there.
-//!            purge_before: segment -> spare (one is kept for reuse) or removed, oldest first.
-//! Invariant  a name `segment.<n>` that a crash leaves behind holds either the log's bytes or no valid header.
+//! `prepare_next` either creates `new.<n>` (allocate, fill with zeros, sync) or reuses `spare.<n>` (sync its name, wipe
+//! its header, sync). It then renames the file to `segment.<next>` and syncs the directory. Only then may a batch be
+//! written to it.
 //!
-//! Filling matters: a write into blocks that are allocated but never written makes the file system convert them in its
-//! journal, and the sync waits for that. Where a file system can't allocate, filling is what finds the room, and goes to the
-//! end.
+//! `purge_before` removes segments, oldest first. It keeps one as a spare for reuse.
 //!
-//! Segments have the log's length, but for those that a record longer than that asked for.
+//! Invariant: after a crash, a file named `segment.<n>` holds either the log's data or no valid header.
+//!
+//! Filling matters: a write to allocated but unwritten blocks makes the file system convert them in its journal, and
+//! the sync waits for that. If the file system cannot allocate, filling is what reserves the space, so it always runs
+//! to the end.
+//!
+//! Segments have the configured length, except for those that are created for a longer record.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,31 +26,34 @@ use crate::error::{PrepareError, PurgeError, is_no_space};
 use crate::log::{Doing, Log, LogOptions, Part, Prepared, State};
 use crate::segment;
 
-/// Purged segments that are kept to be used again. One is enough: the next is made while the active one fills.
+/// The number of purged segments kept for reuse. One is enough, because the next segment is prepared while the active
+/// one fills.
 pub const SPARES_MAX: usize = 1;
 
-/// Between two slices of 64 KiB of a segment that is filled ahead of use: 25 MB/s.
+/// The pause between two 64 KiB slices while a segment is filled with zeros: 25 MB/s.
 const FILL_REST: Duration = Duration::from_micros(2_500);
 
-/// The same while more is filled than the log needs at its pace: 1.6 MB/s, so that fewer than one sync in a hundred
-/// finds a slice in front of it.
+/// The pause while filling is well ahead of the log: 1.6 MB/s, so that fewer than one sync in a hundred waits for a
+/// slice.
 const FILL_REST_AHEAD: Duration = Duration::from_millis(40);
 
-/// A step that failed: the verb, and what the kernel said.
+/// A failed step: the operation as a verb, and the underlying error.
 pub(crate) type Step = (&'static str, io::Error);
 
 impl<D: Disk> Log<D> {
-    /// Makes the next segment ready, unless it is. To be called from a task of its own, in a loop with
-    /// [`next_wanted`](Log::next_wanted), and again after an error when there may be room.
+    /// Prepares the next segment, unless it is already prepared.
+    ///
+    /// Call this from a separate task, in a loop with [`next_wanted`](Log::next_wanted). After an error, call it again
+    /// when there may be free space.
     ///
     /// # Errors
-    /// Nothing was lost; the log takes records as long as the active segment has room.
+    /// No data was lost. The log accepts records as long as the active segment has space.
     ///
     /// # Panics
-    /// If another call is in flight.
+    /// If another call is in progress.
     ///
     /// # Cancel safety
-    /// Safe: what was begun is made use of, or removed, by the next call or the next start.
+    /// Cancel safe: the next call or the next start reuses or removes a partly prepared file.
     pub async fn prepare_next(&self) -> Result<(), PrepareError> {
         let _doing = Doing::begin(&self.preparing, "one segment is made at a time");
         let options = LogOptions { segment_len: self.next_len_wanted(), ..self.options.clone() };
@@ -58,7 +64,8 @@ impl<D: Disk> Log<D> {
                 return Ok(());
             }
             let spare = if options.segment_len == self.options.segment_len { state.spares.pop() } else { None };
-            // One that is too short loses its name to the longer one, at a moment that an error may hide: nobody goes on there.
+            // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
+            // unknown whether that has happened.
             state.next = None;
             (state.active.home.index + 1, spare)
         };
@@ -69,19 +76,20 @@ impl<D: Disk> Log<D> {
         self.look_at_disk();
         let file = made.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
         let state = &mut *self.state.borrow_mut();
-        assert_eq!(state.active.home.index + 1, index, "the log can't roll without a next segment");
+        assert_eq!(state.active.home.index + 1, index, "the log cannot roll over without a next segment");
         state.next = Some(Prepared { index, file: Rc::new(file) });
         self.next_len.set(options.segment_len);
         self.is_urgent.set(false);
         Ok(())
     }
 
-    /// Has the next segment made soon, be it under way or not: it is not filled, so that only its writes cost more.
+    /// Speeds up the current or next preparation of a segment by skipping the zero fill. This only makes writes to that
+    /// segment slower.
     pub fn hurry(&self) {
         self.is_urgent.set(true);
     }
 
-    /// Length that the next segment must have.
+    /// Returns the length that the next segment must have.
     fn next_len_wanted(&self) -> u64 {
         self.options.segment_len.max(self.wanted_len.get())
     }
@@ -90,8 +98,8 @@ impl<D: Disk> Log<D> {
         state.next.is_some() && self.next_len.get() >= self.next_len_wanted()
     }
 
-    /// Waits until another next segment is wanted: at once if there is none, else until the log goes on to it, or has a record
-    /// that is too long for it.
+    /// Waits until a segment must be prepared. Returns immediately if none is prepared. Otherwise waits until the log
+    /// rolls over to it, or has a record that is too long for it.
     pub async fn next_wanted(&self) {
         poll_fn(|context| {
             let state = &mut *self.state.borrow_mut();
@@ -104,19 +112,20 @@ impl<D: Disk> Log<D> {
         .await;
     }
 
-    /// Takes away the segments that hold nothing of `seq` or above: to be called with the seq of the oldest snapshot that
-    /// is kept. Returns how many.
+    /// Removes the segments that hold no record at or above `seq`, and returns their number. Call it with the seq of
+    /// the oldest retained snapshot.
     ///
-    /// The directory isn't synced: whichever of them a crash brings back is below what recovery looks at, and goes again.
+    /// The directory is not synced. Segments that reappear after a crash are below the range that recovery reads, and
+    /// are purged again.
     ///
     /// # Errors
-    /// Some may be gone, none that is needed; call again with the next snapshot.
+    /// Some segments may have been removed, but none that is needed. Call it again after the next snapshot.
     ///
     /// # Cancel safety
-    /// Safe, as an error is.
+    /// Cancel safe, with the same result as an error.
     ///
     /// # Panics
-    /// If another call or a truncation is in flight.
+    /// If another purge or a truncation is in progress.
     pub async fn purge_before(&self, seq: u64) -> Result<usize, PurgeError> {
         assert!(!self.truncating.get(), "nothing is purged while the log is truncated");
         let _doing = Doing::begin(&self.purging, "one purge at a time");
@@ -128,9 +137,9 @@ impl<D: Disk> Log<D> {
                 let path = path.clone();
                 move |source| PurgeError { doing, path, source }
             };
-            // Out of the table before anything is waited for: no cursor may begin to read it from here on.
+            // Remove the segment from the table before the first await, so that no new cursor can start to read it.
             let leaving = Leaving { log: self, part: self.state.borrow_mut().segments.pop_front() };
-            // One that has it mapped may go on reading what was removed, but not what is cut or written again.
+            // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
             let free = !self.state.borrow().is_pinned(index);
             let keep = free && self.state.borrow().spares.len() < SPARES_MAX && self.reusable(&path);
             if keep {
@@ -150,10 +159,12 @@ impl<D: Disk> Log<D> {
         Ok(purged)
     }
 
-    /// Every flush of the log has to wait for what a filling has put into the disk's cache, so it goes slowly: at twice
-    /// the log's own pace, or a crawl. When the active segment is half full, or somebody is in a hurry, the next
-    /// one is needed soon, as one for a long record always is, and what is not filled stays allocated: it reads as zero, and
-    /// only the first write to each block costs more.
+    /// Pauses between two slices of the zero fill, and returns whether to continue filling.
+    ///
+    /// Every flush of the log waits for the zeros in the disk's cache, so filling is throttled: it stays about twice as
+    /// far as the active segment is used, and crawls beyond that. It stops when the segment is needed soon: the active
+    /// one is half full, `hurry` was called, or a long record is waiting. The rest stays allocated and reads as zero;
+    /// only the first write to each block is slower.
     async fn goes_on_filling(&self, filled: u64) -> bool {
         let (used, segment_len) = {
             let active = &self.state.borrow().active;
@@ -171,16 +182,16 @@ impl<D: Disk> Log<D> {
         self.state.borrow().segments.iter().skip(1).take_while(|next| next.prev_seq < seq).count()
     }
 
-    /// The oldest segment, if the one after it begins above everything below `seq`.
+    /// Returns the oldest segment if all its records are below `seq`.
     fn purgeable(&self, seq: u64) -> Option<u64> {
         let state = self.state.borrow();
         let second = state.segments.get(1)?;
-        // The second may be in memory only yet; until it is durable the first is the end of the log.
+        // The second segment may exist only in memory. Until it is durable, the first one is the end of the log.
         let durable = second.index <= state.durable.index;
         (durable && second.prev_seq < seq).then_some(state.segments[0].index)
     }
 
-    /// Whether a purged segment has the length that new ones have.
+    /// Returns whether a purged segment has the configured length.
     fn reusable(&self, path: &Path) -> bool {
         self.disk.map(path).is_ok_and(|map| map.len() as u64 == self.options.segment_len)
     }
@@ -193,7 +204,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// A segment that is being purged. It comes back to the table if that fails or is dropped.
+/// A segment that is being purged. It is put back into the table if the purge fails or is cancelled.
 struct Leaving<'a, D: Disk> {
     log: &'a Log<D>,
     part: Option<Part>,
@@ -213,8 +224,10 @@ impl<D: Disk> Drop for Leaving<'_, D> {
     }
 }
 
-/// Makes segment `index` and opens it: room first, so that a full disk is found before anything else is done, then zeros,
-/// then `head` (whole blocks) at its start, then its name.
+/// Creates and opens segment `index`.
+///
+/// It allocates the space first, so that a full disk is detected early. It then writes `head` (whole blocks) at the
+/// start, fills the rest with zeros, and gives the file its final name.
 pub(crate) async fn make<D: Disk>(
     disk: &D,
     options: &LogOptions,
@@ -223,12 +236,12 @@ pub(crate) async fn make<D: Disk>(
     goes_on: impl AsyncFn(u64) -> bool,
 ) -> Result<D::File, Step> {
     let path = join(&options.dir, &segment::new_name(index));
-    // Not by the log's own strategy: that one may sync each write.
-    let file = disk.open(&path, Open::Fresh, Strategy::Direct).await.map_err(|source| ("make", source))?;
+    // Do not use the log's strategy, which may sync every write.
+    let file = disk.open(&path, Open::Fresh, Strategy::Direct).await.map_err(|source| ("create", source))?;
     let filled = fill(&file, options, head, goes_on).await;
     drop(file);
     if let Err(step) = filled {
-        // It would keep the room that others need; if it can't be removed, the next start or try does it.
+        // Free the space for other uses. If the removal fails, the next attempt or the next start cleans up.
         let _ = disk.remove(&path).await;
         return Err(step);
     }
@@ -243,18 +256,18 @@ async fn fill<F: DiskFile>(
 ) -> Result<(), Step> {
     let is_reserved = file.reserve(options.segment_len).await.map_err(|source| ("allocate", source))?;
     write_padded(file, head, 0).await.map_err(|source| ("write", source))?;
-    // What isn't reserved exists only when it is written: a segment must not end before its end.
+    // Without a reservation, the file only grows by writing, so it must be filled to its full length.
     let goes_on = async |filled| goes_on(filled).await || !is_reserved;
     let filled = write_zeros_while(file, head.len() as u64, options.segment_len, goes_on).await;
     filled.map_err(|source| ("fill", source))?;
     file.sync().await.map_err(|source| ("sync", source))
 }
 
-/// Makes segment `index` of a purged one: without its header nothing in it can be taken for the log.
+/// Turns a spare into segment `index`. Once its header is wiped, nothing in it can be mistaken for log data.
 async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, Step> {
     let path = join(&options.dir, &segment::spare_name(number));
-    // A crash must not bring its first name back beside the one that it gets now: the purge of the one would hand out the
-    // other, which is in use.
+    // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a
+    // file that is in use.
     disk.sync_dir(&options.dir).await.map_err(|source| ("sync the directory of", source))?;
     let file = disk.open(&path, Open::Existing, Strategy::Direct).await.map_err(|source| ("open", source))?;
     write_zeros(&file, 0, BLOCK as u64).await.map_err(|source| ("wipe the header of", source))?;
@@ -263,7 +276,7 @@ async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64)
     install(disk, options, &path, index).await
 }
 
-/// Gives a finished segment its place in the log, and opens it to be appended to.
+/// Renames a finished segment into the log, and opens it for appending.
 async fn install<D: Disk>(disk: &D, options: &LogOptions, from: &Path, index: u64) -> Result<D::File, Step> {
     let path = join(&options.dir, &segment::name(index));
     disk.rename(from, &path).await.map_err(|source| ("rename", source))?;

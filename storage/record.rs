@@ -1,4 +1,5 @@
-//! Batches and records as bytes. A batch is what one sync made durable; it is there whole or not at all.
+//! The byte format of batches and records. A batch is what one sync made durable; it is recovered completely or not at
+//! all.
 //!
 //! ```text
 //! batch   0 magic u32   4 crc u32          8 salt u64          16 segment index u64
@@ -7,26 +8,29 @@
 //!        52 count u32                     56 flags u32             60 zero
 //! record  0 len u32 (of the payload)  4 crc u32  8 seq u64  16 payload, padded with zeros to 8 bytes
 //! ```
-//! Little-endian. A batch starts at a multiple of 8. Its crc covers its offset in the segment and bytes 8..64, so a header
-//! is valid at one place of one segment of one log only. A record's crc continues the crc of the record before it, so a
-//! record is valid behind one predecessor only: missing, swapped and recycled records can't pass. The end chain ties the
-//! header to its records: a new header can't adopt what a torn batch left at the same place.
 //!
-//! Invariant: nothing here trusts a length before it is checked against the bytes that are there.
+//! Numbers are little-endian, and a batch starts at a multiple of 8. A batch's CRC covers its offset in the segment and
+//! bytes 8..64, so a header is valid only at one offset of one segment of one log.
+//!
+//! A record's CRC continues the CRC of the previous record, so a record is valid only after its original predecessor.
+//! This detects missing, swapped and recycled records. The end chain ties a header to its records, so a new header
+//! cannot claim records that a torn batch left at the same offset.
+//!
+//! Invariant: no length is trusted before it is checked against the available bytes.
 
 /// `RKB1`, as a little-endian number.
 const MAGIC: u32 = u32::from_le_bytes(*b"RKB1");
-/// Bytes of a batch header.
+/// The length of a batch header, in bytes.
 pub const BATCH_HEADER_LEN: usize = 64;
-/// Bytes of a record before its payload.
+/// The length of a record header, in bytes.
 pub const RECORD_HEADER_LEN: usize = 16;
-/// Everything starts at a multiple of this.
+/// The alignment of batches and records, in bytes.
 pub const ALIGN: usize = 8;
 
-/// The log goes on in the next segment: nothing follows this batch here.
+/// Marks the last batch of a segment. The log continues in the next segment.
 pub const FLAG_CLOSES: u32 = 1;
 
-/// A place in the log: the segment's index and the offset in it. Order is the log's order.
+/// A position in the log: a segment index and an offset. Positions compare in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
     /// Index of the segment.
@@ -35,21 +39,21 @@ pub struct Position {
     pub offset: u64,
 }
 
-/// What makes a batch belong to one segment of one log.
+/// Identifies one segment of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Home {
-    /// The log's random number, so that no payload can be made to look like a batch.
+    /// The log's random salt, so that no payload can be crafted to look like a batch.
     pub salt: u64,
-    /// The segment's index, so that what a recycled file held before isn't taken for its new content.
+    /// The segment's index, so that the old content of a recycled file is not mistaken for new content.
     pub index: u64,
 }
 
 /// The fields of a batch header, without its magic and crc.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Where it belongs.
+    /// The segment that the batch belongs to.
     pub home: Home,
-    /// Everything before this place was durable when the batch was written.
+    /// Everything before this position was durable when the batch was written.
     pub durable: Position,
     /// Length of the records, in bytes.
     pub len: u32,
@@ -82,7 +86,8 @@ impl Batch {
         out[4..8].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Reads a header at `offset`, or `None` if there is none whose crc holds at that place.
+    /// Decodes the header in `bytes`, which were read at `offset`. Returns `None` if its magic or CRC is invalid for
+    /// that offset.
     pub fn decode(offset: u64, bytes: &[u8]) -> Option<Batch> {
         let bytes = bytes.get(..BATCH_HEADER_LEN)?;
         if u32_at(bytes, 0) != MAGIC || u32_at(bytes, 4) != header_crc(offset, &bytes[8..]) {
@@ -107,18 +112,18 @@ fn header_crc(offset: u64, rest: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Bytes that a record with a payload of `payload_len` takes.
+/// Returns the encoded length of a record with a payload of `payload_len` bytes.
 pub const fn record_len(payload_len: usize) -> usize {
     RECORD_HEADER_LEN + payload_len.next_multiple_of(ALIGN)
 }
 
-/// Writes a record whose payload is `parts` one behind the other, and returns its crc, the next link of the chain.
+/// Encodes a record whose payload is the concatenation of `parts`. Returns its CRC, which the next record continues.
 ///
 /// # Panics
-/// If `out` isn't [`record_len`] long: the caller's mistake.
+/// If the length of `out` is not [`record_len`].
 pub fn encode_record(chain: u32, seq: u64, parts: &[&[u8]], out: &mut [u8]) -> u32 {
     let payload_len: usize = parts.iter().map(|part| part.len()).sum();
-    assert_eq!(out.len(), record_len(payload_len), "room for a record");
+    assert_eq!(out.len(), record_len(payload_len), "the output must have the record's length");
     let stored_len = u32::try_from(payload_len).expect("the log refuses longer records");
     out[0..4].copy_from_slice(&stored_len.to_le_bytes());
     out[8..16].copy_from_slice(&seq.to_le_bytes());
@@ -151,7 +156,8 @@ pub struct Record<'a> {
     pub chain: u32,
 }
 
-/// Reads the record at the start of `bytes`, or `None` if it isn't whole or doesn't follow `chain`.
+/// Decodes the record at the start of `bytes`. Returns `None` if it is incomplete, damaged or does not continue
+/// `chain`.
 pub fn decode_record(chain: u32, bytes: &[u8]) -> Option<Record<'_>> {
     let header = bytes.get(..RECORD_HEADER_LEN)?;
     let payload_len = u32_at(header, 0) as usize;
@@ -164,7 +170,7 @@ pub fn decode_record(chain: u32, bytes: &[u8]) -> Option<Record<'_>> {
     Some(Record { seq: u64_at(header, 8), payload, chain: crc })
 }
 
-/// Why the records of a batch don't hold, and where, counted from the first record.
+/// The location of the first invalid record in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadRecord {
     /// Offset from the start of the batch's records.
@@ -176,14 +182,14 @@ pub struct BadRecord {
 pub struct BatchEnd {
     /// Crc of the last record, or of the one before the batch if it has none.
     pub chain: u32,
-    /// Highest seq, or the one before the batch.
+    /// The highest seq, or the one before the batch if it has no records.
     pub last_seq: u64,
 }
 
-/// Checks every record of a batch: whole, chained, with rising seqs, and exactly as many as promised.
+/// Checks that the records of a batch are intact and chained, have increasing seqs, and match the header's count.
 ///
 /// # Errors
-/// Where the first record is that doesn't hold.
+/// The offset of the first invalid record.
 pub fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
     let mut end = BatchEnd { chain: batch.chain, last_seq };
     let mut at = 0;
@@ -193,11 +199,11 @@ pub fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<Batch
     if at == bytes.len() && end.chain == batch.end_chain { Ok(end) } else { Err(BadRecord { offset: at }) }
 }
 
-/// Checks the records that a cut has left of a batch: whole, chained, with rising seqs. How many they were and how they
-/// ended, only the segment behind the cut can say.
+/// Checks that the records that a truncation has left of a batch are intact and chained, and have increasing seqs. Only
+/// the next segment's header can verify where they end.
 ///
 /// # Errors
-/// Where the first record is that doesn't hold.
+/// The offset of the first invalid record.
 pub fn check_first_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
     let mut end = BatchEnd { chain: batch.chain, last_seq };
     let mut at = 0;
@@ -216,7 +222,7 @@ fn check_record(before: BatchEnd, bytes: &[u8], at: usize) -> Result<(BatchEnd, 
     Ok((BatchEnd { chain: record.chain, last_seq: record.seq }, at + record_len(record.payload.len())))
 }
 
-/// The records of a batch that [`check_records`] found good.
+/// Iterates over the records of a batch that has passed [`check_records`].
 pub fn records(bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -228,7 +234,7 @@ pub fn records(bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     })
 }
 
-/// Puts the checksum of each record in `bytes` right, whatever its length says, and returns the last one's.
+/// Recomputes the CRC of each record in `bytes`, whatever length it claims, and returns the last CRC.
 pub(crate) fn fuzz_seal(mut chain: u32, mut bytes: &mut [u8]) -> u32 {
     while bytes.len() >= RECORD_HEADER_LEN {
         let payload_len = u32_at(bytes, 0) as usize;
@@ -243,7 +249,8 @@ pub(crate) fn fuzz_seal(mut chain: u32, mut bytes: &mut [u8]) -> u32 {
     chain
 }
 
-/// Any bytes as records, as they are and with every checksum put right: must end, must not panic.
+/// Fuzz entry point: parses arbitrary bytes as records, both unchanged and with corrected CRCs. It must terminate
+/// without panicking.
 pub fn fuzz_record(bytes: &[u8]) {
     let Some((count, bytes)) = bytes.split_first() else { return };
     let mut sealed = bytes.to_vec();
@@ -257,12 +264,12 @@ pub fn fuzz_record(bytes: &[u8]) {
     }
 }
 
-/// The four bytes at `at`, as a number.
+/// Reads a little-endian `u32` at `at`.
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
-/// The eight bytes at `at`, as a number.
+/// Reads a little-endian `u64` at `at`.
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }

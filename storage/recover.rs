@@ -1,43 +1,48 @@
-//! Recovery: what a directory of segments means, and how the log goes on from it.
+//! Recovery: determines what a directory of segments contains, and where the log continues.
 //!
-//! The rule: what a sync acknowledged is never cut in silence. A batch is written only when all before it is durable, and
-//! says so; so a batch or a segment header that holds proves everything before it. Damage with such a proof behind it is a
-//! loss and an error; damage without one is a torn tail, which no sync ever acknowledged, and is cut.
+//! Invariant: records that a sync acknowledged are never silently discarded. A batch is written only when everything
+//! before it is durable, and it records that position. A valid batch or segment header therefore proves that everything
+//! before it was durable. Damage followed by such a proof is data loss, and an error. Damage without one is a torn tail
+//! that no sync acknowledged, and is discarded.
 //!
-//! Which files (from the newest down to the first whose `prev_seq` is covered by the state to start from):
+//! The first table selects the files, from the newest down to the first whose `prev_seq` the snapshot covers:
+//!
 //! ```text
-//! header of segment.<n>         newer one in use   its batches prove use    then
-//! holds, index n, full length   any                any                      in use
-//! holds, another index          any                any                      Corrupt: swapped or renamed
-//! holds, file shorter           any                any                      Corrupt: cut short
+//! header of segment.<n>         newer one in use   its batches prove use    result
+//! valid, index n, full length   any                any                      in use
+//! valid, another index          any                any                      Corrupt: swapped or renamed
+//! valid, file too short         any                any                      Corrupt: file was shortened
 //! newer format                  any                any                      Version
-//! can't be read                 any                any                      Corrupt: it may have been durable
+//! unreadable                    any                any                      Corrupt: it may have been durable
 //! empty or damaged              no                 no                       unused: prepared, or its first batch was torn
 //! empty or damaged              no                 yes                      Corrupt: the header was durable
 //! empty or damaged              yes                any                      Corrupt: the header was durable
-//! any                           yes, cut below it  any                      no part of the log: removed
+//! any                           yes, truncates it  any                      not part of the log: removed
 //! no file                       yes                -                        Missing
 //! no older file                 yes, not covered   -                        Gap
-//! no segment in use, none at all                                            NoLog with a snapshot, else a new log
-//! no segment in use, some files                                             Corrupt: a log is born with its first header
+//! no segment in use, no files                                               NoLog with a snapshot, else a new log
+//! no segment in use, some files                                             Corrupt: a log is created with a header
 //! ```
-//! Where a segment ends:
+//!
+//! The second table decides where a segment ends. "Linked" means that the newer segment's header matches that end:
+//!
 //! ```text
-//! the walk stops at             newer one in use   proof behind it          then
-//! where the newer one cut it    yes, linked        -                        go on there
-//! where the newer one cut it    yes, not linked    -                        Corrupt: swapped or replaced
-//! a batch that closes           yes, linked        -                        go on there
-//! a batch that closes           yes, not linked    -                        Corrupt: swapped or replaced
-//! a batch that closes           no, file there     -                        the log ends here, goes on there
-//! a batch that closes           no, no file        -                        Missing
-//! anything else                 yes                (its header is one)      Corrupt
+//! the scan stops at             newer one in use   proof after it           result
+//! the truncation point          yes, linked        -                        continue in the newer one
+//! the truncation point          yes, not linked    -                        Corrupt: swapped or replaced
+//! a closing batch               yes, linked        -                        continue in the newer one
+//! a closing batch               yes, not linked    -                        Corrupt: swapped or replaced
+//! a closing batch               no, file exists    -                        end of the log; appends go to that file
+//! a closing batch               no, no file        -                        Missing
+//! anything else                 yes                (its header is proof)    Corrupt
 //! no header / a broken batch    no                 yes                      Corrupt
 //! a broken batch                no                 no                       torn tail: wiped
-//! no header                     no                 no                       the end
+//! no header                     no                 no                       end of the log
 //! any end                       ends below the snapshot's seq               Corrupt: the snapshot proves more
 //! ```
-//! A page that the disk can't read is a damage wherever the search for a proof, or anything before, touches it: it reads as
-//! zeros, as does a log that ends, and may hold the proof.
+//!
+//! An unreadable page is damage if the scan or the search for a proof touches it. It reads as zeros, like the end of a
+//! log, and it may have held the proof.
 
 #[cfg(test)]
 mod crash;
@@ -69,50 +74,50 @@ impl OpenError {
     }
 }
 
-/// What opening found.
+/// What recovery found when it opened the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The highest seq in the log.
     pub last_seq: u64,
-    /// Records that were shown to the caller.
+    /// The number of records passed to the caller.
     pub records: u64,
-    /// Bytes of segments that were read.
+    /// The total length of the segments that were read, in bytes.
     pub bytes: u64,
-    /// Whether there was no log before.
+    /// Whether a new log was created.
     pub created: bool,
-    /// The torn tail that was cut, if there was one.
+    /// The torn tail that was discarded, if any.
     pub cut: Option<Cut>,
 }
 
-/// A torn tail: a batch that no sync ever acknowledged.
+/// A torn tail: a partly written batch that no sync acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// The segment.
     pub path: PathBuf,
-    /// Where it was cut, in bytes.
+    /// The offset at which the torn tail began.
     pub offset: u64,
-    /// Bytes that were wiped.
+    /// The number of bytes wiped.
     pub len: u64,
 }
 
-/// Damage that can't be a torn tail.
+/// Damage that cannot be a torn tail.
 #[derive(Debug)]
 pub(crate) struct Damage {
-    /// The segment.
+    /// The index of the damaged segment.
     pub index: u64,
-    /// Behind the last batch of it that holds; 0 if not even its header does.
+    /// The offset after its last valid batch, or 0 if even its header is invalid.
     pub keep: u64,
-    /// What the caller is told.
+    /// The error to return to the caller.
     pub error: OpenError,
 }
 
-/// What reading the log found, before anything is changed.
+/// The result of reading the log, before anything is changed.
 #[derive(Debug)]
 pub struct Exam {
     pub(crate) recovered: Recovered,
-    /// Where the log ends, or `None` if there is none.
+    /// Where the log ends, or `None` if there is no log.
     pub(crate) end: Option<End>,
-    /// As in [`State`].
+    /// The segment table, as in [`State`].
     pub(crate) segments: VecDeque<Part>,
 }
 
@@ -125,16 +130,16 @@ pub(crate) struct End {
     pub closed: bool,
     /// Whether the last batch holds records.
     pub unproven: bool,
-    /// Behind a torn batch, if there is one at the end.
+    /// The end offset of the torn batch, if the log ends with one.
     pub torn_end: Option<u64>,
 }
 
-/// Why an examination failed.
+/// Why reading the log failed.
 #[derive(Debug)]
 pub(crate) enum ExamError {
-    /// A repair can cut here.
+    /// Damage at which a repair can truncate the log.
     Damage(Damage),
-    /// It can't.
+    /// An error that a repair cannot fix.
     Other(OpenError),
 }
 
@@ -153,7 +158,7 @@ impl From<OpenError> for ExamError {
     }
 }
 
-/// A segment file and what its first block says.
+/// A segment file and the status of its header.
 #[derive(Debug)]
 struct Facts {
     index: u64,
@@ -162,7 +167,7 @@ struct Facts {
     found: Found,
 }
 
-/// Finds the log, has it read, then makes it ready to be appended to.
+/// Finds the log, lets `read` read it, and prepares it for appending.
 pub(crate) async fn open<D: Disk>(
     disk: &D,
     options: &LogOptions,
@@ -170,7 +175,7 @@ pub(crate) async fn open<D: Disk>(
     read: impl FnOnce(LogReader<D::Map>) -> Result<Exam, OpenError>,
 ) -> Result<(State<D::File>, Recovered), OpenError> {
     let dir = &options.dir;
-    disk.create_dir(dir).await.map_err(OpenError::io("make the directory", dir))?;
+    disk.create_dir(dir).await.map_err(OpenError::io("create the directory", dir))?;
     let mut exam = read(find(disk, options, from_seq).await?)?;
     if exam.end.is_none() {
         create(disk, options, 1, from_seq).await?;
@@ -182,12 +187,12 @@ pub(crate) async fn open<D: Disk>(
     Ok((state, exam.recovered))
 }
 
-/// Reads the log without showing or changing anything.
+/// Reads and verifies the log without returning records or changing anything.
 pub(crate) async fn examine<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<Exam, ExamError> {
     find(disk, options, from_seq).await?.examine(|_, _| Ok(()), |_, _| ())
 }
 
-/// The first table: what there is to read.
+/// Applies the first table, and maps the segments that must be read.
 async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogReader<D::Map>, ExamError> {
     let dir = options.dir.clone();
     let Chosen { lower, used, unused } = choose(disk, gather(disk, &dir).await?, from_seq)?;
@@ -209,7 +214,7 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
     Ok(LogReader { dir, from_seq, lower, used, unused })
 }
 
-/// A segment that is read.
+/// A mapped segment that must be read.
 #[derive(Debug)]
 struct Used<M> {
     facts: Facts,
@@ -217,27 +222,28 @@ struct Used<M> {
     map: M,
 }
 
-/// A log that was found, and whose segments are mapped: it may be read on any thread, while the disk's own waits.
+/// A log whose segments are mapped. It can be read on any thread while the disk's thread waits.
 #[derive(Debug)]
 pub struct LogReader<M> {
     dir: PathBuf,
     from_seq: u64,
-    /// Those older than the first to read, the oldest first.
+    /// The segments before the first one to read, oldest first.
     lower: Vec<Facts>,
-    /// Those to read, the oldest first. Without any there is no log.
+    /// The segments to read, oldest first. Empty if there is no log.
     used: Vec<Used<M>>,
-    /// Those newer than the last in use.
+    /// The segments after the last one in use.
     unused: Vec<Facts>,
 }
 
 impl<M: DiskMap> LogReader<M> {
-    /// Shows `visit` every record, in order, and tells `progress` of bytes read and bytes to read, now and then.
+    /// Passes every record to `visit`, in order. Calls `progress` periodically with the bytes read and the total bytes
+    /// to read.
     ///
-    /// What a record held counts from the next call on, or when this returns without an error: the disk may lose it while
-    /// `visit` looks at it.
+    /// A payload is confirmed only by the next call to `visit`, or when this returns `Ok`, because the disk may lose
+    /// the page while `visit` reads it.
     ///
     /// # Errors
-    /// The log can't be opened. Nothing was changed.
+    /// The log cannot be opened. Nothing was changed.
     pub fn read(
         self,
         visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
@@ -266,7 +272,7 @@ impl<M: DiskMap> LogReader<M> {
     }
 }
 
-/// The rows of the second table that concern the last segment in use.
+/// Applies the rows of the second table that concern the last segment in use.
 fn conclude(
     dir: &Path,
     from_seq: u64,
@@ -299,18 +305,18 @@ async fn gather<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<Facts>, OpenError> 
         let found = segment::mapped_header(&disk.map(&path).map_err(OpenError::io("map", &path))?);
         facts.push(Facts { index, path, len: entry.len, found });
     }
-    // Names have a fixed width, but don't rely on the disk's order of them.
+    // Names have a fixed width, but do not rely on the order in which the disk lists them.
     facts.sort_by_key(|facts| facts.index);
     Ok(facts)
 }
 
-/// The segments of a directory, by what is done with them.
+/// The segments of a directory, grouped by how recovery treats them.
 struct Chosen {
-    /// Older than the first to read, the oldest first.
+    /// The segments before the first one to read, oldest first.
     lower: Vec<Facts>,
-    /// To be read, the oldest first.
+    /// The segments to read, oldest first.
     used: Vec<(Facts, Header)>,
-    /// Newer than the last in use.
+    /// The segments after the last one in use.
     unused: Vec<Facts>,
 }
 
@@ -333,7 +339,7 @@ fn choose<D: Disk>(disk: &D, mut facts: Vec<Facts>, from_seq: u64) -> Result<Cho
         }
     }
     if let (true, Some(first)) = (used.is_empty(), unused.last()) {
-        return Err(corrupt(first, 0, 0, "its header is lost"));
+        return Err(corrupt(first, 0, 0, "the segment header is missing or corrupt"));
     }
     used.reverse();
     Ok(Chosen { lower: facts, used, unused })
@@ -348,14 +354,14 @@ fn missing_between(candidate: &Facts, newer: &Header) -> Result<(), ExamError> {
     Err(ExamError::Damage(Damage { index: wanted, keep: 0, error }))
 }
 
-/// One row of the first table: the header of a segment in use, or `None` if it is unused.
+/// Applies the first table to one segment. Returns its header if it is in use, or `None` if it is unused.
 fn judge<D: Disk>(disk: &D, facts: &Facts, newer_used: bool) -> Result<Option<Header>, ExamError> {
     match facts.found {
         Found::Header(header) if header.home.index != facts.index => {
-            Err(corrupt(facts, 0, 0, "its header is another segment's: files were swapped or renamed"))
+            Err(corrupt(facts, 0, 0, "the header belongs to another segment: files were swapped or renamed"))
         }
         Found::Header(header) if facts.len < header.segment_len => {
-            Err(corrupt(facts, facts.len, 0, "the file was cut short"))
+            Err(corrupt(facts, facts.len, 0, "the file is shorter than expected"))
         }
         Found::Header(header) => Ok(Some(header)),
         Found::Version(version) => Err(OpenError::Version { path: facts.path.clone(), version }.into()),
@@ -364,7 +370,7 @@ fn judge<D: Disk>(disk: &D, facts: &Facts, newer_used: bool) -> Result<Option<He
             let map = disk.map(&facts.path).map_err(OpenError::io("map", &facts.path))?;
             let start = Position { index: facts.index, offset: 0 };
             if newer_used || segment::proof_of_loss(&map, None, start).is_some() {
-                return Err(corrupt(facts, 0, 0, "its header is lost"));
+                return Err(corrupt(facts, 0, 0, "the segment header is missing or corrupt"));
             }
             all_read(facts, &map, 0)?;
             Ok(None)
@@ -377,7 +383,7 @@ fn corrupt(facts: &Facts, offset: u64, keep: u64, reason: &'static str) -> ExamE
     ExamError::Damage(Damage { index: facts.index, keep, error })
 }
 
-/// Whether nothing that was read of a segment so far was lost. `keep` is as in [`Damage`].
+/// Checks that all pages of a segment accessed so far were readable. `keep` is as in [`Damage`].
 fn all_read(facts: &Facts, map: &impl DiskMap, keep: u64) -> Result<(), ExamError> {
     match map.lost() {
         None => Ok(()),
@@ -385,7 +391,7 @@ fn all_read(facts: &Facts, map: &impl DiskMap, keep: u64) -> Result<(), ExamErro
     }
 }
 
-/// The walk over the segments in use.
+/// A scan over the segments in use.
 struct Walk<V, P> {
     from_seq: u64,
     visit: V,
@@ -412,7 +418,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         Ok(end.expect("at least one segment is in use"))
     }
 
-    /// The second table, for one segment.
+    /// Applies the second table to one segment.
     fn segment(
         &mut self,
         facts: &Facts,
@@ -447,10 +453,10 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         let is_loss =
             !ends_here && (newer.is_some() || segment::proof_of_loss(bytes, Some(header.home.salt), place).is_some());
         let tail = bytes[block_down(cursor.offset) as usize..cursor.offset as usize].to_vec();
-        // Behind all that was read here: what is lost looks like the end.
+        // Check after all reads above, because a lost page looks like the end of the log.
         all_read(facts, bytes, cursor.offset)?;
         if is_loss {
-            return Err(corrupt(facts, bad_offset, cursor.offset, "a batch here is not what was written"));
+            return Err(corrupt(facts, bad_offset, cursor.offset, "corrupt batch"));
         }
         Ok(End { header: *header, cursor, tail, closed, unproven: last.0 > 0, torn_end })
     }
@@ -467,11 +473,11 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             all_read()?;
             visited.map_err(|source| OpenError::Refused { path: facts.path.clone(), seq, source })?;
         }
-        // Also if the loop found fewer than there were.
+        // Check again, because a lost page may have ended the loop early.
         all_read()
     }
 
-    /// `offset` is where the walk stands in its segment.
+    /// Reports progress. `offset` is the scan's position in its segment.
     fn report(&mut self, offset: u64, whole: bool) {
         if whole {
             (self.progress)((self.reported + self.done + offset).min(self.total), self.total);
@@ -482,15 +488,15 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
     }
 }
 
-/// Whether a segment says of the one before what was found there.
+/// Checks that a segment's header matches the end of the previous segment.
 fn linked(facts: &Facts, header: &Header, before: &End) -> Result<(), ExamError> {
     let found = (before.cursor.offset, before.cursor.chain, before.cursor.last_seq, before.header.home.salt);
     let said = (header.prev_end, header.link, header.prev_seq, header.home.salt);
     if found == said { Ok(()) } else { Err(corrupt(facts, 0, 0, "it does not follow the segment before it")) }
 }
 
-/// The table of segments. Where the header below the walk isn't the one that was written there, the next one's seq is
-/// taken, so that a purge is never too early.
+/// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
+/// successor, so that no segment is purged too early.
 fn known_segments<M>(lower: &[Facts], used: &[Used<M>]) -> VecDeque<Part> {
     let mut known = VecDeque::<Part>::new();
     for (at, Used { facts, header, .. }) in used.iter().enumerate() {
@@ -502,7 +508,7 @@ fn known_segments<M>(lower: &[Facts], used: &[Used<M>]) -> VecDeque<Part> {
     let (mut prev_index, mut prev_seq, mut cut_at) = (oldest.prev_index(), oldest.prev_seq, oldest.cut_at());
     for facts in lower.iter().rev() {
         if facts.index > prev_index {
-            continue; // Cut off.
+            continue; // Dropped by a truncation.
         }
         let header = match facts.found {
             Found::Header(header) if header.home == (Home { salt, index: facts.index }) => Some(header),

@@ -1,18 +1,23 @@
-//! A register: a few bytes that survive every crash, as they were before the last save or after it.
+//! A register: a small value that is replaced atomically. After any crash it holds the value from before or after the
+//! last save.
 //!
 //! ```text
 //! slot n at n * BLOCK, for n = 0 and 1
 //!     0 magic "ringslot"    8 version u32    12 crc u32    16 number u64    24 len u32    28 zero    32 value, zeros to 512
 //! ```
-//! Little-endian. The crc covers bytes 8..12 and 16..512. A slot lies in one sector of 512 bytes.
 //!
-//! Flow       save -> the slot that doesn't hold the newest value, with the next number -> one write, one sync.
-//! Invariant  the newest value that was durable is never written over; an even number is in slot 0, an odd one in slot 1.
-//! Absent     more than two values. Telling a newest slot that has rotted from one that was torn: the older value counts. One
-//!            that the disk can't read is neither, and may be the newest: then no value counts.
+//! Numbers are little-endian. The CRC covers bytes 8..12 and 16..512. A slot fits into one 512-byte sector.
 //!
-//! The file is made whole under another name, with number 0 for "nothing was saved", and a save changes neither its length
-//! nor its name. So the directory is synced when it is opened, and never again.
+//! A save writes the value with the next number into the slot that does not hold the newest value. It takes one write
+//! and one sync.
+//!
+//! Invariant: the newest durable value is never overwritten. Even numbers are in slot 0, and odd numbers in slot 1.
+//!
+//! Only two values are kept. If the newest slot is corrupted later, that looks like a torn save, and the older value is
+//! used. An unreadable slot may be the newest, so in that case the register does not open.
+//!
+//! The file is created under a temporary name, with number 0 meaning that nothing was saved. A save changes neither its
+//! length nor its name, so the directory is synced only when the register is opened.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -22,12 +27,12 @@ use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, Open, Strategy, Wait, write_pa
 use crate::error::RegisterError;
 use crate::record::{u32_at, u64_at};
 
-/// The longest value, in bytes.
+/// The maximum length of a value, in bytes.
 pub const VALUE_LEN_MAX: usize = 256;
 
 const MAGIC: &[u8; 8] = b"ringslot";
 const VERSION: u32 = 1;
-/// What a disk writes whole or not at all.
+/// The size of a sector, which a disk writes atomically.
 const SLOT_LEN: usize = 512;
 const VALUE_AT: usize = 32;
 const TMP_SUFFIX: &str = ".tmp";
@@ -36,23 +41,23 @@ const TMP_SUFFIX: &str = ".tmp";
 pub struct Register<D: Disk> {
     file: D::File,
     path: PathBuf,
-    /// Of the newest value.
+    /// The number of the newest value.
     number: Cell<u64>,
     saving: Cell<bool>,
-    /// Also while a save is in flight.
+    /// Set after a failed or cancelled save, and while a save is in progress.
     closed: Cell<bool>,
-    /// The newest value, for who asks again.
+    /// A cached copy of the newest value.
     value: RefCell<Option<Vec<u8>>>,
 }
 
 impl<D: Disk> Register<D> {
-    /// Opens the register at `path`, which is made if it doesn't exist, and returns the value that was saved last: `None` if
-    /// none ever was. The directory must exist, and the caller must hold its lock.
+    /// Opens the register at `path`, creating it if necessary. Also returns the last saved value, or `None` if there is
+    /// none. The directory must exist, and the caller must hold its lock.
     ///
-    /// What is returned was synced before: it may have been in the page cache only.
+    /// The value is synced before it is returned, because it may have been in the page cache only.
     ///
     /// # Errors
-    /// See [`RegisterError`]. A register that is damaged isn't changed.
+    /// See [`RegisterError`]. A damaged register is not changed.
     pub async fn open(disk: &D, path: &Path) -> Result<(Register<D>, Option<Vec<u8>>), RegisterError> {
         let found = match disk.map(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -67,7 +72,7 @@ impl<D: Disk> Register<D> {
         let file =
             disk.open(path, Open::Existing, Strategy::Buffered).await.map_err(RegisterError::io("open", path))?;
         file.sync().await.map_err(RegisterError::io("sync", path))?;
-        // The process before may have ended between a rename and this.
+        // The previous process may have died between its rename and the directory sync.
         disk.sync_dir(dir_of(path)).await.map_err(RegisterError::io("sync the directory of", path))?;
         let register = Register {
             file,
@@ -80,16 +85,16 @@ impl<D: Disk> Register<D> {
         Ok((register, slot.value))
     }
 
-    /// Makes `value` the register's, durably: one write and one sync.
+    /// Saves `value` durably, with one write and one sync.
     ///
     /// # Errors
-    /// The register is closed for ever; opened again, it has this value or the one before.
+    /// The register is permanently closed. When reopened, it holds this value or the previous one.
     ///
     /// # Panics
-    /// If `value` is longer than [`VALUE_LEN_MAX`], or another save is in flight.
+    /// If `value` is longer than [`VALUE_LEN_MAX`], or another save is in progress.
     ///
     /// # Cancel safety
-    /// Not cancel safe: dropped before it returns, it closes the register as an error does.
+    /// Not cancel safe: dropping the future before it completes closes the register, as an error does.
     pub async fn save(&self, value: &[u8]) -> Result<(), RegisterError> {
         assert!(value.len() <= VALUE_LEN_MAX, "a value of {} bytes", value.len());
         assert!(!self.saving.replace(true), "one save at a time");
@@ -97,7 +102,7 @@ impl<D: Disk> Register<D> {
         if self.closed.replace(true) {
             return Err(RegisterError::Closed);
         }
-        // Closed until it is done: an error, or a drop in the middle, leaves it so.
+        // The register stays closed unless the save completes, so an error or a cancellation leaves it closed.
         let number = self.number.get() + 1;
         let mut buffer = self.file.buffer(BLOCK);
         encode(number, Some(value), &mut buffer.as_mut()[..BLOCK]);
@@ -109,7 +114,7 @@ impl<D: Disk> Register<D> {
         Ok(())
     }
 
-    /// The value that was saved last, or `None` if none ever was.
+    /// Returns the last saved value, or `None` if there is none.
     pub fn value(&self) -> Option<Vec<u8>> {
         self.value.borrow().clone()
     }
@@ -124,7 +129,7 @@ pub fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Option<Vec<u8>>, RegisterE
     Ok(newest(&map, path)?.value)
 }
 
-/// Takes the flag back when a save has ended or was dropped.
+/// Clears the `saving` flag when a save ends or is cancelled.
 struct Saving<'a>(&'a Cell<bool>);
 
 impl Drop for Saving<'_> {
@@ -133,11 +138,11 @@ impl Drop for Saving<'_> {
     }
 }
 
-/// A slot that holds.
+/// A valid slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Slot {
     number: u64,
-    /// `None` in number 0 only.
+    /// `None` only for number 0.
     value: Option<Vec<u8>>,
 }
 
@@ -149,12 +154,12 @@ fn offset_of(number: u64) -> u64 {
     number % 2 * BLOCK as u64
 }
 
-/// A register in which nothing was saved. A crash leaves it whole, or no file of its name; the caller syncs that.
+/// Creates an empty register. A crash leaves either the complete file or none. The caller syncs the directory.
 async fn make<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
     let dir = dir_of(path);
     let name = path.file_name().expect("a register has a name").to_string_lossy();
     let tmp = dir.join(format!("{name}{TMP_SUFFIX}"));
-    let file = disk.open(&tmp, Open::Fresh, Strategy::Buffered).await.map_err(RegisterError::io("make", &tmp))?;
+    let file = disk.open(&tmp, Open::Fresh, Strategy::Buffered).await.map_err(RegisterError::io("create", &tmp))?;
     let mut bytes = vec![0; 2 * BLOCK];
     encode(0, None, &mut bytes[..BLOCK]);
     file.allocate(bytes.len() as u64).await.map_err(RegisterError::io("allocate", &tmp))?;
@@ -183,7 +188,7 @@ fn slot_crc(slot: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// What stands in a slot's place.
+/// The result of decoding a slot.
 enum Found {
     Slot(Slot),
     Version(u32),
@@ -208,7 +213,7 @@ fn decode(bytes: &[u8], place: usize) -> Found {
     Found::Slot(Slot { number, value: (number > 0).then(|| value.to_vec()) })
 }
 
-/// The slot that counts.
+/// Returns the valid slot with the highest number.
 fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     let mut best: Option<Slot> = None;
     let slots = [0, 1].map(|place| decode(bytes, place));
@@ -225,7 +230,8 @@ fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     best.ok_or_else(|| RegisterError::Damaged { path: path.to_owned(), unreadable: None })
 }
 
-/// Any bytes as a register, as they are and with both checksums put right: must end, must not panic.
+/// Fuzz entry point: parses arbitrary bytes as a register, both unchanged and with corrected CRCs. It must terminate
+/// without panicking.
 pub fn fuzz_register(bytes: &[u8]) {
     let path = Path::new("register");
     let _ = newest(&bytes, path);
@@ -240,8 +246,8 @@ pub fn fuzz_register(bytes: &[u8]) {
     let mut again = vec![0; 2 * BLOCK];
     let at = offset_of(slot.number) as usize;
     encode(slot.number, slot.value.as_deref(), &mut again[at..at + BLOCK]);
-    let same = newest(&again.as_slice(), path).expect("what was encoded holds");
-    assert_eq!(same, slot, "what was read is written again as it was");
+    let same = newest(&again.as_slice(), path).expect("an encoded slot is valid");
+    assert_eq!(same, slot, "a slot survives a round trip");
 }
 
 #[cfg(test)]

@@ -1,13 +1,16 @@
-//! Repair: cuts a damaged log where the damage begins, because the operator asked for it. Never called by the server.
+//! Repair: truncates a damaged log where the damage begins. Opening a log never does this; the caller must request it.
 //!
-//! What is cut is kept beside the log as `cut.<segment>.<offset>`, whole segments included, before anything is changed. A
-//! file that an earlier repair kept is never written again; a number at the end tells one from the other.
-//! Pages that the disk can't read are zeros in what is kept. They are written anew when the log is wiped, which makes most
-//! disks put another sector in the bad one's place.
-//! Later segments go first and the damaged one last, so that an interrupted repair leaves a log that still says it is
-//! damaged, or one that is repaired.
+//! Before anything is changed, the removed data is saved next to the log as `cut.<segment>.<offset>`, including whole
+//! segments. A file saved by an earlier repair is never overwritten; the new one gets a numeric suffix.
 //!
-//! Absent: judging whether what is cut mattered. Records that were acknowledged may be lost; the caller must say so.
+//! Unreadable pages are saved as zeros. They are rewritten when the log is wiped, which makes most disks remap the bad
+//! sector.
+//!
+//! Later segments are set aside first and the damaged one is handled last. An interrupted repair therefore leaves a log
+//! that is either still reported as damaged, or repaired.
+//!
+//! This module does not judge whether the removed data mattered. Acknowledged records may be lost, and the caller must
+//! report that.
 
 use std::path::{Path, PathBuf};
 
@@ -24,20 +27,21 @@ const COPY_LEN: usize = 1 << 20;
 /// What a repair did.
 #[derive(Debug)]
 pub struct Repaired {
-    /// What was wrong.
+    /// The damage that was found.
     pub damage: OpenError,
-    /// The log's last seq now.
+    /// The log's last seq after the repair.
     pub last_seq: u64,
-    /// The files that hold what was cut.
+    /// The files that hold the removed data.
     pub saved: Vec<PathBuf>,
 }
 
-/// Cuts the log in `options.dir` at its damage, for a state that has everything up to `from_seq`.
+/// Truncates the log in `options.dir` at its damage. `from_seq` is the seq of the snapshot that the log continues.
 ///
 /// The caller must hold the directory's lock.
 ///
 /// # Errors
-/// There is no damage, or cutting can't help, or the kernel refused; then it may be called again.
+/// If the log is not damaged, if truncation cannot fix it, or if a system call fails. In the last case the call can be
+/// retried.
 pub async fn repair<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<Repaired, RepairError> {
     let damage = match recover::examine(disk, options, from_seq).await {
         Ok(_) => return Err(RepairError::Sound),
@@ -70,7 +74,8 @@ impl<D: Disk> Knife<'_, D> {
         Ok(saved)
     }
 
-    /// The log may now end with a batch that closes its segment, or there may be nothing left of it.
+    /// Makes the truncated log usable, and returns its last seq. The log may now end with a closing batch, or be gone
+    /// entirely.
     async fn finish(&self, from_seq: u64) -> Result<u64, RepairError> {
         for _ in 0..2 {
             match recover::examine(self.disk, self.options, from_seq).await {
@@ -84,11 +89,11 @@ impl<D: Disk> Knife<'_, D> {
             }
         }
         let path = self.options.dir.clone();
-        let source = std::io::Error::other("the log was made but can't be read");
+        let source = std::io::Error::other("the recreated log cannot be read");
         Err(RepairError::Io { doing: "repair", path, source })
     }
 
-    /// Renames a whole segment away.
+    /// Renames a whole segment out of the log.
     async fn set_aside(&self, index: u64) -> Result<PathBuf, RepairError> {
         let path = self.path(index);
         let saved = self.saved_path(index, 0).await?;
@@ -97,21 +102,21 @@ impl<D: Disk> Knife<'_, D> {
         Ok(saved)
     }
 
-    /// Saves what stands behind `keep` in a segment, then wipes it.
+    /// Saves the bytes of a segment after `keep`, then wipes them.
     async fn cut_within(&self, index: u64, keep: u64) -> Result<PathBuf, RepairError> {
         let (path, saved) = (self.path(index), self.saved_path(index, keep).await?);
         let map = self.disk.map(&path).map_err(io("map", &path))?;
         let (tail, len) = (map[block_down(keep) as usize..keep as usize].to_vec(), map.len() as u64);
         if map.lost().is_some() {
-            // It could be read a moment ago. The next repair finds the damage here, and cuts before it.
+            // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
             return Err(io("read", &path)(std::io::Error::other(UNREADABLE)));
         }
-        let copy = self.disk.open(&saved, Open::Fresh, Strategy::Buffered).await.map_err(io("make", &saved))?;
+        let copy = self.disk.open(&saved, Open::Fresh, Strategy::Buffered).await.map_err(io("create", &saved))?;
         for (number, piece) in map[keep as usize..].chunks(COPY_LEN).enumerate() {
             write_padded(&copy, piece, (number * COPY_LEN) as u64).await.map_err(io("write", &saved))?;
         }
         if let Some(offset) = map.lost() {
-            tracing::warn!(path = %path.display(), offset, "what can't be read is zeros in {}", saved.display());
+            tracing::warn!(path = %path.display(), offset, "unreadable pages are saved as zeros in {}", saved.display());
         }
         copy.sync().await.map_err(io("sync", &saved))?;
         self.sync_dir().await?;
@@ -122,14 +127,15 @@ impl<D: Disk> Knife<'_, D> {
         Ok(saved)
     }
 
-    /// A new first segment, above every index that was ever used: what was set aside can't be taken for it.
+    /// Creates a new first segment. Its index is above all earlier ones, so that a saved segment cannot be mistaken for
+    /// it.
     async fn begin_anew(&self, from_seq: u64) -> Result<(), RepairError> {
         let names = self.disk.list(&self.options.dir).await.map_err(io("list", &self.options.dir))?;
         let highest = names.iter().filter_map(|entry| saved_index(&entry.name)).max().unwrap_or(0);
         recover::create(self.disk, self.options, highest + 1, from_seq).await.map_err(RepairError::Hopeless)
     }
 
-    /// The empty segment that a closed one announces.
+    /// Creates the empty segment that must follow a closed one.
     async fn add(&self, index: u64) -> Result<(), RepairError> {
         let path = self.path(index);
         let fail = |(doing, source)| RepairError::Io { doing, path: path.clone(), source };
@@ -152,18 +158,19 @@ impl<D: Disk> Knife<'_, D> {
         join(&self.options.dir, &segment::name(index))
     }
 
-    /// A name that nothing has: an interrupted repair may have wiped what only its own copy holds now.
+    /// Returns an unused name for saved data. An existing file may be the only copy of what an interrupted repair has
+    /// wiped.
     async fn saved_path(&self, index: u64, offset: u64) -> Result<PathBuf, RepairError> {
         let names = self.disk.list(&self.options.dir).await.map_err(io("list", &self.options.dir))?;
         let first = format!("cut.{index:016x}.{offset:08x}");
         let others = (2..).map(|number| format!("{first}.{number}"));
         let mut all = std::iter::once(first.clone()).chain(others);
         let free = all.find(|name| names.iter().all(|entry| entry.name != *name));
-        Ok(join(&self.options.dir, &free.expect("one of endlessly many names is free")))
+        Ok(join(&self.options.dir, &free.expect("an unbounded sequence has an unused name")))
     }
 }
 
-/// The segment that a saved file comes from.
+/// Returns the index of the segment that a saved file came from.
 fn saved_index(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("cut.")?.split('.').next()?;
     u64::from_str_radix(digits, 16).ok()
@@ -173,7 +180,7 @@ fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Repair
     move |source| RepairError::Io { doing, path: path.to_owned(), source }
 }
 
-const _: () = assert!(COPY_LEN.is_multiple_of(BLOCK), "pieces but the last are whole blocks");
+const _: () = assert!(COPY_LEN.is_multiple_of(BLOCK), "all pieces but the last must be whole blocks");
 
 #[cfg(test)]
 mod tests;

@@ -1,21 +1,27 @@
-//! A segment: one file of the log. Its name, its header, and the walk over its batches. Pure: bytes in, findings out.
+//! A segment is one file of the log. This module defines its name, its header and the scan over its batches. It does no
+//! I/O.
 //!
 //! ```text
 //! header, alone in block 0     0 magic "ringklog"    8 version u32    12 crc u32    16 index u64    24 segment_len u64
 //!                             32 salt u64    40 prev_seq u64    48 prev_end u64    56 link u32    60 cut u32
-//! batches from BATCHES_AT on, each behind the last at the next multiple of 8
+//! batches from BATCHES_AT on, each after the previous one at the next multiple of 8
 //! ```
-//! `link` is the crc of the last record before this segment, `prev_seq` its seq and `prev_end` where it ended, so each
-//! segment says how the one before must look. A header is written together with the segment's first batch, after
-//! everything before it was durable: a valid header is therefore proof that the segment before was complete.
 //!
-//! `cut` is 0, or this segment begins behind a truncation: then the segment before is the one `cut` indices lower, it ends
-//! at `prev_end` whatever stands behind that, and the segments between are no part of the log. One header that becomes
-//! durable is the whole truncation, and no index is ever used twice.
+//! `link` is the CRC of the last record before this segment, `prev_seq` is its seq, and `prev_end` is the end of the
+//! previous segment. Each header thus describes how the previous segment must end. A header is written with the
+//! segment's first batch, after everything before it is durable. A valid header therefore proves that the previous
+//! segment was complete.
 //!
-//! Files: `segment.<index>` (16 hex digits) belongs to the log; one with an empty header waits to be used.
-//! `new.<number>` is one that is being made, `spare.<number>` one that was purged and may be used again. `cut.*` is what a
-//! repair saved.
+//! `cut` is 0 unless this segment follows a truncation. In that case the previous segment is `cut` indices lower and
+//! ends at `prev_end`, whatever bytes follow there. The segments in between are not part of the log. A truncation takes
+//! effect when this one header is durable, and no index is ever used twice.
+//!
+//! File names:
+//!
+//! - `segment.<index>` (16 hex digits) belongs to the log. If its header is empty, it is prepared but unused.
+//! - `new.<number>` is being created.
+//! - `spare.<number>` was purged and may be reused.
+//! - `cut.*` was saved by a repair.
 
 use crate::disk::{BLOCK, DiskMap};
 pub use crate::record::fuzz_record;
@@ -26,37 +32,38 @@ const VERSION: u32 = 1;
 const HEADER_LEN: usize = 64;
 const ZEROS: [u8; BLOCK] = [0; BLOCK];
 
-/// Offset of the first batch: the header has a block of its own, so it is never written again with a batch.
+/// The offset of the first batch. The header has its own block, so later batches never rewrite it.
 pub const BATCHES_AT: u64 = BLOCK as u64;
-/// Least and most bytes of a segment. Below the least, rolling would cost more than writing; a batch's length must fit u32.
+/// The minimum length of a segment, in bytes. Below it, rolling over would cost more than writing.
 pub const SEGMENT_LEN_MIN: u64 = 64 * 1024;
-/// See [`SEGMENT_LEN_MIN`].
+/// The maximum length of a segment, in bytes. A batch's length must fit into a `u32`.
 pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 
-/// What a segment says about itself and the one before it.
+/// A segment header, which describes the segment and the end of the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The log's salt and this segment's index.
     pub home: Home,
     /// Length of the file, in bytes.
     pub segment_len: u64,
-    /// The highest seq before this segment: its own are above.
+    /// The highest seq before this segment.
     pub prev_seq: u64,
-    /// Where the segment before ended, 0 if there is none.
+    /// The offset at which the previous segment ends, or 0 if there is none.
     pub prev_end: u64,
     /// Crc of the last record before this segment.
     pub link: u32,
-    /// How many indices lower the segment before is, if the log was cut there; else 0, and it is the next lower one.
+    /// After a truncation, the difference between this index and the previous segment's. Otherwise 0, and the previous
+    /// index is one lower.
     pub cut: u32,
 }
 
 impl Header {
-    /// Index of the segment before this one.
+    /// Returns the index of the previous segment.
     pub fn prev_index(&self) -> u64 {
         self.home.index.saturating_sub(u64::from(self.cut.max(1)))
     }
 
-    /// Where the segment before ends, if what stands behind that was cut off.
+    /// Returns the offset at which the previous segment was truncated, if it was.
     pub fn cut_at(&self) -> Option<u64> {
         (self.cut > 0).then_some(self.prev_end)
     }
@@ -78,7 +85,7 @@ impl Header {
     }
 }
 
-/// Over the version and all behind the crc.
+/// Computes the CRC of the version and of all header fields after the CRC.
 fn header_crc(block: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&block[8..12]);
@@ -86,18 +93,18 @@ fn header_crc(block: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// What stands where a header should be.
+/// The result of decoding a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// A header whose crc holds.
+    /// A header with a valid CRC.
     Header(Header),
-    /// A header of a format that this version doesn't know.
+    /// A header with an unknown format version.
     Version(u32),
-    /// Nothing but zeros, or not even a block: no batch was ever made durable here, or the header is lost.
+    /// Only zeros, or less than a block. Either no batch was ever durable here, or the header is lost.
     Empty,
-    /// Something else: a header that was torn or damaged.
+    /// A torn or damaged header.
     Damaged,
-    /// The disk can't read it: nobody knows whether there is one.
+    /// The disk cannot read the block, so it is unknown whether it has a header.
     Unreadable,
 }
 
@@ -129,49 +136,49 @@ pub fn header(bytes: &[u8]) -> Found {
     }
 }
 
-/// Where the walk over a segment stands: behind a batch that holds.
+/// The position of a scan in a segment, after a valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    /// Offset behind the last good batch, in bytes.
+    /// The offset after the last valid batch, in bytes.
     pub offset: u64,
     /// Crc of the last record.
     pub chain: u32,
-    /// Its seq.
+    /// The seq of the last record.
     pub last_seq: u64,
 }
 
 impl Cursor {
-    /// Before the first batch of the segment with this header.
+    /// Returns the position before the first batch of the segment with this header.
     pub fn start(header: &Header) -> Cursor {
         Cursor { offset: BATCHES_AT, chain: header.link, last_seq: header.prev_seq }
     }
 }
 
-/// What the walk met next.
+/// What the scan found at its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next<'a> {
-    /// A batch that holds, with the bytes of its records and the place behind it.
+    /// A valid batch.
     Batch {
         /// Its header.
         batch: Batch,
         /// Its records.
         records: &'a [u8],
-        /// Behind it.
+        /// The position after it.
         behind: Cursor,
     },
-    /// No header of this segment's stands here: nothing was begun, or its header is damaged.
+    /// No valid batch header of this segment. Either nothing was written here, or the header is damaged.
     Nothing,
-    /// A header that holds, with records that don't.
+    /// A valid batch header with invalid records.
     Broken {
-        /// Offset of the first record that doesn't hold.
+        /// The offset of the first invalid record.
         bad_offset: u64,
-        /// Offset behind the batch as its header has it, at most the end of the file.
+        /// The end of the batch according to its header, limited to the end of the file.
         end: u64,
     },
 }
 
-/// Reads the batch at `cursor`. If the segment was cut at `cut_at`, of the batch there only the records before it count,
-/// and only they are looked at.
+/// Reads the batch at `cursor`. If the segment was truncated at `cut_at`, only the records before that offset are
+/// checked and returned.
 pub fn next<'a>(home: Home, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
     let Some(rest) = bytes.get(at..) else { return Next::Nothing };
@@ -201,10 +208,10 @@ pub fn next<'a>(home: Home, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64
     }
 }
 
-/// Looks behind `damage` for a batch which says that the damaged place was durable when it was written.
+/// Searches after `damage` for a batch that proves that the damaged position was durable.
 ///
-/// `salt` is the log's, if it is known; without it any will do. Reads every eighth byte position, as the damage may have
-/// hit the length that would lead to the next batch.
+/// `salt` is the log's salt. If it is unknown, any salt matches. Every multiple of 8 is tried as an offset, because the
+/// damage may have hit the length that leads to the next batch.
 pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Option<Position> {
     let from = usize::try_from(damage.offset).expect("offsets within a file that is mapped");
     let is_proof = |at: usize| {
@@ -212,7 +219,7 @@ pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Optio
         let ours = batch.home.index == damage.index && salt.is_none_or(|salt| salt == batch.home.salt);
         (ours && batch.durable > damage).then_some(Position { index: damage.index, offset: at as u64 })
     };
-    // Most of what is looked at was never written: no header begins in a block of zeros.
+    // Skip blocks of zeros: no header starts in one, and most of the range was never written.
     let blocks = (from / BLOCK * BLOCK..bytes.len()).step_by(BLOCK).map(|at| at..bytes.len().min(at + BLOCK));
     let written = blocks.filter(|block| bytes[block.clone()] != ZEROS[..block.len()]);
     let places = written.flat_map(|block| block.step_by(record::ALIGN));
@@ -229,7 +236,7 @@ pub fn spare_name(number: u64) -> String {
     format!("spare.{number:016x}")
 }
 
-/// File name of a segment that is being made: left over, it is worth nothing.
+/// File name of a segment that is being created. A leftover one can be removed.
 pub fn new_name(number: u64) -> String {
     format!("new.{number:016x}")
 }
@@ -244,19 +251,21 @@ pub fn spare_number_of(name: &str) -> Option<u64> {
     number_after(name, "spare.")
 }
 
-/// The number in the name of a segment that is being made, or `None` for any other file.
+/// The number in the name of a segment that is being created, or `None` for any other file.
 pub fn new_number_of(name: &str) -> Option<u64> {
     number_after(name, "new.")
 }
 
-/// The number of 16 hex digits behind `prefix`: exactly as we write it, so that no two names mean one number.
+/// Parses the 16 hex digits after `prefix`. Only the exact form that this crate writes is accepted, so that no two
+/// names have the same number.
 pub(crate) fn number_after(name: &str, prefix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;
     let plain = digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));
     plain.then(|| u64::from_str_radix(digits, 16).ok())?
 }
 
-/// Any bytes as a segment, as they are and with every checksum put right: must end, must not panic.
+/// Fuzz entry point: parses arbitrary bytes as a segment, both unchanged and with corrected CRCs. It must terminate
+/// without panicking.
 pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
     let home = Home { salt: 1, index: 1 };
@@ -289,15 +298,21 @@ fn fuzz_walk(bytes: &[u8]) {
             half.push((cursor, cut_at));
         }
         let seqs: Vec<u64> = record::records(records).map(|(seq, _)| seq).collect();
-        assert!(seqs.is_sorted() && seqs.len() == batch.count as usize, "checked records are as promised");
-        assert!(behind.offset > cursor.offset, "the walk goes on");
+        assert!(
+            seqs.is_sorted() && seqs.len() == batch.count as usize,
+            "checked records are sorted and match the count"
+        );
+        assert!(behind.offset > cursor.offset, "the scan advances");
         cursor = behind;
     }
     for (before, cut_at) in half {
         let Next::Batch { records, behind, .. } = next(head.home, bytes, &before, Some(cut_at)) else {
-            panic!("a batch that holds, holds in part");
+            panic!("a prefix of a valid batch is valid");
         };
-        assert!(record::records(records).count() == 1 && behind.offset == cut_at, "cut behind its first record");
+        assert!(
+            record::records(records).count() == 1 && behind.offset == cut_at,
+            "the batch is truncated after its first record"
+        );
     }
     proof_of_loss(bytes, Some(head.home.salt), Position { index: head.home.index, offset: cursor.offset });
 }

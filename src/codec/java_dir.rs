@@ -1,7 +1,9 @@
 //! Reads a ZooKeeper data directory: lists its files, and builds the tree that they describe.
 //!
-//! Flow       newest readable snapshot -> the logs that reach beyond it, in order (`replay`) -> [`Found`].
-//! Invariant  the result is what ZooKeeper would serve from this directory, and no file is changed.
+//! It loads the newest readable snapshot, applies the logs that reach beyond it in order (`replay`), and returns an
+//! [`ImportedState`].
+//!
+//! Invariant: the result is what ZooKeeper would serve from this directory, and no file is changed.
 
 mod replay;
 mod stopped;
@@ -22,40 +24,40 @@ use crate::snapshot::Item;
 use replay::Replay;
 pub use stopped::{LogDir, read_stopped};
 
-/// Where ZooKeeper keeps its files below a directory that it is given.
+/// The subdirectory of dataDir and dataLogDir in which ZooKeeper keeps its files.
 pub const VERSION_DIR: &str = "version-2";
-/// How they are named, before a zxid in hex.
+/// The name prefix of snapshot files. A dot and a zxid in hex follow.
 pub const SNAPSHOT: &str = "snapshot";
-/// See `SNAPSHOT`.
+/// The name prefix of log files. A dot and a zxid in hex follow.
 pub const LOG: &str = "log";
-/// A member's epochs.
+/// The file with a member's accepted epoch.
 pub const ACCEPTED_EPOCH: &str = "acceptedEpoch";
-/// See `ACCEPTED_EPOCH`.
+/// The file with a member's current epoch.
 pub const CURRENT_EPOCH: &str = "currentEpoch";
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// What a directory holds.
+/// The state read from ZooKeeper's files.
 pub struct Found {
-    /// Everything that was logged.
+    /// The tree, including every logged transaction.
     pub tree: Tree,
-    /// The snapshot that it began with.
+    /// The snapshot that it was built from.
     pub snapshot: PathBuf,
-    /// Transactions that came from logs.
+    /// The number of transactions replayed from logs.
     pub txns: u64,
-    /// Whether the tree has the digest that ZooKeeper has noted; `None` where it has noted none.
+    /// Whether the tree's digest matches the one that ZooKeeper recorded. `None` if it recorded none.
     pub is_digest_right: Option<bool>,
-    /// What is to be told to an operator.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// What a member has promised: accepted, current.
+    /// The member's accepted and current epoch.
     pub epochs: [Epoch; 2],
-    /// The server went on behind this state: so far for certain.
+    /// Set if the original server continued after this state: the highest zxid that it is known to have reached.
     pub went_on: Option<Zxid>,
 }
 
-/// Reads one snapshot, whatever it is called, of a server that has gone on to `went_on` for certain.
+/// Reads a single snapshot file with any name. `went_on` is the highest zxid that its server is known to have reached.
 ///
 /// # Errors
-/// When it is damaged.
+/// If the snapshot is damaged.
 pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<Found, Unreadable> {
     let mut newest = 0;
     let source = open(path, "").map_err(|error| unreadable(path, error))?;
@@ -72,25 +74,25 @@ pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<Foun
     Ok(Found { went_on: Some(went_on.max(zxid)), ..replay.finish(path, [zxid.epoch(); 2]) })
 }
 
-/// Why nothing can be made of a directory.
+/// Why ZooKeeper's files cannot be loaded.
 #[derive(Debug)]
 pub struct Unreadable {
-    /// Which file or directory.
+    /// The file or directory.
     pub path: PathBuf,
     /// What is wrong.
     pub problem: FileError,
 }
 
-/// The directory with the files: what ZooKeeper is given, or what it makes there.
+/// Returns the directory that holds the files: `dir/version-2` if it exists, otherwise `dir`.
 pub fn version_dir(dir: &Path) -> PathBuf {
     let below = dir.join(VERSION_DIR);
     if below.is_dir() { below } else { dir.to_owned() }
 }
 
-/// Files of one kind with their zxids, oldest first.
+/// Lists the files of one kind with their zxids, oldest first.
 ///
 /// # Errors
-/// The directory cannot be read.
+/// If the directory cannot be read.
 pub fn files(dir: &Path, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -108,16 +110,16 @@ pub fn files(dir: &Path, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
-/// Whether ZooKeeper has kept anything in this directory.
+/// Returns whether the directory contains ZooKeeper snapshots or logs.
 pub fn has_files(dir: &Path) -> bool {
     let dir = version_dir(dir);
     [SNAPSHOT, LOG].iter().any(|kind| files(&dir, kind).is_ok_and(|files| !files.is_empty()))
 }
 
-/// Reads what ZooKeeper keeps in `data_dir`, with its log in `log_dir`, up to the transaction `upto`.
+/// Reads ZooKeeper's data in `data_dir` and its log in `log_dir`, up to the transaction `upto`.
 ///
 /// # Errors
-/// When ZooKeeper could not start with it.
+/// If ZooKeeper could not start from these files.
 pub fn read(data_dir: &Path, log_dir: &Path, options: TreeOptions, upto: Zxid) -> Result<Found, Unreadable> {
     let (data_dir, log_dir) = (version_dir(data_dir), version_dir(log_dir));
     let list = |dir: &Path, kind| files(dir, kind).map_err(|error| unreadable(dir, error));
@@ -138,7 +140,7 @@ fn newest_state(snapshots: &[(u64, PathBuf)], options: TreeOptions, upto: Zxid) 
     let mut warnings = Vec::new();
     for (zxid, path) in snapshots.iter().rev().filter(|(zxid, _)| *zxid <= upto.to_u64()) {
         match load(path, Zxid::from_u64(*zxid), options) {
-            // It was taken while the tree changed, and holds parts of later transactions.
+            // The snapshot is fuzzy: it was taken while the tree changed, and holds parts of later transactions.
             Ok((_, Some(noted))) if noted.zxid > upto => {}
             Ok((tree, noted)) => return (Some((path, tree, noted)), warnings),
             Err(problem) => warnings.push(format!("{}: {problem}; this snapshot is skipped", path.display())),
@@ -160,21 +162,24 @@ fn unreadable(path: &Path, problem: impl Into<FileError>) -> Unreadable {
     Unreadable { path: path.to_owned(), problem: problem.into() }
 }
 
-/// What a member has promised must not be forgotten: only a file that is missing says nothing.
+/// Reads an epoch file. A missing file means epoch 0. Any other problem is an error, because a promised epoch must not
+/// be lost.
 fn epoch(path: &Path) -> Result<Epoch, Unreadable> {
     let text = match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Epoch::new(0)),
         text => text.map_err(|error| unreadable(path, error))?,
     };
-    let number =
-        text.trim().parse().map_err(|_| unreadable(path, io::Error::other(format!("{text:?} is no epoch"))))?;
+    let number = text
+        .trim()
+        .parse()
+        .map_err(|_| unreadable(path, io::Error::other(format!("{text:?} is not a valid epoch"))))?;
     Ok(Epoch::new(number))
 }
 
-/// Opens a snapshot, whose name ends so if it is compressed.
+/// Opens a snapshot, and decompresses it if `ending` is `.gz` or `.snappy`.
 ///
 /// # Errors
-/// It cannot be opened.
+/// If the file cannot be opened.
 pub fn open(path: &Path, ending: &str) -> io::Result<Box<dyn Read>> {
     let file = BufReader::with_capacity(BUFFER_BYTES, Watched::open(path)?);
     Ok(match ending {
@@ -184,10 +189,10 @@ pub fn open(path: &Path, ending: &str) -> io::Result<Box<dyn Read>> {
     })
 }
 
-/// Makes a tree of a snapshot, and says which digest was noted for it.
+/// Builds a tree from a snapshot, and returns it with the digest that ZooKeeper recorded.
 ///
 /// # Errors
-/// When it is damaged.
+/// If the snapshot is damaged.
 pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Option<Noted>), FileError> {
     let mut loader = TreeLoader::of(Source::Leader, random::bits(), options, 0);
     let name = path.to_string_lossy();
@@ -203,7 +208,7 @@ pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Opti
         }
         Ok(())
     })?;
-    // An older one belongs to what was there before the snapshot.
+    // A digest with an older zxid describes a state before the snapshot.
     Ok((loader.finish(zxid), noted.filter(|noted| noted.zxid >= zxid)))
 }
 
@@ -215,7 +220,7 @@ mod tests {
     fn a_promise_is_read_or_refused_and_never_forgotten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(ACCEPTED_EPOCH);
-        assert_eq!(epoch(&path).unwrap(), Epoch::new(0), "none was made");
+        assert_eq!(epoch(&path).unwrap(), Epoch::new(0), "the file does not exist");
         fs::write(&path, "7").unwrap();
         assert_eq!(epoch(&path).unwrap(), Epoch::new(7));
         for damaged in ["", "7x", "-1"] {

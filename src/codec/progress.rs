@@ -1,14 +1,14 @@
-//! How far a long file is read, for whoever waits.
+//! Logs the progress of reading a large file.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Between two lines.
+/// The interval between two log lines.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// A file that says in the log how far it is.
+/// A file reader that periodically logs its progress.
 pub struct Watched {
     file: File,
     path: PathBuf,
@@ -18,10 +18,10 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// Opens it. Nothing is said of one that is read soon.
+    /// Opens the file. Nothing is logged if it is read quickly.
     ///
     /// # Errors
-    /// It cannot be opened.
+    /// If the file cannot be opened.
     pub fn open(path: &Path) -> io::Result<Watched> {
         let file = File::open(path)?;
         Ok(Watched { len: file.metadata()?.len(), file, path: path.to_owned(), read: 0, told: Instant::now() })

@@ -1,13 +1,16 @@
-//! The log role: the tasks that sync it, that make segments ahead of use, and that take entries and orders (`orders`) from
-//! the replica's mailbox.
+//! The log role: tasks that sync the log, prepare segments ahead of use, and take entries and commands from the
+//! replica's mailbox.
 //!
-//! Flow       entry appended -> `work` -> sync -> `FromLog::Durable`.
-//! Invariant  a failed sync is never retried: nothing more is acknowledged, and the server stops and says why. An entry
-//!            that has arrived is appended sooner or later, in order, or the server ends without acknowledging it. What is
-//!            durable is reported before whatever was done because it is.
+//! Appending an entry wakes the sync task through `ServerLog::work`. After the sync, that task reports
+//! `FromLog::Durable`. Syncs use group commit: entries that arrive during one sync collect in the log's buffer, and the
+//! next sync writes them all. The next sync starts before the results of the previous one are applied, so that disk and
+//! CPU work in parallel.
 //!
-//! Group commit: while one sync is in flight everything that arrives gathers in the log's buffer; the next sync takes it
-//! all. The next one begins before the results of the last are applied, so that disk and CPU work at once.
+//! Invariants:
+//!
+//! - A failed sync is never retried. Nothing more is acknowledged, and the server stops and reports the reason.
+//! - Every entry that arrives is eventually appended, in order, or the server exits without acknowledging it.
+//! - Entries are reported as durable before any result that depends on their durability.
 
 pub mod member_store;
 mod orders;
@@ -35,26 +38,26 @@ use member_store::Keeper;
 use server_log::{ServerLog, Synced, Taken};
 use wait::WaitRule;
 
-/// How long the log is quiet before it is marked as proven; see `Log::mark`.
+/// How long the log must be idle before its last batch is confirmed by `Log::mark`.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Pause between attempts to make a segment when the disk is full, and between looks at what others leave of it.
+/// Delay between attempts to create a segment on a full disk, and between checks of the free space.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Pause between attempts to append an entry for which there is no room. The replica stops sending at once, so this is
-/// only for what was under way.
+/// Delay between attempts to append an entry for which the log has no space. The replica stops sending immediately, so
+/// this only affects entries that were already in flight.
 const NO_ROOM_PAUSE: Duration = Duration::from_millis(5);
 
-/// What runs the tasks, and lets time pass for them.
+/// Spawns the log role's tasks and provides their timers.
 pub trait Runtime: Clone + 'static {
-    /// Starts a task that nobody waits for.
+    /// Spawns a detached task.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
 
-    /// Lets time pass.
+    /// Sleeps for `time`.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
 }
 
-/// The executor of this thread.
+/// The [`Runtime`] backed by this thread's glommio executor.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Glommio;
 
@@ -68,27 +71,27 @@ impl Runtime for Glommio {
     }
 }
 
-/// What the log's tasks share.
+/// The state shared by the log role's tasks.
 pub struct Pipeline<D: Disk = OsDisk, R = Glommio> {
     /// The log.
     pub log: Rc<ServerLog<D>>,
-    /// Who does with it, and with the epochs, what a member is asked for.
+    /// Executes the disk operations that only ensemble members need, on the log and the epochs.
     pub keeper: Rc<Keeper<D>>,
-    /// What they run on.
+    /// The runtime that the tasks run on.
     pub runtime: R,
-    /// What of the log's syncs was reported.
+    /// The sync progress that has already been reported to the replica.
     pub reported: Rc<Cell<Synced>>,
-    /// Whom the disk's word concerns.
+    /// The mailbox for reports to the replica.
     pub reports: Rc<Outlet<FromLog>>,
-    /// Where others see whether there is room.
+    /// Where other executors read whether the log has space.
     pub shared: Arc<Shared>,
-    /// Set when the disk failed.
+    /// Set when the disk has failed, to stop the server.
     pub stop: Stop,
-    /// A sync that takes longer is logged.
+    /// A sync that takes longer than this is logged.
     pub sync_warning: Duration,
-    /// Who waits for syncs.
+    /// Decides whether a sync blocks the thread or only the task.
     pub wait: Rc<RefCell<WaitRule>>,
-    /// Requests of clients on this executor.
+    /// The number of client requests received on this executor.
     pub requests: Rc<Cell<u64>>,
 }
 
@@ -113,7 +116,7 @@ impl<D: Disk + 'static, R: Runtime> Pipeline<D, R>
 where
     D::Map: Send,
 {
-    /// Starts the tasks that the log needs wherever it is.
+    /// Starts the log's background tasks, which are needed on whichever executor it runs.
     pub fn spawn(&self) {
         self.look_for_room();
         self.runtime.spawn(self.clone().sync());
@@ -124,7 +127,7 @@ where
         }
     }
 
-    /// Others fill the disk, too, and empty it again: looks how much they have left.
+    /// Checks the free space periodically, because other processes also fill and free the disk.
     async fn watch_disk(self) {
         let mut is_short = false;
         loop {
@@ -133,20 +136,21 @@ where
             let was_short = std::mem::replace(&mut is_short, self.log.log().is_short());
             if is_short && !was_short {
                 tracing::error!(
-                    "the log's disk is nearly full: writes are refused, reads go on; free some room, writing goes on by itself"
+                    "the log disk is nearly full: writes are rejected, reads continue; free some space, and \
+                         writes resume automatically"
                 );
             } else if was_short && !is_short {
-                tracing::info!("the log's disk has room again; writes are taken");
+                tracing::info!("the log disk has free space again; writes are accepted");
             }
             self.runtime.sleep(NO_SPACE_PAUSE).await;
         }
     }
 
-    /// Syncs whenever something waits, until the disk fails.
+    /// Syncs whenever entries are pending, until the disk fails.
     async fn sync(self) {
         loop {
             if self.log.log().pending() == 0 {
-                // An order, or the proof of the last batch, may have had it synced.
+                // A command or `mark` may have synced entries that are not reported yet.
                 self.report_synced(Duration::ZERO, Wait::Async);
                 self.log.work.wait().await;
                 continue;
@@ -161,7 +165,7 @@ where
             self.look_for_room();
             self.report_synced(took, wait);
             if took > self.sync_warning {
-                tracing::warn!(?took, "the log's sync was slow; every write waits for it (fsync.warningthresholdms)");
+                tracing::warn!(?took, "slow fsync of the log, which delays every write (see fsync.warningthresholdms)");
             }
         }
     }
@@ -173,7 +177,7 @@ where
         self.wait.borrow_mut().choose(batch, others, now)
     }
 
-    /// Tells what syncs have made durable since the last time, whoever they were for.
+    /// Reports the entries that became durable since the last report, whichever task synced them.
     fn report_synced(&self, took: Duration, wait: Wait) {
         let synced = self.log.synced();
         let before = self.reported.replace(synced);
@@ -183,7 +187,7 @@ where
         }
     }
 
-    /// Proves the last batch when nothing has come for a while.
+    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`].
     async fn mark_when_quiet(self) {
         let mut before = self.log.taken();
         loop {
@@ -200,7 +204,7 @@ where
     fn failed(&self, error: &(dyn Error + 'static)) {
         self.report(FromLog::Failed);
         self.stop.set(Reason::Fatal(format!(
-            "{}; nothing more is acknowledged, because what the disk holds is unknown",
+            "{}; no more writes are acknowledged, because the state of the disk is unknown",
             with_cause(error)
         )));
     }
@@ -210,7 +214,8 @@ where
         self.reports.dispatch();
     }
 
-    /// Tells a far replica what the log does with writes; a near one sees for itself.
+    /// Publishes whether the log can accept writes. A replica on another executor needs this; one on the same executor
+    /// asks the log directly.
     fn look_for_room(&self) {
         self.log.take_waiting();
         if self.shared.set_log_room(self.log.room()) {
@@ -218,7 +223,8 @@ where
         }
     }
 
-    /// Takes entries and orders from the replica's mailbox, and rings `ended` behind the last. Ends when the disk fails.
+    /// Processes entries and commands from the replica's mailbox, and notifies `ended` after the last one. Returns if
+    /// the disk fails.
     pub async fn take_entries(self, inlet: Inlet<ToLog>, ended: Rc<Notify>) {
         while let Some(messages) = inlet.receive().await {
             for message in messages {
@@ -246,16 +252,16 @@ where
         }
     }
 
-    /// Appends, as soon as there is room.
+    /// Appends an entry, waiting until the log has space for it.
     async fn append(&self, zxid: Zxid, entry: &[u8]) {
         while let Err(error) = self.log.append(zxid, entry) {
-            assert!(error != AppendError::TooLong, "the replica has looked at the length");
+            assert!(error != AppendError::TooLong, "the replica has checked the length");
             self.shared.set_log_room(if self.log.room() == Room::Out { Room::Out } else { Room::Soon });
             self.runtime.sleep(NO_ROOM_PAUSE).await;
         }
     }
 
-    /// Makes the next segment ahead of use; when the disk is full, waits for room and says so once.
+    /// Prepares each next segment ahead of use. If the disk is full, logs that once and retries until there is space.
     async fn prepare_segments(self) {
         let mut is_full = false;
         loop {
@@ -263,13 +269,13 @@ where
             match made {
                 Ok(()) if is_full => {
                     is_full = false;
-                    tracing::info!("the log's disk has room again; writes are taken");
+                    tracing::info!("the log disk has free space again; writes are accepted");
                 }
                 Ok(()) => {}
                 Err(error) => {
                     if !std::mem::replace(&mut is_full, true) {
                         tracing::error!(
-                            "{}; writes are refused when the present segment is full, reads go on",
+                            "{}; once the current segment is full, writes are rejected and reads continue",
                             with_cause(&error)
                         );
                     }
@@ -277,7 +283,7 @@ where
             }
             self.log.set_disk_full(is_full);
             self.look_for_room();
-            // Whoever waits for this segment may have come after the last look.
+            // Report unconditionally: a writer may have started to wait for this segment after the last check.
             self.report(FromLog::Room);
             if is_full {
                 self.runtime.sleep(NO_SPACE_PAUSE).await;

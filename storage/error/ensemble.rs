@@ -1,5 +1,5 @@
-//! What can go wrong in what only a member of an ensemble does: reading back, truncating, taking over a state, remembering
-//! its epochs.
+//! Errors of the operations that only ensemble members use: reading the log back, truncating it, switching generations
+//! and saving epochs.
 
 use std::error::Error;
 use std::fmt;
@@ -9,20 +9,20 @@ use std::path::{Path, PathBuf};
 use super::{PrepareError, SyncError, write_io};
 use crate::disk::UNREADABLE;
 
-/// Why the log can't be read back from there.
+/// Why the log cannot be read from the requested position.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// What was asked for is below what the log still has: the reader needs a snapshot.
+    /// The requested records have been purged. The reader needs a snapshot.
     Purged {
         /// Everything above this seq can still be read.
         oldest: u64,
     },
-    /// The log was truncated since this cursor was made: begin again, where the log ends now.
+    /// The log was truncated after this cursor was created. The reader must start again with a new cursor.
     Truncated,
-    /// A sync failed: what of this log is durable is unknown, it is closed.
+    /// The log is closed, because a sync failed and it is unknown what is durable.
     Closed,
-    /// Bytes that were durable are not what was written.
+    /// Durable bytes are damaged.
     Damaged {
         /// The damaged file.
         path: PathBuf,
@@ -31,13 +31,13 @@ pub enum ReadError {
         /// What is wrong there.
         reason: &'static str,
     },
-    /// The kernel refused.
+    /// A system call failed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -45,9 +45,9 @@ pub enum ReadError {
 impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReadError::Purged { oldest } => write!(f, "the log has only what is above {oldest:#x}"),
-            ReadError::Truncated => f.write_str("the log was truncated meanwhile"),
-            ReadError::Closed => f.write_str("a sync of the log has failed before"),
+            ReadError::Purged { oldest } => write!(f, "the log only contains records after {oldest:#x}"),
+            ReadError::Truncated => f.write_str("the log was truncated while it was being read"),
+            ReadError::Closed => f.write_str("the log is closed because an earlier sync failed"),
             ReadError::Damaged { path, offset, reason } => {
                 write!(f, "the log is damaged: {} at byte {offset}: {reason}", path.display())
             }
@@ -69,21 +69,22 @@ impl Error for ReadError {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum TruncateError {
-    /// The place to cut at can't be found, as the log begins above it or is damaged there. Nothing was changed: the whole
-    /// state must come from elsewhere.
+    /// The truncation point cannot be found, because the log starts after it or is damaged there. Nothing was changed.
+    /// The caller must get the whole state from elsewhere.
     Unreachable(ReadError),
-    /// There is no room for the segment to go on in. Nothing was changed: try again later.
+    /// The segment in which the log would continue could not be prepared. Nothing was changed, and the caller can retry
+    /// later.
     Prepare(PrepareError),
-    /// A write failed: the log is closed for ever, and is the old one or the truncated one when it is opened again.
+    /// A write failed, and the log is permanently closed. When reopened, it is either the old log or the truncated one.
     Sync(SyncError),
 }
 
 impl fmt::Display for TruncateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            TruncateError::Unreachable(_) => "the log can't be truncated there, nothing was changed",
-            TruncateError::Prepare(_) => "the log can't be truncated now, nothing was changed",
-            TruncateError::Sync(_) => "the log may have been truncated or not",
+            TruncateError::Unreachable(_) => "cannot truncate the log at that position; nothing was changed",
+            TruncateError::Prepare(_) => "cannot truncate the log now; nothing was changed",
+            TruncateError::Sync(_) => "it is unknown whether the log was truncated",
         })
     }
 }
@@ -116,14 +117,14 @@ impl From<SyncError> for TruncateError {
     }
 }
 
-/// Why a generation could not be made or removed. May be tried again.
+/// Why a generation could not be created or removed. The operation can be retried.
 #[derive(Debug)]
 pub struct GenerationError {
-    /// What was tried.
+    /// The operation that failed, as a verb.
     pub doing: &'static str,
-    /// On which file or directory.
+    /// The affected file or directory.
     pub path: PathBuf,
-    /// What the kernel said.
+    /// The underlying error.
     pub source: io::Error,
 }
 
@@ -145,35 +146,35 @@ impl Error for GenerationError {
     }
 }
 
-/// Why a register can't be opened, or why what was to be saved isn't durable.
+/// Why a register could not be opened or saved.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// The file is there, and neither slot holds, or one can't be read: what was promised is unknown. Such a member must not
-    /// vote.
+    /// The file exists, but neither slot is valid, or one is unreadable. The member's promised epochs are unknown, so
+    /// it must not vote.
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Offset of the page that the disk can't read, if that is why.
+        /// The offset of the unreadable page, if that is the cause.
         unreadable: Option<u64>,
     },
-    /// Written by a version that this one doesn't know.
+    /// The file has an unknown format version.
     Version {
         /// The file.
         path: PathBuf,
         /// The format version in it.
         version: u32,
     },
-    /// The kernel refused. After a save that failed, the register is closed for ever.
+    /// A system call failed. After a failed save, the register is permanently closed.
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The affected file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A save failed before, or was dropped in the middle: which value is durable is unknown until it is opened again.
+    /// An earlier save failed or was cancelled. It is unknown which value is durable until the register is reopened.
     Closed,
 }
 
@@ -192,15 +193,19 @@ impl fmt::Display for RegisterError {
                     None => write!(f, "both slots of {} are damaged", path.display())?,
                 }
                 f.write_str(
-                    ". What this server has promised is unknown: restore the file from a copy, or let the server join as a new \
-                     one, with empty directories",
+                    ". This server's saved epochs are unknown: restore the file from a backup, or let the \
+                         server rejoin with empty directories",
                 )
             }
             RegisterError::Version { path, version } => {
-                write!(f, "{} has format version {version}, this program knows 1: start a newer one", path.display())
+                write!(
+                    f,
+                    "{} has format version {version}, but this program supports only version 1: use a newer release",
+                    path.display()
+                )
             }
             RegisterError::Io { doing, path, source } => write_io(f, doing, path, source),
-            RegisterError::Closed => f.write_str("saving has failed before"),
+            RegisterError::Closed => f.write_str("the register is closed because an earlier save failed"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The whole switch to another state, as a member that is given one does it, with a crash at every operation.
+//! Tests the switch to a leader's state, as a member performs it, with a crash at every operation.
 
 use std::io::ErrorKind;
 
@@ -10,7 +10,7 @@ use crate::register::Register;
 use crate::snapshot::{SnapshotWriter, Snapshots};
 
 const BASE: &str = "/data";
-/// The old log ends here; the snapshot that comes is older.
+/// The last seq of the old log. The incoming snapshot is older.
 const OLD_LAST: u64 = 160;
 const FOREIGN: u64 = 90;
 
@@ -25,7 +25,7 @@ fn options(dir: &Path, may_create: bool) -> LogOptions {
 
 type Seen = Vec<(u64, Vec<u8>)>;
 
-/// What a member finds when it starts: the state's snapshot (0 if none) with its bytes, and the log above it.
+/// What a member recovers at startup: its snapshot's seq (0 if none) and bytes, and the log after it.
 struct Member {
     register: Register<MemDisk>,
     number: u64,
@@ -62,7 +62,7 @@ fn start(disk: &MemDisk) -> Member {
             seen.push((seq, payload.to_vec()));
             Ok(())
         };
-        // A snapshot without a log is an error again: the switch came after the log.
+        // A snapshot without a log is an error here too, because the log is created before the switch.
         let opened = Log::open(disk.clone(), options(&dir, false), state.0, visit, |_, _| ()).await;
         let (log, _) = opened.unwrap();
         Member { register, number, state, log, seen }
@@ -75,7 +75,7 @@ async fn write_snapshot(disk: &MemDisk, dir: &Path, seq: u64, bytes: &[u8]) {
     writer.finish(b"").await.unwrap();
 }
 
-/// Takes over a state at `seq`.
+/// Adopts a state at `seq`.
 async fn switch(disk: &MemDisk, member: Member, seq: u64) -> Result<(), GenerationError> {
     let dir = generation_dir(Path::new(BASE), member.number + 1);
     prepare_generation(disk, &dir).await?;
@@ -86,7 +86,7 @@ async fn switch(disk: &MemDisk, member: Member, seq: u64) -> Result<(), Generati
     remove_generation(disk, &generation_dir(Path::new(BASE), member.number)).await
 }
 
-/// A member with a state of its own, in generation 0.
+/// Returns the disk of a member with its own state in generation 0.
 fn old_member() -> MemDisk {
     let disk = MemDisk::new();
     let member = start(&disk);
@@ -134,7 +134,7 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             assert!(is_new(&member, upto) && upto <= FOREIGN + 2, "{}", what(&image));
             news += 1;
         }
-        // A crash in the middle of that start, and the switch once more from whatever it found.
+        // Crash again during that startup, then repeat the switch from the recovered state.
         if image.noted == 0 && image.ops >= disk_before && image.ops % 3 == 0 {
             let was_old = is_old(&member);
             image.disk.images(|second| {
@@ -166,7 +166,7 @@ fn old_state_is_gone_and_others_files_stay() {
     let left: Vec<PathBuf> = disk.paths().into_iter().filter(base).collect();
     let names = ["cut.0000000000000001.00001000", "lock", "register"];
     assert_eq!(left, names.map(|name| Path::new(BASE).join(name)));
-    // And a generation that is nobody's home goes with its directory.
+    // A generation whose directory holds no other files is removed with its directory.
     block_on(switch(&disk, start(&disk), 200)).unwrap();
     let error = block_on(disk.list(&generation_dir(Path::new(BASE), 1))).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);
@@ -176,7 +176,7 @@ fn old_state_is_gone_and_others_files_stay() {
 
 #[test]
 fn what_an_earlier_try_left_is_no_part_of_the_new_state() {
-    // Its snapshot may be newer than the one that comes now.
+    // The earlier attempt's snapshot may be newer than the one that arrives now.
     let disk = old_member();
     let member = start(&disk);
     block_on(async {
@@ -221,7 +221,7 @@ fn removal_can_be_repeated_after_every_failure() {
 
 #[test]
 fn new_log_behind_a_snapshot_takes_what_follows_it() {
-    // Created, reopened, appended to: with a crash at every operation.
+    // Create, reopen and append to the log, with a crash at every operation.
     let disk = MemDisk::new();
     let dir = Path::new("/new");
     let open = |disk: &MemDisk| {

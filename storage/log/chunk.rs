@@ -1,7 +1,7 @@
-//! One batch on its way to one segment, in the buffer that it is written from: records are encoded where the disk reads.
+//! A chunk: one batch in memory. Records are encoded directly into the buffer that is written to disk.
 //!
-//! A buffer begins at a block of the file. What the block already holds is copied in front of the batch, and written again
-//! with it: the bytes are the same, so it doesn't matter which of the two writes the disk keeps.
+//! The buffer starts at a block boundary of the file. The bytes already in that block are copied in front of the batch
+//! and written again with it. They are identical, so it does not matter which of the two writes survives a crash.
 
 use std::rc::Rc;
 
@@ -10,17 +10,17 @@ use crate::disk::{BLOCK, DiskFile, block_down, block_up};
 use crate::record::{self, BATCH_HEADER_LEN, Batch, Home, Position};
 use crate::segment::{BATCHES_AT, Header};
 
-/// First size of a batch's buffer, in bytes; it doubles when it is too small.
+/// The initial size of a chunk's buffer, in bytes. It doubles as needed.
 const BUFFER_LEN: usize = 32 * 1024;
 
-/// One batch on its way to one segment.
+/// One batch that is waiting to be written to its segment.
 pub(super) struct Chunk<F: DiskFile> {
     pub file: Rc<F>,
     pub home: Home,
     pub buffer: F::Buffer,
-    /// Where the buffer's first byte belongs in the file; a multiple of [`BLOCK`].
+    /// The file offset of the buffer's first byte; a multiple of [`BLOCK`].
     pub file_offset: u64,
-    /// Where the batch's header is in the buffer. Before it stands what shares its first block.
+    /// The position of the batch header in the buffer. It is preceded by the earlier bytes of its first block.
     batch_at: usize,
     used: usize,
     pub count: u32,
@@ -31,7 +31,8 @@ pub(super) struct Chunk<F: DiskFile> {
 }
 
 impl<F: DiskFile> Chunk<F> {
-    /// A batch with no records yet, behind what the active segment has. A new segment's first one carries its header.
+    /// Starts an empty batch at the end of the active segment. The first batch of a segment also carries the segment's
+    /// `header`.
     pub fn open(active: &Active<F>, header: Option<Header>, room_len: usize) -> Chunk<F> {
         let before = header.map_or(active.tail.len(), |_| BATCHES_AT as usize);
         let file_offset = if header.is_some() { 0 } else { block_down(active.cursor.offset) };
@@ -56,7 +57,7 @@ impl<F: DiskFile> Chunk<F> {
         }
     }
 
-    /// Room for `len` more bytes, by doubling.
+    /// Makes space for `len` more bytes, at least doubling the buffer if it must grow.
     fn reserve(&mut self, len: usize) {
         let needed = self.used + len;
         let capacity = self.buffer.as_ref().len();
@@ -78,12 +79,12 @@ impl<F: DiskFile> Chunk<F> {
         self.last_seq = seq;
     }
 
-    /// Offset in the file behind it.
+    /// Returns the file offset at which the batch ends.
     pub fn end(&self) -> u64 {
         self.file_offset + self.used as u64
     }
 
-    /// Completes the header and pads the last block; returns the bytes to write, in whole blocks.
+    /// Completes the header and pads the last block. Returns the number of bytes to write, a multiple of [`BLOCK`].
     pub fn seal(&mut self, durable: Position) -> usize {
         let batch = Batch {
             home: self.home,
@@ -102,12 +103,12 @@ impl<F: DiskFile> Chunk<F> {
         len
     }
 
-    /// Bytes of its records.
+    /// Returns the length of its records, in bytes.
     pub fn records_len(&self) -> usize {
         self.used - self.batch_at - BATCH_HEADER_LEN
     }
 
-    /// The bytes that share a block with what comes behind it.
+    /// Returns the bytes of its last, partial block, which the next batch shares.
     pub fn tail(&self) -> &[u8] {
         &self.buffer.as_ref()[block_down(self.used as u64) as usize..self.used]
     }

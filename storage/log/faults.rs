@@ -1,4 +1,5 @@
-//! A log at work on a disk that fails or fills up: nothing acknowledged is lost, and nothing that failed is tried again.
+//! Tests of the log on a disk that fails or fills up: no acknowledged record is lost, and a failed sync is never
+//! retried.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ fn failed_sync_is_for_ever_and_never_tried_again() {
         let before = disk.recorded();
         assert!(block_on(log.sync()).is_err());
         assert!(block_on(log.mark()).is_err());
-        assert_eq!(disk.recorded(), before, "the disk must not be asked again");
+        assert_eq!(disk.recorded(), before, "the disk must not be accessed again");
         assert_eq!(log.append(5, b"five"), Err(AppendError::Failed));
         assert!(!log.has_room());
         assert_eq!(log.durable_seq(), 3, "nothing more is acknowledged");
@@ -52,7 +53,7 @@ fn full_disk_refuses_writes_and_goes_on_when_there_is_room() {
     assert_eq!(refused, AppendError::NoSpace);
     assert!(acked > 50 && !log.has_room());
     assert!(block_on(log.prepare_next()).is_err());
-    assert_eq!(disk.paths().len(), 1, "a segment that can't be made leaves nothing: {:?}", disk.paths());
+    assert_eq!(disk.paths().len(), 1, "a failed preparation leaves no file: {:?}", disk.paths());
     assert_eq!(open(&disk.crash()).2, expected(1..=acked), "nothing acknowledged is lost");
     disk.set_free(Some(3 * SEGMENT_LEN));
     block_on(log.prepare_next()).unwrap();

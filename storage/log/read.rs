@@ -1,17 +1,21 @@
-//! Reading back what is durable, while the log goes on: for members that catch up, and to find where to truncate.
+//! Reads durable records back while the log is in use: for members that are catching up, and to find a truncation
+//! point.
 //!
-//! Flow       read_after -> the segment that holds the place, mapped -> seek -> next, next, ... -> the next segment
-//! Invariant  a cursor hands out the log's durable records above its seq, each once, in order, with nothing between left
-//!            out: each continues the chain of crcs, and each segment says where the one before ended, as in recovery.
-//! Absent     what only waits for a sync: it may never have been.
+//! `read_after` maps the segment that contains the position and seeks to it. `next` then returns one record after
+//! another, and moves on to the following segments. Records that are waiting for a sync are never returned, because
+//! they may be lost.
 //!
-//! What is mapped stays what it was. A segment of the log is written behind its durable end only (and the block there again
-//! with the same bytes), and a cursor reads before it only. One that is purged or cut off while it is mapped is removed but
-//! not written again (`pin`), so it can be read to its end, without its name. A cursor that follows the end maps it again for
-//! each batch that it finds there: a few system calls.
+//! Invariant: a cursor returns each durable record above its seq exactly once, in order and without gaps. It runs the
+//! same checks as recovery: each record continues the CRC chain, and each segment header records where the previous
+//! segment ended.
 //!
-//! A page that the disk can't read any more is a damage, whatever was read there before (`DiskMap`). It never looks like the
-//! end: where that is, the log itself says.
+//! Mapped bytes never change. A segment is written only after its durable end, except that the block at that position
+//! is rewritten with the same bytes, and a cursor reads only before that end. A mapped segment that is purged or
+//! truncated away is unlinked but not reused (`pin`), so it can still be read to its end. A cursor that follows the end
+//! of the log maps the segment again for each new batch, which costs a few system calls.
+//!
+//! A page that has become unreadable is reported as damage, even if it was read before (see `DiskMap`). It is never
+//! mistaken for the end of the log, which is known from the log's state in memory.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -28,22 +32,23 @@ use crate::segment::{self, Cursor, Found, Header};
 /// The two neighbours of a seq in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// The highest seq that isn't above it. If there is no such record, [`Log::oldest`], which is one that was.
+    /// The highest seq at or below it. If no such record remains, this is [`Log::oldest`], the seq just before the
+    /// first record.
     pub at_or_below: u64,
-    /// The lowest seq above it that is durable, if there is one.
+    /// The lowest durable seq above it, if any.
     pub above: Option<u64>,
 }
 
 impl<D: Disk> Log<D> {
-    /// The seq before the first record that is still there: everything above it can be read.
+    /// Returns the seq before the first remaining record. Everything above it can be read.
     pub fn oldest(&self) -> u64 {
         self.state.borrow().oldest()
     }
 
-    /// A cursor over the durable records above `seq`, in order. Reads up to one segment to find the place.
+    /// Returns a cursor over the durable records above `seq`, in order. Reads up to one segment to find the position.
     ///
     /// # Errors
-    /// See [`ReadError`]; below [`oldest`](Log::oldest) it is `Purged`.
+    /// See [`ReadError`]. It is `Purged` if `seq` is below [`oldest`](Log::oldest).
     pub fn read_after(&self, seq: u64) -> Result<LogCursor<D>, ReadError> {
         let reach = self.reach();
         let mut scan = Scan::around(&reach, seq)?;
@@ -55,7 +60,7 @@ impl<D: Disk> Log<D> {
     /// Finds a seq among the durable records. Reads up to one segment, and the beginning of the next.
     ///
     /// # Errors
-    /// See [`ReadError`]; below [`oldest`](Log::oldest) it is `Purged`.
+    /// See [`ReadError`]. It is `Purged` if `seq` is below [`oldest`](Log::oldest).
     pub fn locate(&self, seq: u64) -> Result<Located, ReadError> {
         let mut cursor = self.read_after(seq)?;
         let at_or_below = cursor.scan.at().last_seq;
@@ -67,25 +72,26 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// A place in the log, from which it is read. It doesn't keep the log from anything.
+/// A read position in the log. It does not block appends, purges or truncations.
 pub struct LogCursor<D: Disk> {
     reach: Reach<D>,
     scan: Scan<D::Map>,
-    /// The seq that was handed out last, or asked for.
+    /// The seq of the last returned record, or the starting seq.
     after: u64,
-    /// As it was when this cursor was made.
+    /// The log's truncation count when this cursor was created.
     truncations: u64,
 }
 
 impl<D: Disk> LogCursor<D> {
-    /// The next durable record, or `None` if there is none now: asking again goes on when there is one.
+    /// Returns the next durable record, or `None` if there is none yet. A later call returns records that have become
+    /// durable since.
     ///
-    /// Reads one record, and what of empty batches and of a new segment's header is before it. What the record holds counts
-    /// when [`confirm`](LogCursor::confirm) was asked behind its use.
+    /// Reads one record, and any empty batches and segment header before it. The payload is valid only if
+    /// [`confirm`](LogCursor::confirm) succeeds after it has been used.
     ///
     /// # Errors
-    /// See [`ReadError`]. What was handed out before is right; a cursor that failed goes on failing.
-    #[expect(clippy::should_implement_trait, reason = "it lends, which an iterator can't")]
+    /// See [`ReadError`]. Records returned earlier remain valid. A cursor that has failed keeps failing.
+    #[expect(clippy::should_implement_trait, reason = "the item borrows from the cursor, which an iterator cannot do")]
     pub fn next(&mut self) -> Result<Option<(u64, &[u8])>, ReadError> {
         self.check()?;
         let found = loop {
@@ -102,10 +108,10 @@ impl<D: Disk> LogCursor<D> {
         Ok(Some((self.after, &self.scan.map[found])))
     }
 
-    /// Whether what was handed out last was there to the end of its use: the disk may lose a page at any time.
+    /// Checks that the last returned record stayed readable while it was used. The disk may lose a page at any time.
     ///
     /// # Errors
-    /// Nothing that was made of it may be used.
+    /// A page was lost. Anything derived from the record must be discarded.
     pub fn confirm(&self) -> Result<(), ReadError> {
         match self.scan.map.lost() {
             None => Ok(()),
@@ -113,7 +119,7 @@ impl<D: Disk> LogCursor<D> {
         }
     }
 
-    /// The seq of the last record that was handed out, or the one that was asked for.
+    /// Returns the seq of the last returned record, or the starting seq.
     pub fn after(&self) -> u64 {
         self.after
     }
@@ -129,7 +135,8 @@ impl<D: Disk> LogCursor<D> {
         Ok(())
     }
 
-    /// At the end of what is mapped: whether there is more now.
+    /// Called at the end of the current scan. Remaps the segment or moves to the next one, and returns whether there is
+    /// more to read.
     fn go_on(&mut self) -> Result<bool, ReadError> {
         if !self.scan.ended() {
             let Some((part, limit)) = self.reach.part(self.scan.part.index) else { return self.move_on() };
@@ -151,8 +158,10 @@ impl<D: Disk> LogCursor<D> {
         Ok(true)
     }
 
-    /// From a segment that was purged, and perhaps more behind it. What is missing may be empty, a batch or a segment, or
-    /// below what was asked for, if that was above all that was durable then.
+    /// Continues after the current segment, and possibly later ones, were purged.
+    ///
+    /// That is no error if the skipped part has no records for this cursor: it may be an empty batch or segment, or lie
+    /// below a starting seq that was beyond the durable end.
     fn move_on(&mut self) -> Result<bool, ReadError> {
         if self.reach.state.borrow().oldest() > self.after {
             return Err(self.reach.purged());
@@ -168,7 +177,7 @@ impl<D: Disk> LogCursor<D> {
     }
 }
 
-/// What a reader needs of the log.
+/// The parts of the log that a reader needs.
 pub(super) struct Reach<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -180,20 +189,20 @@ impl<D: Disk> Reach<D> {
         ReadError::Purged { oldest: self.state.borrow().oldest() }
     }
 
-    /// A segment of the table that has something durable, and up to where if more may follow there.
+    /// Returns the segment `index` if it has durable data, with its durable end if it may still grow.
     fn part(&self, index: u64) -> Option<(Part, Option<u64>)> {
         let state = self.state.borrow();
         let part = state.readable().find(|part| part.index == index && index <= state.durable.index)?;
         Some((*part, (index == state.durable.index).then_some(state.durable.offset)))
     }
 
-    /// The first one behind `index` that has something durable.
+    /// Returns the first segment after `index` that has durable data.
     fn part_behind(&self, index: u64) -> Option<Part> {
         let state = self.state.borrow();
         state.readable().find(|part| part.index > index && part.index <= state.durable.index).copied()
     }
 
-    /// The last one that has something durable and begins at or below `seq`.
+    /// Returns the last segment that has durable data and starts at or below `seq`.
     fn part_around(&self, seq: u64) -> Option<Part> {
         let state = self.state.borrow();
         let found = state.readable().rfind(|part| part.index <= state.durable.index && part.prev_seq <= seq);
@@ -201,43 +210,43 @@ impl<D: Disk> Reach<D> {
     }
 }
 
-/// The batch that a scan is in.
+/// The batch that a scan is currently reading.
 #[derive(Clone, Copy)]
 struct Open {
-    /// Records that are still to come; at least one.
+    /// The number of unread records; at least one.
     left: u32,
-    /// Where it ends.
+    /// The offset at which the batch ends.
     end: u64,
     end_chain: u32,
     closes: bool,
 }
 
-/// Where a scan stands.
+/// The position of a scan.
 #[derive(Clone, Copy)]
 struct Place {
-    /// Behind the last record, or in front of the next one if its batch was entered.
+    /// After the last record read, or before the next one if its batch header has been read.
     at: Cursor,
     batch: Option<Open>,
-    /// Whether a batch was passed that closes the segment.
+    /// Whether the scan has passed the batch that closes the segment.
     closed: bool,
 }
 
-/// A walk over the records of one segment, up to where it is durable.
+/// A scan over the durable records of one segment.
 pub(super) struct Scan<M> {
     part: Part,
     path: PathBuf,
     header: Header,
     map: M,
-    /// Where what may be read ends: where the segment was cut, or the log's durable place, or the end of the file.
+    /// The end of the readable range: the truncation point, the log's durable end, or the end of the file.
     limit: u64,
-    /// Whether more may become durable behind that.
+    /// Whether more data may become durable after `limit`.
     grows: bool,
     place: Place,
     _pin: Rc<()>,
 }
 
 impl<M: DiskMap> Scan<M> {
-    /// The beginning of the segment that holds the records around `seq`.
+    /// Starts a scan at the beginning of the segment that holds the records around `seq`.
     pub(super) fn around<D: Disk<Map = M>>(reach: &Reach<D>, seq: u64) -> Result<Scan<M>, ReadError> {
         if reach.state.borrow().failed.is_some() {
             return Err(ReadError::Closed);
@@ -248,7 +257,7 @@ impl<M: DiskMap> Scan<M> {
 
     fn open<D: Disk<Map = M>>(reach: &Reach<D>, part: Part) -> Result<Scan<M>, ReadError> {
         let path = join(&reach.dir, &segment::name(part.index));
-        // The map first: what is durable by then is in it.
+        // Map the file before reading the durable end. Everything durable by then is in the map.
         let pin = reach.state.borrow_mut().pin(part.index);
         let map = reach.disk.map(&path).map_err(|source| ReadError::Io { doing: "map", path: path.clone(), source })?;
         let salt = reach.state.borrow().active.home.salt;
@@ -256,12 +265,12 @@ impl<M: DiskMap> Scan<M> {
         let header = match segment::mapped_header(&map) {
             Found::Header(header) if header.home == (Home { salt, index: part.index }) => header,
             Found::Unreadable => return Err(damaged(UNREADABLE)),
-            _ => return Err(damaged("its header is not what was written")),
+            _ => return Err(damaged("the segment header is corrupt")),
         };
         let durable = reach.part(part.index).and_then(|(_, limit)| limit);
         let (limit, grows) = (part.cut_at.or(durable).unwrap_or(map.len() as u64), durable.is_some());
         if limit > map.len() as u64 {
-            return Err(damaged("the file was cut short"));
+            return Err(damaged("the file is shorter than expected"));
         }
         let place = Place { at: Cursor::start(&header), batch: None, closed: false };
         Ok(Scan { part, path, header, map, limit, grows, place, _pin: pin })
@@ -271,17 +280,19 @@ impl<M: DiskMap> Scan<M> {
         self.part.index
     }
 
-    /// Behind the last record that was passed; after a seek also behind no batch that holds none of what was passed.
+    /// Returns the position after the last record read. After a seek, it is before the header of any batch from which
+    /// no record was read.
     pub(super) fn at(&self) -> Cursor {
         self.place.at
     }
 
-    /// Whether nothing can follow in this segment.
+    /// Returns whether nothing can follow in this segment.
     fn ended(&self) -> bool {
         self.place.closed || self.part.cut_at == Some(self.place.at.offset)
     }
 
-    /// Goes in front of the first record above `seq`, and returns that one's. `None` if there is none (yet).
+    /// Moves to just before the first record above `seq`, and returns that record's seq. Returns `None` if there is
+    /// none yet.
     pub(super) fn seek(&mut self, seq: u64) -> Result<Option<u64>, ReadError> {
         loop {
             let before = self.place;
@@ -296,7 +307,7 @@ impl<M: DiskMap> Scan<M> {
         }
     }
 
-    /// The next record: its seq, and where its payload is in the map.
+    /// Reads the next record, and returns its seq and the range of its payload in the map.
     fn step(&mut self) -> Result<Option<(u64, Range<usize>)>, ReadError> {
         while !self.ended() && self.place.at.offset < self.limit {
             match self.place.batch {
@@ -305,7 +316,7 @@ impl<M: DiskMap> Scan<M> {
             }
         }
         let whole = self.place.batch.is_none() && self.grows;
-        if whole || self.ended() { Ok(None) } else { Err(self.damaged("it ends before the log goes on")) }
+        if whole || self.ended() { Ok(None) } else { Err(self.damaged("the segment ends before its closing batch")) }
     }
 
     /// Reads the header of a batch.
@@ -314,7 +325,7 @@ impl<M: DiskMap> Scan<M> {
         let bytes = &self.map[..self.limit as usize];
         let found = Batch::decode(at.offset, &bytes[at.offset as usize..]);
         let Some(batch) = found.filter(|batch| batch.home == self.header.home && batch.chain == at.chain) else {
-            return Err(self.damaged("a batch here is not what was written"));
+            return Err(self.damaged("corrupt batch"));
         };
         let begin = at.offset + BATCH_HEADER_LEN as u64;
         let closes = batch.flags & FLAG_CLOSES != 0;
@@ -328,7 +339,7 @@ impl<M: DiskMap> Scan<M> {
         let end = self.limit.min(batch.end) as usize;
         let bytes = self.map.get(at.offset as usize..end).unwrap_or_default();
         let Some(found) = record::decode_record(at.chain, bytes).filter(|record| record.seq > at.last_seq) else {
-            return Err(self.damaged("a record here is not what was written"));
+            return Err(self.damaged("corrupt record"));
         };
         let begin = at.offset as usize + record::RECORD_HEADER_LEN;
         let (seq, payload) = (found.seq, begin..begin + found.payload.len());
@@ -338,7 +349,7 @@ impl<M: DiskMap> Scan<M> {
         Ok((seq, payload))
     }
 
-    /// Stays in the batch, unless this was its end.
+    /// Keeps `batch` as the current one if it has unread records. Otherwise verifies its end and leaves it.
     fn stay(&mut self, batch: Open) -> Result<(), ReadError> {
         let at = self.place.at;
         if batch.left > 0 {
@@ -346,14 +357,14 @@ impl<M: DiskMap> Scan<M> {
             return Ok(());
         }
         if at.offset != batch.end || at.chain != batch.end_chain {
-            return Err(self.damaged("a batch here is not what was written"));
+            return Err(self.damaged("corrupt batch"));
         }
         self.place.batch = None;
         self.place.closed = batch.closes;
         Ok(())
     }
 
-    /// As recovery has it: a segment says how the one before must look.
+    /// Checks, as recovery does, that this segment's header matches the end of the previous segment.
     fn must_follow(&self, before: &Scan<M>) -> Result<(), ReadError> {
         let at = before.place.at;
         let found = (before.part.index, at.offset, at.chain, at.last_seq);

@@ -1,6 +1,8 @@
-//! What changes in a log, and how: appending, rolling to the next segment, taking chunks out to be written.
+//! The mutable state of a log and its transitions: appending, rolling over to the next segment, and taking chunks to
+//! write.
 //!
-//! Invariant  the active segment is the last one; sealed chunks belong to segments before it and go before the open one.
+//! Invariant: the active segment is the last one. Sealed chunks belong to earlier segments, and are written before the
+//! open chunk.
 
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -12,12 +14,12 @@ use crate::error::SyncError;
 use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Home, Position};
 use crate::segment::{Cursor, Header};
 
-/// A log's memory.
+/// The in-memory state of a log.
 pub(crate) struct State<F: DiskFile> {
     pub active: Active<F>,
-    /// The segment after the active one, prepared.
+    /// The prepared segment that follows the active one.
     pub next: Option<Prepared<F>>,
-    /// Chunks of segments that are full, oldest first. They go before the open one.
+    /// Chunks of full segments, oldest first. They are written before the open one.
     sealed: VecDeque<Chunk<F>>,
     open: Option<Chunk<F>>,
     pub pending_len: usize,
@@ -28,27 +30,29 @@ pub(crate) struct State<F: DiskFile> {
     pub failed: Option<SyncError>,
     /// Every segment of the log, oldest first, the active one last.
     pub segments: VecDeque<Part>,
-    /// Segments that a truncation cut off and that are still to be removed.
+    /// Segments that a truncation dropped from the log and whose files still have to be removed.
     pub dead: Vec<u64>,
-    /// How often the log was truncated since it was opened: a cursor from before may stand on what is gone.
+    /// The number of truncations since the log was opened. A cursor from before a truncation may point at removed
+    /// records.
     pub truncations: u64,
-    /// Segments that cursors have mapped: these may be removed, but never written again.
+    /// Segments that cursors have mapped. They may be removed, but never overwritten.
     pins: Vec<(u64, Weak<()>)>,
-    /// Segments that were purged and may be used again.
+    /// Purged segments that can be reused.
     pub spares: Vec<u64>,
-    /// Who waits for `next` to be taken.
+    /// The task to wake when another segment must be prepared.
     pub next_waiter: Option<Waker>,
 }
 
-/// A segment in the table of segments.
+/// An entry in the segment table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     pub index: u64,
-    /// The highest seq before it.
+    /// The highest seq before this segment.
     pub prev_seq: u64,
-    /// Where it ends, if what stands behind that was cut off.
+    /// The offset at which the segment ends, if it was truncated.
     pub cut_at: Option<u64>,
-    /// Whether the one before it in the table is the one that it follows: else that is what an interrupted purge left.
+    /// Whether the previous table entry is this segment's predecessor. If not, that entry is left over from an
+    /// interrupted purge.
     pub linked: bool,
 }
 
@@ -57,9 +61,9 @@ pub(crate) struct Active<F: DiskFile> {
     pub file: Rc<F>,
     pub home: Home,
     pub segment_len: u64,
-    /// Behind the last record that was appended, durable or not.
+    /// The position after the last appended record, durable or not.
     pub cursor: Cursor,
-    /// No batch may follow here.
+    /// Whether the segment is closed to further batches.
     pub closed: bool,
     /// The bytes from the start of the block that holds `cursor.offset` up to it, if no chunk is open.
     pub tail: Vec<u8>,
@@ -79,7 +83,7 @@ pub(super) enum Take {
 }
 
 impl<F: DiskFile> State<F> {
-    /// A log that is durable up to where `active` stands.
+    /// Creates the state of a log that is durable up to the cursor of `active`.
     pub fn new(active: Active<F>, segments: VecDeque<Part>, unproven: bool) -> State<F> {
         assert_eq!(
             segments.back().map(|last| last.index),
@@ -105,12 +109,13 @@ impl<F: DiskFile> State<F> {
         }
     }
 
-    /// Chunks that wait in front of the open one.
+    /// Returns the number of sealed chunks waiting before the open one.
     pub(super) fn sealed_count(&self) -> usize {
         self.sealed.len()
     }
 
-    /// Opens an empty batch, if the last one holds records that nothing proves yet and nothing else is on its way.
+    /// Opens an empty batch if the last batch holds records that are not yet proven durable, and nothing else is
+    /// pending.
     pub(super) fn begin_mark(&mut self) {
         if self.open.is_none() && self.sealed.is_empty() && self.unproven && self.fits(0) {
             let chunk = Chunk::open(&self.active, None, 0);
@@ -119,7 +124,8 @@ impl<F: DiskFile> State<F> {
         }
     }
 
-    /// Whether a record of `len` bytes fits into the active segment, with room left for a batch that closes it.
+    /// Returns whether a record of `len` bytes fits into the active segment, leaving space for the batch that closes
+    /// it.
     pub(super) fn fits(&self, len: usize) -> bool {
         let header_len = if self.open.is_some() { 0 } else { BATCH_HEADER_LEN };
         let end = self.active.cursor.offset + (header_len + len + BATCH_HEADER_LEN) as u64;
@@ -132,13 +138,16 @@ impl<F: DiskFile> State<F> {
         chunk.push(seq, parts, len);
         active.cursor = Cursor { offset: chunk.end(), chain: chunk.chain, last_seq: seq };
         self.pending_len += len;
-        assert!(active.cursor.offset + BATCH_HEADER_LEN as u64 <= active.segment_len, "a record beyond its segment");
+        assert!(
+            active.cursor.offset + BATCH_HEADER_LEN as u64 <= active.segment_len,
+            "a record must fit into its segment"
+        );
     }
 
-    /// Closes the active segment and goes on in the next, if there is one.
+    /// Closes the active segment and continues in the next one. Returns false if there is none.
     pub(super) fn roll(&mut self, segment_len: u64) -> bool {
         let Some(next) = self.next.take() else { return false };
-        assert_eq!(next.index, self.active.home.index + 1, "segments follow each other");
+        assert_eq!(next.index, self.active.home.index + 1, "segment indices are consecutive");
         if !self.active.closed {
             let mut last = self.open.take().unwrap_or_else(|| Chunk::open(&self.active, None, 0));
             last.flags |= FLAG_CLOSES;
@@ -151,20 +160,22 @@ impl<F: DiskFile> State<F> {
         true
     }
 
-    /// Ends the log at `end` in segment `index` and goes on in the next segment, which is there, and whose header says so.
-    /// It counts when the batch that is now open is durable. Returns the segments that are cut off.
+    /// Ends the log at `end` in segment `index`, and continues in the prepared segment, whose header records the
+    /// truncation.
+    ///
+    /// The truncation takes effect when the newly opened batch is durable. Returns the indices of the dropped segments.
     pub(super) fn cut(&mut self, index: u64, end: Cursor, segment_len: u64) -> Vec<u64> {
-        let next = self.next.take().expect("the caller has seen to it");
-        assert_eq!(next.index, self.active.home.index + 1, "segments follow each other");
-        assert!(self.open.is_none() && self.sealed.is_empty(), "nothing waits when a log is cut");
-        assert!(end.last_seq < self.durable_seq, "something is to be cut");
+        let next = self.next.take().expect("the caller has prepared the next segment");
+        assert_eq!(next.index, self.active.home.index + 1, "segment indices are consecutive");
+        assert!(self.open.is_none() && self.sealed.is_empty(), "nothing is pending during a truncation");
+        assert!(end.last_seq < self.durable_seq, "a truncation removes at least one record");
         let dead: Vec<u64> = self.segments.iter().map(|part| part.index).filter(|&other| other > index).collect();
         self.segments.retain(|part| part.index <= index);
-        let last = self.segments.back_mut().expect("what is cut has a beginning");
-        assert_eq!(last.index, index, "the log is cut in one of its segments");
+        let last = self.segments.back_mut().expect("at least one segment remains");
+        assert_eq!(last.index, index, "the truncation point is in a segment of the log");
         last.cut_at = Some(end.offset);
         let home = Home { salt: self.active.home.salt, index: next.index };
-        let cut = u32::try_from(next.index - index).expect("fewer segments than that have a place on a disk");
+        let cut = u32::try_from(next.index - index).expect("a disk cannot hold 2^32 segments");
         let Cursor { offset: prev_end, chain: link, last_seq: prev_seq } = end;
         self.begin(next.file, Header { home, segment_len, prev_seq, prev_end, link, cut });
         self.durable_seq = prev_seq;
@@ -172,7 +183,7 @@ impl<F: DiskFile> State<F> {
         dead
     }
 
-    /// Makes a new segment the active one, with a first batch open that carries its header.
+    /// Makes a new segment the active one, and opens its first batch, which carries the header.
     fn begin(&mut self, file: Rc<F>, header: Header) {
         self.active = Active {
             file,
@@ -195,18 +206,18 @@ impl<F: DiskFile> State<F> {
         }
     }
 
-    /// The segments that follow each other up to the active one.
+    /// Returns the unbroken run of segments that ends with the active one.
     pub fn readable(&self) -> impl DoubleEndedIterator<Item = &Part> {
         let first = self.segments.iter().rposition(|part| !part.linked).unwrap_or(0);
         self.segments.range(first..)
     }
 
-    /// The seq before the first record that can be read.
+    /// Returns the seq before the first readable record.
     pub fn oldest(&self) -> u64 {
         self.readable().next().expect("a log has a segment").prev_seq
     }
 
-    /// Keeps a segment from being written again as long as what is returned lives.
+    /// Prevents a segment from being reused while the returned handle exists.
     pub(super) fn pin(&mut self, index: u64) -> Rc<()> {
         self.pins.retain(|(_, pin)| pin.strong_count() > 0);
         let pin = Rc::new(());
@@ -214,12 +225,12 @@ impl<F: DiskFile> State<F> {
         pin
     }
 
-    /// Whether a cursor has this segment mapped.
+    /// Returns whether a cursor has this segment mapped.
     pub fn is_pinned(&self, index: u64) -> bool {
         self.pins.iter().any(|(pinned, pin)| *pinned == index && pin.strong_count() > 0)
     }
 
-    /// Takes a chunk out to be written, complete, with the number of bytes to write.
+    /// Removes a chunk and completes it for writing. Returns it with the number of bytes to write.
     pub(super) fn take(&mut self, take: Take) -> Option<(Chunk<F>, usize)> {
         let mut chunk = match take {
             Take::Sealed => self.sealed.pop_front()?,
@@ -236,7 +247,7 @@ impl<F: DiskFile> State<F> {
     }
 
     pub(super) fn on_durable(&mut self, done: Position, last_seq: u64, has_records: bool) {
-        assert!(done > self.durable, "durable goes forward: {done:?} after {:?}", self.durable);
+        assert!(done > self.durable, "the durable position must advance: {done:?} after {:?}", self.durable);
         assert!(last_seq >= self.durable_seq && last_seq <= self.active.cursor.last_seq, "durable <= appended");
         self.durable = done;
         self.durable_seq = last_seq;

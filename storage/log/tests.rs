@@ -1,4 +1,4 @@
-//! The log by its own interface: what is appended comes back, what has no room is refused.
+//! Tests of the log's public interface: appended records are read back, and records without space are rejected.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::mem::{Call, MemDisk};
 
 pub(crate) const SEGMENT_LEN: u64 = 64 * 1024;
 
-/// Small segments, so that a test rolls quickly.
+/// Returns options with small segments, so that tests roll over quickly.
 pub(crate) fn options() -> LogOptions {
     let mut options = LogOptions::new("/log", 0x5A17);
     options.segment_len = SEGMENT_LEN;
@@ -37,7 +37,7 @@ pub(crate) fn open_from(disk: &MemDisk, from_seq: u64) -> Result<(Log<MemDisk>, 
     open_with(disk, options(), from_seq)
 }
 
-/// Opens it with segments of another length than those that are there.
+/// Opens the log with a segment length that may differ from that of the existing segments.
 fn open_with_segment_len(disk: &MemDisk, segment_len: u64, from_seq: u64) -> (Log<MemDisk>, Seen) {
     let (log, _, seen) = open_with(disk, LogOptions { segment_len, ..options() }, from_seq).unwrap();
     (log, seen)
@@ -51,7 +51,7 @@ pub(crate) fn open(disk: &MemDisk) -> (Log<MemDisk>, Recovered, Seen) {
     open_from(disk, 0).unwrap()
 }
 
-/// A payload that tells its seq and has a length of its own.
+/// Returns a payload whose content and length depend on `seq`.
 pub(crate) fn payload(seq: u64) -> Vec<u8> {
     let mut bytes = seq.to_le_bytes().to_vec();
     bytes.resize(8 + (seq as usize * 37) % 900, seq as u8);
@@ -62,7 +62,7 @@ pub(crate) fn expected(seqs: impl IntoIterator<Item = u64>) -> Seen {
     seqs.into_iter().map(|seq| (seq, payload(seq))).collect()
 }
 
-/// Appends and syncs each, with the next segment always prepared.
+/// Appends and syncs each record, preparing the next segment before each one.
 pub(crate) fn write(log: &Log<MemDisk>, seqs: impl IntoIterator<Item = u64>) {
     for seq in seqs {
         block_on(log.prepare_next()).unwrap();
@@ -111,7 +111,7 @@ fn only_what_is_above_the_snapshot_is_shown() {
     write(&log, 1..=400);
     let (_, recovered, seen) = open_from(&disk, 390).unwrap();
     assert_eq!(seen, expected(391..=400));
-    assert!(recovered.bytes < 2 * SEGMENT_LEN, "segments below are not read: {}", recovered.bytes);
+    assert!(recovered.bytes < 2 * SEGMENT_LEN, "segments below the snapshot are not read: {}", recovered.bytes);
 }
 
 #[test]
@@ -217,14 +217,14 @@ fn next_wanted_wakes_when_the_segment_is_taken() {
         log.append(seq, &[0; 12_000]).unwrap();
         block_on(log.sync()).unwrap();
         if block_on(poll_once(&mut wanted)).is_some() {
-            assert!(seq > 4, "taken when the first was full");
+            assert!(seq > 4, "the next segment is used only when the first is full");
             return;
         }
     }
-    panic!("nobody was woken");
+    panic!("`next_wanted` never completed");
 }
 
-/// A waker that remembers that it was used.
+/// A waker that records that it was woken.
 #[derive(Default)]
 struct Bell(AtomicBool);
 
@@ -243,7 +243,7 @@ fn who_waits_for_the_next_segment_is_woken() {
     let mut wanted = pin!(log.next_wanted());
     assert!(wanted.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     while log.state.borrow().active.home.index == 1 {
-        assert!(!bell.0.load(Ordering::Relaxed), "there is one still");
+        assert!(!bell.0.load(Ordering::Relaxed), "the prepared segment is still unused");
         log.append(log.last_seq() + 1, &[0; 12_000]).unwrap();
         block_on(log.sync()).unwrap();
     }
@@ -275,7 +275,7 @@ fn purged_segments_are_used_again() {
     assert!(purged > 2, "{purged}");
     assert_eq!(spares(&disk), 1, "one is kept");
     write(&log, 601..=900);
-    assert_eq!(spares(&disk), 0, "and is a segment again");
+    assert_eq!(spares(&disk), 0, "the spare was reused");
     block_on(log.purge_before(880)).unwrap();
     let (_, _, seen) = open_from(&disk, 880).unwrap();
     assert_eq!(seen, expected(881..=900));
@@ -285,7 +285,7 @@ fn purged_segments_are_used_again() {
 
 #[test]
 fn segments_of_another_length_are_not_used_again() {
-    // A segment that is shorter than its header says is damage.
+    // A segment that is shorter than the length in its header would be reported as damaged.
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=400);
@@ -308,7 +308,7 @@ fn announced_segment_of_another_length_stays_until_there_is_another() {
     let (log, ..) = open(&disk);
     write(&log, 1..=150);
     let path = |index| log.segment_path(index);
-    // As if its first batch had been lost; the one before says that it is there.
+    // Simulate the loss of segment 2's first batch. The closing batch of segment 1 requires the file to exist.
     disk.corrupt(&path(2), |bytes| bytes.fill(0));
     disk.vanish(&path(3));
     let disk = disk.copy();

@@ -1,11 +1,16 @@
-//! Truncation: the end of the log is taken back, because the ensemble went on from an earlier place.
+//! Truncation: removes the end of the log, because the ensemble has continued from an earlier record.
 //!
-//! Flow       sync -> find the place -> a prepared segment -> its header says "the one before me is segment <i>, and it ends
-//!            at <offset>" -> written and synced with an empty batch: the truncation -> one more batch that proves the first
-//!            -> what was cut off is removed.
-//! Invariant  one write decides. Before it is durable the log is the old one, after it the truncated one: what stands
-//!            behind the cut is never read again, and no byte of it is changed.
-//! Absent     cutting files and writing over them: that would take several steps, each a state for recovery to know.
+//! 1. Sync the log, find the truncation point, and prepare a new segment.
+//! 2. Write and sync that segment's header with an empty batch. The header names the previous segment and the offset at
+//!    which it ends. This write is the truncation.
+//! 3. Write one more batch, which proves that the first was durable.
+//! 4. Remove the dropped segments.
+//!
+//! Invariant: a single write decides. Before it is durable the log is the old one, and afterwards the truncated one.
+//! The bytes after the truncation point are never read again, and never changed.
+//!
+//! Files are not shortened or overwritten, because that would take several steps, each of which recovery would have to
+//! recognise.
 
 use super::read::Scan;
 use super::{Doing, Log};
@@ -13,38 +18,40 @@ use crate::disk::Disk;
 use crate::error::{PurgeError, ReadError, TruncateError};
 use crate::segment;
 
-/// What a truncation left.
+/// The result of a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncated {
-    /// The last seq that was kept: the highest that isn't above the one asked for. Appends go on above it.
+    /// The last remaining seq, which is the highest at or below the requested one. Appends continue above it.
     pub last_seq: u64,
     /// Whether anything was removed.
     pub removed: bool,
 }
 
 impl<D: Disk> Log<D> {
-    /// Removes every record above `seq`, durable or waiting, and returns when they can't come back.
+    /// Removes every record above `seq`, durable or pending, and returns once the removal is durable.
     ///
-    /// Snapshots above `seq` must be gone, durably, before ([`Snapshots::truncate_after`](crate::Snapshots::truncate_after)):
-    /// a state that begins with one of them has what is removed here.
-    /// Cursors from before return [`ReadError::Truncated`] afterwards.
+    /// Snapshots above `seq` must be durably removed first
+    /// ([`Snapshots::truncate_after`](crate::Snapshots::truncate_after)), because they contain the removed records.
+    /// Existing cursors return [`ReadError::Truncated`] afterwards.
     ///
     /// # Errors
-    /// See [`TruncateError`]; but for `Sync` nothing was changed. Below [`oldest`](Log::oldest) nothing can be truncated.
+    /// See [`TruncateError`]. Nothing was changed unless the error is `Sync`. The log cannot be truncated below
+    /// [`oldest`](Log::oldest).
     ///
     /// # Panics
-    /// If a sync, the making of a segment, a purge or another truncation is in flight, or one of them begins, or a record is
-    /// appended, before it returns.
+    /// If it overlaps with an append, a sync, the preparation of a segment, a purge or another truncation.
     ///
     /// # Cancel safety
-    /// The log is the old one or the truncated one. Dropped while it writes, it closes the log as a dropped sync does.
+    /// The log is either the old one or the truncated one. Dropping the future during a write closes the log, as for a
+    /// sync.
     pub async fn truncate_after(&self, seq: u64) -> Result<Truncated, TruncateError> {
         assert!(!self.purging.get(), "nothing is truncated while the log is purged");
         let _doing = Doing::begin(&self.truncating, "one truncation at a time");
         if seq < self.oldest() {
             return Err(ReadError::Purged { oldest: self.oldest() }.into());
         }
-        // What waits would have to be taken out of its chunks, and these out of their segments; this happens rarely.
+        // Sync first, which is simpler than removing pending records from their chunks and segments. Truncation is
+        // rare.
         self.sync().await?;
         let Some((index, end)) = self.place_of(seq)? else {
             return Ok(Truncated { last_seq: self.last_seq(), removed: false });
@@ -57,23 +64,25 @@ impl<D: Disk> Log<D> {
             state.dead.extend(dead);
         }
         self.sync().await?;
-        // Else the loss of that one header would bring back what it cut off.
+        // Prove the new header durable. Otherwise its loss would silently bring back the truncated records.
         self.state.borrow_mut().unproven = true;
         self.mark().await?;
         if let Err(error) = self.remove_dead().await {
-            // The next purge tries again, and so does the next start.
-            tracing::warn!(%error, "what was cut off from the log is still there");
+            // The next purge retries, and so does the next start.
+            tracing::warn!(%error, "cannot remove the truncated log segments");
         }
         Ok(Truncated { last_seq: end.last_seq, removed: true })
     }
 
-    /// The segment that holds the last record that isn't above `seq`, and the place behind it. `None` if that is the end.
+    /// Returns the segment that holds the last record at or below `seq`, and the position after that record. Returns
+    /// `None` if that is the end of the log.
     fn place_of(&self, seq: u64) -> Result<Option<(u64, segment::Cursor)>, ReadError> {
         let mut scan = Scan::around(&self.reach(), seq)?;
         Ok(scan.seek(seq)?.map(|_| (scan.index(), scan.at())))
     }
 
-    /// Removes what truncations cut off. A crash may bring it back: recovery doesn't look at it, and removes it.
+    /// Removes the segments that truncations have dropped. If they reappear after a crash, recovery ignores and removes
+    /// them.
     pub(crate) async fn remove_dead(&self) -> Result<(), PurgeError> {
         while let Some(index) = self.first_dead() {
             let path = self.segment_path(index);

@@ -1,21 +1,22 @@
-//! Running futures of this crate without an executor: over a [`MemDisk`](super::MemDisk) nothing waits for anybody else.
+//! Runs this crate's futures without an executor. On a [`MemDisk`](super::MemDisk) they normally complete on the first
+//! poll.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-/// Runs a future to its end, which it must reach at once.
+/// Runs a future that must complete on its first poll.
 ///
 /// # Panics
-/// If it waits: for a sync that is held back, or for another future of the same log. Use [`poll_once`] for these.
+/// If it is pending, for example on a held sync or on another future of the same log. Use [`poll_once`] for those.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     match poll_once(pin!(future)) {
         Poll::Ready(value) => value,
-        Poll::Pending => panic!("the future waits for something, and there is nobody who would do it"),
+        Poll::Pending => panic!("the future is pending, and no executor can wake it"),
     }
 }
 
-/// Polls a future once. Nobody is woken when it could go on: poll again after what it waits for, as
+/// Polls a future once, with a waker that does nothing. Poll it again after unblocking it, for example with
 /// [`release_syncs`](super::MemDisk::release_syncs).
 pub fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
@@ -41,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "nobody who would do it")]
+    #[should_panic(expected = "no executor can wake it")]
     fn future_that_waits_is_no_value() {
         block_on(std::future::pending::<()>());
     }

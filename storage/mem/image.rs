@@ -1,33 +1,34 @@
 //! Crash images: the disks that a crash at any point of a recorded run could have left.
 //!
-//! At a point of the run, an operation is durable if a sync of its file (or directory, for names) came after it. Each of
-//! the others may have reached the disk or not, independently, so also in another order; a write may also have reached it
-//! in part, by sectors. An image is one choice for each of them.
+//! At a given point, an operation is durable if it was followed by a sync of its file, or of its directory for a name.
+//! Each other operation may or may not have reached the disk, independently of the rest and so in any order. A write
+//! may also be torn at sector boundaries. An image is one combination of these outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::{FileId, Inner, MemDisk, Op};
 
-/// What a disk writes whole or not at all, in bytes.
+/// The unit that a disk writes atomically, in bytes.
 pub const SECTOR: usize = 512;
 
-/// The most images of one point; beyond, writes are whole or lost but not torn, and then the point is skipped loudly.
+/// The maximum number of images for one point. Above it, torn writes are left out. If there are still too many, an
+/// assertion fails.
 const IMAGES_MAX: usize = 1024;
 
 /// A disk as a crash could have left it.
 pub struct Image {
-    /// Operations that had been issued.
+    /// The number of operations issued before the crash.
     pub ops: usize,
-    /// The last value that the test had noted by then.
+    /// The last value that the test had noted before the crash.
     pub noted: u64,
-    /// The disk, with nothing recorded.
+    /// The disk, with an empty history.
     pub disk: MemDisk,
-    /// What became of the operations that weren't durable, for messages.
+    /// The outcome of each unsynced operation, for failure messages.
     pub choice: String,
 }
 
-/// What becomes of one operation that isn't durable.
+/// The outcome of one unsynced operation in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Whole,
@@ -38,7 +39,7 @@ enum Fate {
 }
 
 impl Fate {
-    /// Whether a sector of a write with `count` of them reaches the disk.
+    /// Returns whether this sector, of a write with `count` sectors, reaches the disk.
     fn keeps(self, sector: usize, count: usize) -> bool {
         match self {
             Fate::Whole => true,
@@ -50,7 +51,7 @@ impl Fate {
     }
 }
 
-/// The disk's durable part, and what isn't.
+/// The durable state of a disk, and its unsynced operations.
 #[derive(Clone, Default)]
 pub(super) struct Durable {
     dirs: BTreeSet<PathBuf>,
@@ -60,7 +61,7 @@ pub(super) struct Durable {
 }
 
 impl Durable {
-    /// Of a disk on which everything is.
+    /// Returns the state of a disk on which everything is durable.
     pub(super) fn all(dirs: &BTreeSet<PathBuf>, names: &BTreeMap<PathBuf, FileId>, files: &[Vec<u8>]) -> Durable {
         let files = files.iter().cloned().enumerate().collect();
         Durable { dirs: dirs.clone(), names: names.clone(), files, unsynced: Vec::new() }
@@ -130,14 +131,15 @@ impl Durable {
         }
     }
 
-    /// After everything that was recorded.
+    /// Returns the state after all recorded operations.
     fn now(inner: &Inner) -> Durable {
         let mut durable = inner.base.clone();
         inner.history.iter().for_each(|op| durable.take(op));
         durable
     }
 
-    /// A file that lost one change of its name and kept the next has two names from then on.
+    /// Builds a disk from the durable state. If one rename of a file was lost and the next was kept, the file has two
+    /// names.
     fn disk(&self, inner: &Inner) -> MemDisk {
         let (mut names, mut files, mut numbers) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         for (path, file) in &self.names {
@@ -167,7 +169,7 @@ fn dir_of(op: &Op) -> Option<&Path> {
     }
 }
 
-/// The fates that an operation can have.
+/// Returns the possible outcomes of an operation.
 fn fates(op: &Op, torn: bool) -> &'static [Fate] {
     match op {
         Op::Write { data, .. } if torn && data.len() > SECTOR => {
@@ -177,7 +179,7 @@ fn fates(op: &Op, torn: bool) -> &'static [Fate] {
     }
 }
 
-/// Every choice of a fate for each operation.
+/// Returns every combination of outcomes for the operations.
 fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
     let size = |torn| ops.iter().map(|op| fates(op, torn).len()).product::<usize>();
     let torn = size(true) <= IMAGES_MAX;
@@ -197,8 +199,8 @@ fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
 }
 
 impl MemDisk {
-    /// Shows `look` every disk that a crash at any point of the recorded run could have left. A forgetful disk has recorded
-    /// nothing, and shows only what a crash now could leave.
+    /// Calls `look` with every disk that a crash at any point of the recorded run could have left. For a disk without
+    /// history, it covers only a crash at the present point.
     pub fn images(&self, mut look: impl FnMut(Image)) {
         let inner = self.inner.borrow();
         let (mut durable, mut noted) = (inner.base.clone(), 0);
@@ -217,14 +219,14 @@ impl MemDisk {
         }
     }
 
-    /// The disk after a crash now, in which everything that wasn't durable is lost.
+    /// Returns the disk after a crash now, in which all unsynced operations are lost.
     #[must_use]
     pub fn crash(&self) -> MemDisk {
         let inner = self.inner.borrow();
         Durable::now(&inner).disk(&inner)
     }
 
-    /// The disk after a crash now, with a fate for each operation that wasn't durable which depends on `seed`.
+    /// Returns the disk after a crash now, in which `seed` determines the outcome of each unsynced operation.
     #[must_use]
     pub fn crash_by(&self, seed: u64) -> MemDisk {
         let mut random = seed;
@@ -235,13 +237,15 @@ impl MemDisk {
         })
     }
 
-    /// The disk after a power cut now. Each operation that wasn't durable has arrived, was lost or, if it is a write of
-    /// several sectors, was torn: `choose(n)` says which, by a number below `n`. The same choices make the same disk.
+    /// Returns the disk after a power failure now.
     ///
-    /// This disk isn't changed, and what is still open on it can't reach the new one.
+    /// Each unsynced operation is kept, lost or, for a write of several sectors, torn. `choose(n)` selects the outcome
+    /// by returning a number below `n`. The same choices produce the same disk.
+    ///
+    /// This disk is not changed, and files that are still open on it do not affect the new one.
     ///
     /// # Panics
-    /// If `choose(n)` isn't below `n`.
+    /// If `choose(n)` is not below `n`.
     #[must_use]
     pub fn crash_with(&self, mut choose: impl FnMut(usize) -> usize) -> MemDisk {
         let inner = self.inner.borrow();

@@ -1,5 +1,5 @@
-//! A file of a disk in memory, mapped: a copy, or a real map where pages can't be read, as only the kernel can tell that one is
-//! touched.
+//! A mapped file of the in-memory disk. It is a plain copy, or a real memory map if the file has unreadable pages,
+//! because only the kernel can detect an access to one.
 
 use std::io;
 use std::ops::Deref;
@@ -18,7 +18,7 @@ enum Bytes {
 }
 
 impl MemMap {
-    /// A map of `bytes` in which the pages at the offsets `lost` can't be read.
+    /// Creates a map of `bytes` in which the pages at the offsets `lost` are unreadable.
     pub(super) fn new(bytes: &[u8], lost: &[usize]) -> io::Result<MemMap> {
         Ok(MemMap(match lost {
             [] => Bytes::Whole(bytes.to_vec()),

@@ -1,15 +1,17 @@
-//! A disk in memory that does what disks do at their worst: it tears, loses and refuses. Runs on any executor.
+//! An in-memory disk that simulates torn writes, lost writes and I/O errors. It runs on any executor.
 //!
-//! Every operation is recorded. [`MemDisk::images`] replays a recorded run up to each operation and gives every disk that a
-//! crash there could have left (`image.rs`). Faults are planned with [`MemDisk::fail`], a full disk with
-//! [`MemDisk::set_free`], damage with [`MemDisk::corrupt`], a page that can't be read with [`MemDisk::lose_page`], a slow disk
-//! with [`MemDisk::hold_syncs`].
+//! Every operation is recorded. [`MemDisk::images`] replays a recorded run and produces every disk that a crash at any
+//! operation could have left. [`MemDisk::crash_with`] simulates one power failure, with the outcome chosen by the
+//! caller.
 //!
-//! Nothing here needs an executor: every future is ready when it is first polled, but for syncs that are held back
-//! (`drive.rs` runs them). A power cut with a caller's own luck is [`MemDisk::crash_with`].
+//! Faults are injected with [`MemDisk::fail`] (I/O errors), [`MemDisk::set_free`] (a full disk), [`MemDisk::corrupt`]
+//! (damage), [`MemDisk::lose_page`] (an unreadable page) and [`MemDisk::hold_syncs`] (a slow disk).
 //!
-//! A sync that fails loses what it should have made durable, and the next sync succeeds without it: that is what Linux
-//! does, and why a failed sync must never be tried again.
+//! No executor is needed: every future is ready when first polled, except for held syncs. [`block_on`] and
+//! [`poll_once`] run them.
+//!
+//! A failed sync loses the data that it should have made durable, and the next sync succeeds without it. Linux behaves
+//! the same way, which is why a failed sync must never be retried.
 
 mod drive;
 mod image;
@@ -32,7 +34,7 @@ use image::Durable;
 pub use image::{Image, SECTOR};
 pub use map::MemMap;
 
-/// Number of a file, which keeps it whatever its name.
+/// Identifies a file independently of its name, like an inode number.
 type FileId = usize;
 
 /// A recorded operation.
@@ -54,7 +56,7 @@ pub(crate) enum Op {
     Sync {
         file: FileId,
     },
-    /// What of this file was not durable never will be.
+    /// The file's unsynced writes are lost for good.
     Lose {
         file: FileId,
     },
@@ -66,7 +68,7 @@ pub(crate) enum Op {
     Remove {
         path: PathBuf,
     },
-    /// Durable at once, as the seam has it.
+    /// Durable immediately, as `Disk::create_dir` guarantees.
     CreateDir {
         dir: PathBuf,
     },
@@ -76,30 +78,30 @@ pub(crate) enum Op {
     SyncDir {
         dir: PathBuf,
     },
-    /// The test's own word: this much was acknowledged.
+    /// A marker set by the test: this value was acknowledged.
     Note(u64),
 }
 
-/// What a fault hits.
+/// The kind of call that an injected fault applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// Making a directory.
+    /// Creating a directory.
     CreateDir,
-    /// Removing one.
+    /// Removing a directory.
     RemoveDir,
-    /// Listing one.
+    /// Listing a directory.
     List,
-    /// Opening or making a file.
+    /// Opening or creating a file.
     Open,
-    /// A write, also the one of a durable write.
+    /// A write, including that of `write_durable`.
     Write,
-    /// Reserving room.
+    /// Allocating space.
     Allocate,
-    /// A sync of a file, also the one of a durable write.
+    /// A sync of a file, including that of `write_durable`.
     Sync,
-    /// Another name.
+    /// Renaming a file.
     Rename,
-    /// Removing a name.
+    /// Removing a file.
     Remove,
     /// A sync of a directory.
     SyncDir,
@@ -116,7 +118,7 @@ struct Fault {
     times: usize,
 }
 
-/// The disk. Clones are the same disk.
+/// An in-memory disk with fault injection. Clones refer to the same disk.
 #[derive(Clone, Default)]
 pub struct MemDisk {
     inner: Rc<RefCell<Inner>>,
@@ -127,31 +129,33 @@ struct Inner {
     dirs: BTreeSet<PathBuf>,
     names: BTreeMap<PathBuf, FileId>,
     files: Vec<Vec<u8>>,
-    /// What was durable when this disk was switched on, by the same numbers; `history` comes on top.
+    /// The durable state when this disk was created, with the same file ids. `history` applies on top of it.
     base: Durable,
     history: Vec<Op>,
-    /// Whether `base` follows what becomes durable, and `history` stays empty.
+    /// Whether operations are applied directly to `base`, leaving `history` empty.
     forgetful: bool,
     faults: Vec<Fault>,
-    /// Offsets of the blocks that can't be read.
+    /// The offsets of unreadable blocks.
     lost: BTreeSet<(FileId, u64)>,
     /// Bytes that may still be allocated, or `None` for no limit.
     free: Option<u64>,
-    /// Whether what is written over needs room, too.
+    /// Whether overwriting also needs free space (copy-on-write).
     copies: bool,
-    /// Syncs that still return, or `None` if all do.
+    /// How many more syncs complete before syncs are held, or `None` if none are held.
     held: Option<usize>,
     waiting: Vec<Waker>,
 }
 
 impl MemDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> MemDisk {
         MemDisk::default()
     }
 
-    /// An empty disk that doesn't record its run, so that it can be used for long: for a simulation. It can crash at any
-    /// time, but has no [`images`](MemDisk::images). A disk that a crash left is of the same kind as the one before.
+    /// Creates an empty disk that does not record its operations, for long runs such as simulations.
+    ///
+    /// It can crash at any time, but has no [`images`](MemDisk::images) of earlier points. The disk that a crash
+    /// returns does not record either.
     pub fn forgetful() -> MemDisk {
         let disk = MemDisk::new();
         disk.inner.borrow_mut().forgetful = true;
@@ -163,35 +167,35 @@ impl MemDisk {
         self.inner.borrow_mut().faults.push(Fault { call, skip, error, times });
     }
 
-    /// Forgets planned faults.
+    /// Cancels all planned faults.
     pub fn heal(&self) {
         self.inner.borrow_mut().faults.clear();
     }
 
-    /// Bytes that may still be allocated; `None` for no limit. Removing files gives back.
+    /// Sets the bytes that may still be allocated, or `None` for no limit. Removing a file frees its space.
     pub fn set_free(&self, free: Option<u64>) {
         self.inner.borrow_mut().free = free;
         self.wake_writers();
     }
 
-    /// Syncs of files don't return until [`release_syncs`](MemDisk::release_syncs).
+    /// Holds all syncs of files until [`release_syncs`](MemDisk::release_syncs) is called.
     pub fn hold_syncs(&self) {
         self.hold_syncs_after(0);
     }
 
-    /// The same, after the next `count` of them.
+    /// Like [`hold_syncs`](MemDisk::hold_syncs), but lets the next `count` syncs complete.
     pub fn hold_syncs_after(&self, count: usize) {
         self.inner.borrow_mut().held = Some(count);
     }
 
-    /// The end of [`hold_syncs`](MemDisk::hold_syncs).
+    /// Releases the syncs held by [`hold_syncs`](MemDisk::hold_syncs).
     pub fn release_syncs(&self) {
         let inner = &mut *self.inner.borrow_mut();
         inner.held = None;
         inner.waiting.drain(..).for_each(Waker::wake);
     }
 
-    /// Changes the bytes of a file behind everybody's back.
+    /// Changes the bytes of a file directly, without recording an operation.
     ///
     /// # Panics
     /// If there is no such file.
@@ -201,7 +205,8 @@ impl MemDisk {
         change(&mut inner.files[file]);
     }
 
-    /// From now on the page at `offset` can't be read, until it is written again. A disk that a crash leaves can read it.
+    /// Makes the page at `offset` unreadable until it is written again. It is readable on the disk that a crash
+    /// returns.
     ///
     /// # Panics
     /// If there is no such file.
@@ -210,21 +215,21 @@ impl MemDisk {
         inner.lost.insert((inner.names[path], block_down(offset)));
     }
 
-    /// The bytes of a file, or `None` if there is none of that name.
+    /// Returns the bytes of a file, or `None` if it does not exist.
     pub fn bytes(&self, path: &Path) -> Option<Vec<u8>> {
         let inner = self.inner.borrow();
         inner.names.get(path).map(|&file| inner.files[file].clone())
     }
 
-    /// Every file's path, sorted.
+    /// Returns the paths of all files, sorted.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.inner.borrow().names.keys().cloned().collect()
     }
 
-    /// Swaps the contents of two names.
+    /// Swaps the contents of two files.
     ///
     /// # Panics
-    /// If one doesn't exist.
+    /// If either does not exist.
     pub fn swap(&self, one: &Path, other: &Path) {
         let inner = &mut *self.inner.borrow_mut();
         let (first, second) = (inner.names[one], inner.names[other]);
@@ -232,10 +237,10 @@ impl MemDisk {
         inner.names.insert(other.to_owned(), first);
     }
 
-    /// Removes a name behind everybody's back.
+    /// Removes a file directly, without recording an operation.
     ///
     /// # Panics
-    /// If it doesn't exist.
+    /// If it does not exist.
     pub fn vanish(&self, path: &Path) {
         self.inner.borrow_mut().names.remove(path).expect("a file to remove");
     }
@@ -250,7 +255,7 @@ impl MemDisk {
         self.record(Op::Note(value));
     }
 
-    /// An independent disk with the same files, all of them durable: a machine that was stopped cleanly.
+    /// Returns an independent disk with the same files, all durable, as after a clean shutdown.
     #[must_use]
     pub fn copy(&self) -> MemDisk {
         let inner = self.inner.borrow();
@@ -292,7 +297,7 @@ impl MemDisk {
         self.inner.borrow_mut().record(op);
     }
 
-    /// Makes a file longer, if there is room.
+    /// Extends a file, if there is enough free space.
     fn grow(&self, file: FileId, len: u64) -> io::Result<()> {
         let inner = &mut *self.inner.borrow_mut();
         let more = len.saturating_sub(inner.files[file].len() as u64);
@@ -413,7 +418,7 @@ impl Disk for MemDisk {
     }
 
     async fn remove_large(&self, path: &Path) -> io::Result<()> {
-        // It syncs, too.
+        // The real implementation syncs the directory, so this call can be held too.
         self.wait_if_held().await;
         self.remove(path).await
     }
@@ -438,7 +443,7 @@ impl Disk for MemDisk {
         self.free_room()
     }
 
-    /// Nobody else is there.
+    /// Returns immediately, because nothing else uses this disk.
     async fn rest(&self, _time: Duration) {}
 
     fn map(&self, path: &Path) -> io::Result<MemMap> {
@@ -460,7 +465,7 @@ impl DiskFile for MemFile {
     type Buffer = Vec<u8>;
 
     fn buffer(&self, len: usize) -> Vec<u8> {
-        // Not zero: what isn't filled must not be written.
+        // Non-zero, to expose code that writes bytes it has not initialised.
         vec![0xA5; len.next_multiple_of(BLOCK)]
     }
 
@@ -470,7 +475,7 @@ impl DiskFile for MemFile {
         self.disk.look_for_copy(self.file, offset, len)?;
         self.disk.grow(self.file, offset + len as u64)?;
         let inner = &mut *self.disk.inner.borrow_mut();
-        let at = usize::try_from(offset).expect("it has grown to hold it");
+        let at = usize::try_from(offset).expect("the file has grown to this offset");
         inner.files[self.file][at..at + len].copy_from_slice(&buffer[..len]);
         inner.lost.retain(|(file, lost)| *file != self.file || !(offset..offset + len as u64).contains(lost));
         inner.record(Op::Write { file: self.file, offset, data: Rc::from(&buffer[..len]) });

@@ -1,4 +1,4 @@
-//! A disk that copies on write: what is written over needs room again, as on btrfs and ZFS.
+//! Simulates a copy-on-write file system such as btrfs or ZFS, where overwriting needs free space.
 
 use std::future::poll_fn;
 use std::io;
@@ -8,8 +8,8 @@ use super::{FileId, MemDisk};
 use crate::disk::Free;
 
 impl MemDisk {
-    /// From now on every write needs room, also over bytes that are there; it is given back at once, as their old place is free
-    /// then.
+    /// Makes every further write need free space, even an overwrite. An overwrite returns the space immediately,
+    /// because it frees the old blocks.
     pub fn copy_on_write(&self) {
         self.inner.borrow_mut().copies = true;
     }
@@ -20,7 +20,7 @@ impl MemDisk {
         Some(Free { bytes, is_copied: true })
     }
 
-    /// Refuses a write that finds no room for its copy.
+    /// Fails if an overwrite has no free space for its copy.
     pub(super) fn look_for_copy(&self, file: FileId, offset: u64, len: usize) -> io::Result<()> {
         let inner = self.inner.borrow();
         let is_over = offset < inner.files[file].len() as u64;
@@ -28,7 +28,7 @@ impl MemDisk {
         if inner.copies && is_over && !has_room { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Waits until a write of this length finds room for its copy.
+    /// Waits until a write of this length has free space for its copy.
     pub(super) async fn wait_for_copy(&self, file: FileId, offset: u64, len: usize) {
         poll_fn(|context| {
             if self.look_for_copy(file, offset, len).is_ok() {
@@ -40,7 +40,7 @@ impl MemDisk {
         .await;
     }
 
-    /// There may be room for who waits.
+    /// Wakes the waiting writes, because space may have been freed.
     pub(super) fn wake_writers(&self) {
         let waiting = std::mem::take(&mut self.inner.borrow_mut().waiting);
         waiting.into_iter().for_each(Waker::wake);

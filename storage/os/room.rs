@@ -1,12 +1,12 @@
-//! Room on the kernel's disk: what is free, which files are written over in place, and the wait of a write that finds none.
+//! Free space on the real disk: how much there is, which files are overwritten in place, and how a write waits for
+//! space.
 //!
-//! Flow       `overwrite_in_place` on a new file, before it has any bytes; `Room::free` now and then; `Room::wait` between two
-//!            tries of a write.
-//! Invariant  only a write is tried again, never a sync. One that found no room has left nothing, or a part of the same
-//!            bytes; the sync that follows the last try covers them, and reports what was written back in vain.
+//! A copy-on-write file system needs new blocks for every write, even to allocated and filled blocks. btrfs overwrites
+//! files in place if they are marked, which `overwrite_in_place` does while they are empty. After a file system
+//! snapshot, however, the first write to each block is copied again.
 //!
-//! A file system that copies on write needs new blocks for each write, also over what was allocated and filled. btrfs does not
-//! for files that are marked, until somebody takes a snapshot of them; the first write over each block behind that does.
+//! Invariant: only a write is retried, never a sync. A write that ran out of space has stored nothing, or part of the
+//! same bytes. The sync after the last attempt covers those bytes, and reports any failed write-back.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -18,38 +18,41 @@ use rustix::fs::{IFlags, StatFs, ioctl_getflags, ioctl_setflags, statfs};
 
 use crate::disk::Free;
 
-/// What statfs(2) calls those that write every block to a new place: btrfs, ZFS, bcachefs.
+/// The statfs(2) magic numbers of copy-on-write file systems: btrfs, ZFS, bcachefs.
 const COPYING: [u64; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
 const BTRFS: u64 = 0x9123_683e;
 
-/// Between two tries of a write that found no room.
+/// The delay before retrying a write that ran out of space.
 const WAIT: Duration = Duration::from_millis(100);
 
-/// What a disk knows of its room.
+/// Tracks whether writes on a disk are waiting for free space.
 #[derive(Debug, Default)]
 pub(super) struct Room {
-    /// Writes that wait for some.
+    /// The number of writes that are waiting for space.
     waiting: Cell<usize>,
-    /// Whether one ever had to, though its blocks were allocated: they are shared with a snapshot or a clone.
+    /// Whether a write to allocated blocks has ever run out of space, which means that they are shared with a snapshot
+    /// or a clone.
     is_copied: Cell<bool>,
 }
 
 impl Room {
-    /// What is free at `dir`. While a write waits that is nothing, whatever the file system says.
+    /// Returns the free space at `dir`. While a write is waiting for space, it is zero, whatever the file system
+    /// reports.
     pub fn free(&self, dir: &Path) -> Option<Free> {
-        // ramfs has no end, and says that it has no blocks.
+        // ramfs is unlimited, and reports zero blocks.
         let found = statfs(dir).ok().filter(|found| found.f_blocks > 0)?;
         let is_copied = self.is_copied.get() || is_copying(&found);
         let bytes = found.f_bavail.saturating_mul(u64::try_from(found.f_bsize).unwrap_or(0));
         Some(Free { bytes: if self.waiting.get() > 0 { 0 } else { bytes }, is_copied })
     }
 
-    /// Waits before `path` is written again. The first wait of a write says so, and its end.
+    /// Sleeps before a write to `path` is retried. On the first wait of a write, logs an error and stores a guard in
+    /// `waiting`.
     pub async fn wait<'r>(&'r self, waiting: &mut Option<Waiting<'r>>, path: &Path, error: &io::Error) {
         if waiting.is_none() {
             tracing::error!(
-                "{} can't be written over, as the disk has no room for a copy: {error}. Nothing of that is acknowledged; free \
-                 some room, writing goes on by itself",
+                "cannot overwrite {}, because the copy-on-write file system has no free space: {error}. The \
+                     write is not acknowledged; free some space, and writes resume automatically",
                 path.display()
             );
             self.waiting.set(self.waiting.get() + 1);
@@ -60,7 +63,7 @@ impl Room {
     }
 }
 
-/// A write that waits for room.
+/// Counts a write as waiting for space until it is dropped.
 pub(super) struct Waiting<'r>(&'r Room);
 
 impl Drop for Waiting<'_> {
@@ -69,7 +72,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Whether every write needs new blocks at `path`, or where it will be.
+/// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
 pub(super) fn copies(path: &Path) -> bool {
     path.parent().is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
 }
@@ -79,18 +82,17 @@ fn is_copying(found: &StatFs) -> bool {
 }
 
 fn magic(found: &StatFs) -> u64 {
-    // 32 bits, whose highest one some machines take for a sign.
+    // The magic number has 32 bits, and is sign-extended on some platforms.
     found.f_type as u64 & 0xffff_ffff
 }
 
-/// Has btrfs write over the blocks of a file, which must be empty, as others do. What can't be is left as it is: then writes
-/// need room.
+/// On btrfs, disables copy-on-write for a file, which must be empty. If that fails, writes to the file need free space.
 pub(super) fn overwrite_in_place(path: &Path) {
     if !statfs(path).is_ok_and(|found| magic(&found) == BTRFS) {
         return;
     }
     let marked = File::open(path).and_then(|file| {
-        // Compressed blocks can't be written over, so it is one or the other.
+        // Compressed blocks cannot be overwritten in place, so the two flags exclude each other.
         let flags = ioctl_getflags(&file)? - IFlags::COMPRESSED;
         Ok(ioctl_setflags(&file, flags | IFlags::NOCOW)?)
     });

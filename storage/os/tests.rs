@@ -1,4 +1,4 @@
-//! Every strategy with real files, in an executor of its own.
+//! Tests every strategy on real files, each in its own executor.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ fn options(dir: &Path, strategy: Strategy) -> LogOptions {
     options.with_segment_len(512 * 1024)
 }
 
-/// Writes across segments, purges, and starts again, with real files.
+/// Writes across segments, purges and reopens the log, on real files.
 async fn run(dir: &Path, strategy: Strategy) {
     let mut last = 0;
     for round in 0..3 {
@@ -46,8 +46,8 @@ async fn run(dir: &Path, strategy: Strategy) {
     }
 }
 
-/// What only a member of an ensemble does, with real files: a cursor lives on while its segment is purged, the log is
-/// truncated and goes on.
+/// Runs the operations of an ensemble member on real files: a cursor keeps reading while its segment is purged, and the
+/// log is truncated and continued.
 async fn run_member(dir: &Path, strategy: Strategy) {
     let payload = |seq: u64| vec![seq as u8; seq as usize * 83 % 9000];
     let (log, _) = Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ()).await.expect("open");
@@ -62,14 +62,14 @@ async fn run_member(dir: &Path, strategy: Strategy) {
     let mut cursor = log.read_after(20).expect("a cursor");
     let mut tail = log.read_after(400).expect("a cursor");
     assert!(log.purge_before(300).await.expect("purge") > 1);
-    // What was purged is used again now, but for what the cursor has mapped.
+    // The purged segments are now reused, except for the one that the cursor has mapped.
     write(401, 700).await;
     let mut next = 21;
     while let Ok(Some((seq, bytes))) = cursor.next() {
         assert_eq!((seq, bytes), (next, payload(next).as_slice()), "{strategy:?}");
         next += 1;
     }
-    assert!((100..300).contains(&next), "to the end of its segment, not beyond: {next}");
+    assert!((100..300).contains(&next), "the cursor reads to the end of its segment, not beyond: {next}");
     for seq in 401..=700 {
         assert_eq!(tail.next().expect("readable"), Some((seq, payload(seq).as_slice())), "{strategy:?}");
     }
@@ -113,7 +113,7 @@ fn register_and_generations_on_real_files() {
         let made =
             LogOptions { may_create_after_snapshot: true, dir: next.clone(), ..options(&next, Strategy::Buffered) };
         Log::open(disk.clone(), made, 9, |_, _| Ok(()), |_, _| ()).await.expect("a log");
-        remove_generation(&disk, dir.path()).await.expect("nothing of it here");
+        remove_generation(&disk, dir.path()).await.expect("a directory without a generation is no error");
         assert!(next.exists() && path.exists());
         remove_generation(&disk, &next).await.expect("remove");
         assert!(!next.exists());
@@ -129,8 +129,9 @@ fn every_strategy_keeps_what_it_acknowledged() {
     }
 }
 
-/// Direct writes went to the polled ring whatever the disk. Linux 7.3 refuses an overwrite there unless the disk has queues for
-/// polling, so no segment could be used again. Counted, as other kernels let it pass.
+/// Regression test: direct writes went to the polled ring on any disk. Linux 7.3 rejects an overwrite there unless the
+/// disk has poll queues, so no segment could be reused. The test counts polled writes, because other kernels accept
+/// them.
 #[test]
 fn direct_writes_are_not_polled() {
     let dir = tempfile::tempdir().unwrap();
@@ -191,7 +192,7 @@ fn kernel_errors_keep_their_kind() {
 
 #[test]
 fn file_system_without_direct_io_is_served_through_the_page_cache() {
-    // tmpfs, where O_DIRECT is refused by some kernels and ignored by others.
+    // /dev/shm is a tmpfs, where some kernels reject O_DIRECT and others ignore it.
     let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
     LocalExecutor::default().run(run(dir.path(), Strategy::DirectDsync));
 }

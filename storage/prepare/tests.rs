@@ -1,5 +1,4 @@
-//! A log on disks whose room is not what others have: nothing can be allocated ahead, what is written over needs room again, or
-//! a record is longer than a segment.
+//! Tests of special cases in space management: no preallocation, copy-on-write, and records longer than a segment.
 
 use std::io;
 use std::pin::pin;
@@ -11,7 +10,7 @@ use crate::log::tests::{SEGMENT_LEN, expected, open, options, payload, write};
 use crate::log::{Log, LogOptions};
 use crate::mem::{Call, MemDisk};
 
-/// Ten of the usual segments.
+/// A record length of ten normal segments.
 const LONG: usize = 10 * SEGMENT_LEN as usize;
 
 fn open_by(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Vec<(u64, Vec<u8>)>) {
@@ -26,7 +25,8 @@ fn open_by(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Vec<(u64, Vec<
 
 #[test]
 fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
-    // Filling stops half way when a segment is needed soon: what was only allocated reads as zero, this would be missing.
+    // Filling normally stops early when the segment is needed soon. Without preallocation, that would leave the file
+    // too short.
     let options = LogOptions { segment_len: 16 * SEGMENT_LEN, ..options() };
     let disk = MemDisk::new();
     disk.fail(Call::Allocate, 0, usize::MAX, io::ErrorKind::Unsupported);
@@ -61,9 +61,9 @@ fn batch_without_room_for_its_copy_waits_and_others_are_refused() {
     write(&log, 1..=3);
     disk.copy_on_write();
     disk.set_free(Some(options().pending_len_max as u64 - 1));
-    assert!(log.look_at_disk(), "it is to be looked at again");
-    assert!(log.is_short() && !log.has_room(), "what may wait would not find room");
-    // Somebody was faster than the look.
+    assert!(log.look_at_disk(), "the free space must be checked periodically");
+    assert!(log.is_short() && !log.has_room(), "the maximum pending data would not fit");
+    // Another process fills the disk after the check.
     disk.set_free(Some(0));
     log.append(4, &payload(4)).unwrap();
     let mut sync = pin!(log.sync());
@@ -83,7 +83,7 @@ fn record_that_no_segment_holds_gets_one_of_its_own() {
     let disk = MemDisk::new();
     let (log, _) = open_by(&disk, options.clone());
     write(&log, 1..=5);
-    assert!(log.has_room(), "others are taken");
+    assert!(log.has_room(), "normal records are accepted");
     let mut seen = expected(1..=5);
     for seq in [6, 7, 20, 300] {
         let long = vec![seq as u8; LONG - seq as usize];
@@ -91,11 +91,11 @@ fn record_that_no_segment_holds_gets_one_of_its_own() {
         seen.extend(expected(seen.len() as u64 + 1..seq));
         block_on(log.prepare_next()).unwrap();
         assert_eq!(log.append(seq, &long), Err(AppendError::NoSpace));
-        assert!(block_on(poll_once(log.next_wanted())).is_some(), "another next segment is wanted");
+        assert!(block_on(poll_once(log.next_wanted())).is_some(), "a longer segment is requested");
         block_on(log.prepare_next()).unwrap();
         assert!(block_on(poll_once(log.next_wanted())).is_none());
         log.append(seq, &long).unwrap();
-        assert_eq!(log.append(seq + 1, &[0; 100]), Err(AppendError::Busy), "it waits alone");
+        assert_eq!(log.append(seq + 1, &[0; 100]), Err(AppendError::Busy), "no other record may be pending with it");
         assert_eq!(block_on(log.sync()).unwrap(), seq);
         seen.push((seq, long));
         assert!(open_by(&disk.crash(), options.clone()).1 == seen, "{seq}");
@@ -123,7 +123,7 @@ fn crash_beside_a_long_record_leaves_what_was_acknowledged() {
         write(&log, 1..=5);
         assert!(log.append(6, &[7; LONG]).is_err());
         disk.fail(Call::SyncDir, 0, (seed % 2) as usize + 1, io::ErrorKind::Other);
-        // The short next segment may have lost its name by now.
+        // The short prepared segment may have been replaced by now.
         assert!(block_on(log.prepare_next()).is_err());
         assert!(open_by(&disk.crash_by(seed), options.clone()).1 == expected(1..=5), "{seed}");
         disk.heal();

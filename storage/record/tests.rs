@@ -1,4 +1,4 @@
-//! Batches and records: nothing but what was written is read.
+//! Tests that only batches and records that are exactly as written can be decoded.
 
 use super::*;
 
@@ -64,7 +64,7 @@ fn batch_holds_exactly_its_records() {
     assert_eq!(check_records(&good, &bytes, 9), Ok(BatchEnd { chain: end_chain, last_seq: 12 }));
     let seqs: Vec<u64> = records(&bytes).map(|(seq, _)| seq).collect();
     assert_eq!(seqs, [10, 12]);
-    // Seqs must rise, from the one before the batch on.
+    // Seqs must increase, starting from the one before the batch.
     assert_eq!(check_records(&good, &bytes, 10), Err(BadRecord { offset: 0 }));
     assert_eq!(check_records(&Batch { count: 1, ..good }, &bytes, 9), Err(BadRecord { offset: 24 }));
     assert_eq!(check_records(&Batch { count: 3, ..good }, &bytes, 9), Err(BadRecord { offset: 48 }));

@@ -1,6 +1,6 @@
-//! Crash images of recorded runs, all of them, and random runs with random crashes.
+//! Checks every crash image of recorded runs, and random runs with random crashes.
 //!
-//! The claim: after any crash the log opens, shows everything that was acknowledged, and nothing that wasn't appended.
+//! After any crash the log must open, return every acknowledged record, and return nothing that was not appended.
 
 use futures_lite::future::{block_on, poll_once};
 use proptest::prelude::*;
@@ -10,14 +10,14 @@ use crate::log::tests::{expected, open, open_from, payload, write};
 use crate::mem::MemDisk;
 use crate::recover::Recovered;
 
-/// Opens every image of the run, and every image of what opening did where `twice` says so.
+/// Opens every crash image of the run. If `twice` is set, also opens every crash image of each recovery.
 fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, twice: bool) -> usize {
     let mut images = 0;
     disk.images(|image| {
         images += 1;
         let from_seq = oldest_snapshot(image.noted);
         if image.noted < from_seq {
-            return; // The log didn't exist yet, or not up to the snapshot.
+            return; // The log did not exist yet, or did not reach the snapshot.
         }
         let what = format!("operation {}, fates {}", image.ops, image.choice);
         let seen = match open_from(&image.disk, from_seq) {
@@ -29,7 +29,7 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, twice: boo
             Err(error) => panic!("{what}: {error}"),
         };
         if twice {
-            // What one recovery has shown stays, though the next crash comes while it is at work.
+            // The records that one recovery has returned must survive a crash during that recovery.
             let shown = from_seq + seen.len() as u64;
             image.disk.note(shown);
             image.disk.images(|second| {
@@ -47,7 +47,7 @@ fn check_seen(seen: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, what: &str) {
     assert!(last >= acked, "{what}: acknowledged up to {acked}, found up to {last}");
 }
 
-/// Appends `batches` of `size` records; each acknowledged seq is noted.
+/// Appends and syncs `batches` batches of `size` records, and notes each acknowledged seq.
 fn run(disk: &MemDisk, log: &Log<MemDisk>, batches: u64, size: u64) {
     for _ in 0..batches {
         for _ in 0..size {
@@ -76,7 +76,7 @@ fn every_crash_around_a_new_segment_recovers() {
     let (log, ..) = open(&disk);
     disk.note(115);
     block_on(log.prepare_next()).unwrap();
-    // Rolls in the middle: once with a batch open, once between batches.
+    // The log rolls over during these runs: once with a batch open, and once between batches.
     run(&disk, &log, 6, 4);
     block_on(log.prepare_next()).unwrap();
     run(&disk, &log, 2, 30);
@@ -84,7 +84,7 @@ fn every_crash_around_a_new_segment_recovers() {
     assert!(check_images(&disk, |_| 0, false) > 100);
 }
 
-/// Purges twice, with a purged segment in use again behind the second.
+/// Records a run with two purges, after the second of which a purged segment is reused.
 fn run_with_purges() -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -101,7 +101,7 @@ fn run_with_purges() -> MemDisk {
     disk
 }
 
-/// The seq of the oldest snapshot that `run_with_purges` kept by then.
+/// Returns the seq of the oldest snapshot that `run_with_purges` retained at that point.
 fn kept_snapshot(acked: u64) -> u64 {
     if acked > 600 { 600 } else { 480 }
 }
@@ -113,7 +113,7 @@ fn every_crash_around_a_purge_recovers() {
 
 #[test]
 fn log_goes_on_after_every_crash_around_a_purge() {
-    // A purged segment that was used again may have come back under its first name too.
+    // After a crash, a reused segment may also exist under its old name.
     let mut images = 0;
     run_with_purges().images(|image| {
         let from_seq = kept_snapshot(image.noted);
@@ -137,7 +137,7 @@ fn log_goes_on_after_every_crash_around_a_purge() {
 
 #[test]
 fn every_crash_while_it_opens_recovers() {
-    // The server is killed in the middle of a batch, starts again on the same page cache, and then power fails.
+    // The server is killed during a batch and restarts with the same page cache. Then the power fails.
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=5);
@@ -162,21 +162,21 @@ enum Step {
     Sync,
     Mark,
     Prepare,
-    /// The snapshot at a fraction of the log is kept, what is below goes.
+    /// Purges below a snapshot at this fraction of the log.
     Purge(u8),
-    /// What is above a fraction of what is above the snapshot goes.
+    /// Truncates at this fraction of the records after the snapshot.
     Truncate(u8),
-    /// Power fails in the middle of that, behind some syncs.
+    /// The power fails during a truncation, after `syncs` syncs.
     CrashTruncating {
         part: u8,
         syncs: usize,
         seed: u64,
     },
-    /// The process is killed, with a sync under way or not; the page cache stays.
+    /// The process is killed, possibly during a sync. The page cache survives.
     Kill {
         syncing: bool,
     },
-    /// Power fails, with a sync under way or not; the seed decides what of it arrives.
+    /// The power fails, possibly during a sync. The seed decides which writes reach the disk.
     Crash {
         syncing: bool,
         seed: u64,
@@ -198,11 +198,12 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The log and what is known about it.
+/// The log and a model of its contents.
 struct World {
     disk: MemDisk,
     log: Option<Log<MemDisk>>,
-    /// Everything that is or may be in the log, from seq 1 on. The payload tells the life it was appended in.
+    /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `life` when it was
+    /// appended.
     model: Vec<Vec<u8>>,
     acked: usize,
     snapshot: usize,
@@ -235,7 +236,7 @@ impl World {
                 assert_eq!(block_on(self.log().truncate_after(target as u64)).unwrap().last_seq as usize, target);
                 self.model.truncate(target);
                 self.acked = target;
-                // The same seqs get other payloads from now on.
+                // From now on, the same seqs get different payloads.
                 self.life += 1;
             }
             Step::CrashTruncating { part, syncs, seed } => self.crash_truncating(part, syncs, seed),
@@ -258,7 +259,7 @@ impl World {
             bytes.extend_from_slice(&self.life.to_le_bytes());
             match self.log().append(seq, &bytes) {
                 Ok(()) => self.model.push(bytes),
-                Err(_) => return, // No room, or too much waits: both end with a later step.
+                Err(_) => return, // No space, or too much is pending. A later step resolves both.
             }
         }
     }
@@ -267,7 +268,8 @@ impl World {
         self.snapshot + (self.model.len() - self.snapshot) * usize::from(part) / 255
     }
 
-    /// The old log or the truncated one: with all that was acknowledged, or up to the target.
+    /// Crashes during a truncation. The result must be the old log with every acknowledged record, or the log up to the
+    /// target.
     fn crash_truncating(&mut self, part: u8, syncs: usize, seed: u64) {
         let target = self.target(part);
         let log = self.log.take().expect("open between steps");
@@ -276,7 +278,7 @@ impl World {
         drop(log);
         self.disk.release_syncs();
         self.disk = self.disk.crash_by(seed);
-        let (log, recovered, _) = open_from(&self.disk, self.snapshot as u64).expect("a crash is no damage");
+        let (log, recovered, _) = open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
         drop(log);
         if done || recovered.last_seq as usize == target {
             self.model.truncate(target);
@@ -296,14 +298,14 @@ impl World {
     }
 
     fn restart(&mut self) {
-        let (log, recovered, seen) = open_from(&self.disk, self.snapshot as u64).expect("a crash is no damage");
+        let (log, recovered, seen) = open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
         let Recovered { last_seq, .. } = recovered;
         let last = last_seq as usize;
         assert!(last >= self.acked && last <= self.model.len(), "{last} of {} to {}", self.acked, self.model.len());
         self.model.truncate(last);
         let payloads: Vec<&Vec<u8>> = seen.iter().map(|(_, payload)| payload).collect();
         assert_eq!(payloads, self.model[self.snapshot..].iter().collect::<Vec<_>>());
-        // What it has shown must stay from now on.
+        // The recovered records must survive from now on.
         self.acked = last;
         self.life += 1;
         self.log = Some(log);

@@ -1,6 +1,6 @@
-//! What recovery changes on disk: a new log is made, a torn tail wiped, left-overs are cleared away.
+//! The changes that recovery makes on disk: creating a new log, wiping a torn tail, and removing leftover files.
 //!
-//! Everything here may be cut short by another crash, and is done again by the next start.
+//! Any of them may be interrupted by another crash, and is then repeated at the next start.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::prepare::{self, SPARES_MAX};
 use crate::record::{Batch, Home, Position};
 use crate::segment::{self, BATCHES_AT, Header};
 
-/// A new log: its first segment gets its name only when its header and an empty batch are durable in it.
+/// Creates a new log. Its first segment gets its final name only after its header and an empty batch are durable.
 pub(crate) async fn create<D: Disk>(
     disk: &D,
     options: &LogOptions,
@@ -41,8 +41,8 @@ pub(crate) async fn create<D: Disk>(
     Ok(())
 }
 
-/// Makes the log ready: wipes the torn tail, makes what was read durable, takes the next segment if it is there, and
-/// clears away what a crash left.
+/// Prepares the log for appending: wipes the torn tail, syncs the recovered data, adopts the next segment if it exists,
+/// and removes the leftovers of a crash.
 pub(super) async fn settle<D: Disk>(
     disk: &D,
     options: &LogOptions,
@@ -57,7 +57,7 @@ pub(super) async fn settle<D: Disk>(
             .await
             .map_err(OpenError::io("wipe the torn tail of", &path))?;
     }
-    // What was read may never have been synced: the last process may have died between its write and its sync.
+    // The recovered data may not be durable, if the previous process died between its write and its sync.
     file.sync().await.map_err(OpenError::io("sync", &path))?;
     let (next, spares) = clear(disk, options, &segments, end.closed).await?;
     let active =
@@ -68,7 +68,8 @@ pub(super) async fn settle<D: Disk>(
     Ok(state)
 }
 
-/// Zeros from `offset` to the end of the block that holds `end`. `tail` is what stands before, from the block's start.
+/// Writes zeros from `offset` to the end of the block that holds `end`. `tail` holds the bytes from the start of the
+/// first block up to `offset`, which are preserved.
 pub(crate) async fn wipe<F: DiskFile>(file: &F, tail: &[u8], offset: u64, end: u64) -> std::io::Result<()> {
     assert_eq!(tail.len() as u64, offset - block_down(offset), "the tail starts at its block");
     if !tail.is_empty() {
@@ -79,7 +80,8 @@ pub(crate) async fn wipe<F: DiskFile>(file: &F, tail: &[u8], offset: u64, end: u
 
 type Cleared<F> = (Option<Prepared<F>>, Vec<u64>);
 
-/// Takes the prepared segment after the active one, keeps a spare, removes the rest of what isn't the log.
+/// Adopts the prepared segment after the active one, keeps a spare, and removes the other segment files that are not
+/// part of the log.
 async fn clear<D: Disk>(
     disk: &D,
     options: &LogOptions,
@@ -93,13 +95,14 @@ async fn clear<D: Disk>(
         let whole = entry.len == options.segment_len;
         let path = join(dir, &entry.name);
         match (segment::index_of(&entry.name), segment::spare_number_of(&entry.name)) {
-            // What is lower and not in the table was cut off, by a truncation that is durable since the sync above.
+            // A lower segment that is not in the table was dropped by a truncation, which the sync above has made
+            // durable.
             (Some(index), _) if segments.iter().any(|part| part.index == index) => continue,
             (Some(index), _) if index == active_index + 1 && whole => {
                 next = Some(take_next(disk, options, &path, index).await?);
                 continue;
             }
-            // It must not vanish before there is another: the active segment says that it is there.
+            // Keep it until it is replaced, because the active segment's closing batch requires it to exist.
             (Some(index), _) if index == active_index + 1 && closed => continue,
             (_, Some(number)) if whole && spares.len() < SPARES_MAX => {
                 spares.push(number);
@@ -110,13 +113,13 @@ async fn clear<D: Disk>(
         }
         disk.remove(&path).await.map_err(OpenError::io("remove", &path))?;
     }
-    // Always: the last process may have died between a rename and this.
+    // Always sync, because the previous process may have died between a rename and its directory sync.
     disk.sync_dir(dir).await.map_err(OpenError::io("sync the directory", dir))?;
     Ok((next, spares))
 }
 
-/// Opens a prepared segment, without what a torn first batch may have left: its header and the batch's, or the header of
-/// the next first batch could adopt it.
+/// Opens a prepared segment, and wipes the segment header and batch header that a torn first batch may have left.
+/// Otherwise the old batch could become valid under the next segment header.
 async fn take_next<D: Disk>(
     disk: &D,
     options: &LogOptions,

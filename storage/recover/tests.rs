@@ -1,4 +1,4 @@
-//! One test per row of the tables, and per fault of the disk.
+//! One test for each row of the recovery tables, and for each kind of disk fault.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ fn path(index: u64) -> PathBuf {
     PathBuf::from("/log").join(segment::name(index))
 }
 
-/// A log of `count` records, each its own batch, over several segments if there are many.
+/// Writes a log of `count` records, one per batch. A large count spans several segments.
 fn written(count: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -39,7 +39,7 @@ fn assert_corrupt(disk: &MemDisk, index: u64) {
     assert!(before == after, "nothing may be changed before the operator decides");
 }
 
-/// Where the batches of a segment begin, and behind the last.
+/// Returns the start offset of each batch in a segment, and the end offset of the last.
 fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
     let bytes = disk.bytes(&path(index)).unwrap();
     let Found::Header(header) = segment::header(&bytes) else { panic!("a header") };
@@ -57,7 +57,7 @@ fn in_use(disk: &MemDisk) -> u64 {
     disk.paths().iter().filter(used).count() as u64
 }
 
-/// A batch that was on its way when the machine stopped, with its blocks as `tear` leaves them.
+/// Returns a disk that crashed while it wrote the records `waiting`. `seed` decides which sectors were written.
 fn torn(count: u64, waiting: std::ops::RangeInclusive<u64>, seed: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -77,11 +77,12 @@ fn torn_tail_is_cut() {
         let disk = torn(10, 11..=30, seed);
         let (log, recovered, seen) = open(&disk);
         if seen.len() == 30 {
-            continue; // All of it had arrived.
+            continue; // The whole batch reached the disk.
         }
         assert_eq!(seen, expected(1..=10));
         cuts += u64::from(recovered.cut.is_some());
-        // The same seqs again, with other payloads: what was cut must not come back, now or after the next start.
+        // Reuse the same seqs with other payloads. The discarded records must not come back, now or after the next
+        // start.
         log.append(11, b"eleven").unwrap();
         block_on(log.sync()).unwrap();
         let (_, recovered, seen) = open(&disk.crash());
@@ -98,12 +99,13 @@ fn cut_tail_is_wiped_on_disk() {
     let cut = recovered.cut.unwrap();
     let bytes = disk.crash().bytes(&cut.path).unwrap();
     assert!(bytes[cut.offset as usize..(cut.offset + cut.len) as usize].iter().all(|&byte| byte == 0));
-    assert_eq!(open(&disk).1.cut, None, "it is cut once");
+    assert_eq!(open(&disk).1.cut, None, "the tail is wiped only once");
 }
 
 #[test]
 fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
-    // A header that was lost leaves its batch behind, whole, and the header of the next try would adopt it.
+    // If only the segment header is lost, its batch remains intact, and could become valid under the header of the next
+    // attempt.
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     block_on(log.prepare_next()).unwrap();
@@ -115,7 +117,7 @@ fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
     let (log, ..) = open(&disk);
     log.append(14, &[b'o'; 3000]).unwrap();
     assert_eq!(block_on(log.sync()).unwrap(), 14);
-    assert_eq!(in_use(&disk), 2, "it rolled");
+    assert_eq!(in_use(&disk), 2, "the log rolled over");
     let mut headless = Vec::new();
     disk.images(|image| {
         let bytes = image.disk.bytes(&path(2)).unwrap();
@@ -155,7 +157,7 @@ fn name_that_a_killed_server_did_not_sync_is_made_durable_before_it_is_used() {
     let (log, ..) = open(&disk);
     for seq in 6..=200 {
         write(&log, [seq]);
-        // At once: when the segment after it is made, the directory is synced anyway.
+        // Check immediately, because preparing the following segment syncs the directory anyway.
         assert_eq!(open(&disk.crash()).1.last_seq, seq);
     }
 }
@@ -174,7 +176,7 @@ fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
         });
         let (log, ..) = open_from(&disk, 390).unwrap();
         assert_eq!(block_on(log.purge_before(50)).unwrap(), 0, "{home:?}: the first segment has seq 50");
-        assert!(block_on(log.purge_before(390)).unwrap() >= 2, "{home:?}: what is covered goes nonetheless");
+        assert!(block_on(log.purge_before(390)).unwrap() >= 2, "{home:?}: covered segments are still purged");
     }
 }
 
@@ -198,12 +200,12 @@ fn what_a_killed_server_left_unsynced_is_made_durable_before_it_is_believed() {
     disk.hold_syncs();
     let mut sync = Box::pin(log.sync());
     assert!(block_on(poll_once(&mut sync)).is_none());
-    // kill -9: the write is in the page cache, and stays there for the next process.
+    // kill -9: the write is in the page cache, where the next process finds it.
     drop(sync);
     drop(log);
     disk.release_syncs();
     assert_eq!(open(&disk).2, expected(1..=11));
-    // Power fails right after the new server has shown record 11 to its clients.
+    // The power fails right after the new server has served record 11 to its clients.
     assert_eq!(open(&disk.crash()).2, expected(1..=11));
 }
 
@@ -253,7 +255,7 @@ fn mark_proves_the_last_batch() {
     let offset = batches(&disk, 1)[6] as usize;
     let unmarked = disk.copy();
     unmarked.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
-    // The limit: without a later batch this can't be told from a torn tail.
+    // A known limit: without a later batch, this cannot be distinguished from a torn tail.
     assert_eq!(open(&unmarked).2, expected(1..=5));
     let restarted = disk.copy();
     block_on(open(&restarted).0.mark()).unwrap();
@@ -342,7 +344,8 @@ fn short_segments_are_not_cut_in_silence() {
             let disk = whole.copy();
             disk.corrupt(&path(index), |bytes| bytes.truncate(len));
             let result = open_from(&disk, 0);
-            // The limit: the newest segment, cut to less than its header, looks like one that was prepared only.
+            // A known limit: if the newest segment is shorter than its header, it looks like one that was only
+            // prepared.
             if index == last && len < BLOCK {
                 assert!(result.unwrap().1.last_seq > 0);
                 continue;
@@ -445,7 +448,7 @@ fn directory_without_permission_is_named() {
         let error = error(&disk);
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
         let text = error.to_string();
-        assert!(text.contains("/log") && text.contains("who owns it"), "{text}");
+        assert!(text.contains("/log") && text.contains("check its owner"), "{text}");
         assert_eq!(open(&disk).2, expected(1..=3), "nothing was harmed");
     }
 }
@@ -504,7 +507,7 @@ fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
 
 #[test]
 fn storage_reads_no_clock() {
-    // A clock that jumps can't matter to what never asks for the time.
+    // Clock jumps cannot affect code that never reads the time.
     let mut files = vec![PathBuf::from(env!("CARGO_MANIFEST_DIR"))];
     let clocks = [["Instant", "::"].concat(), ["System", "Time"].concat(), ["time", "::now"].concat()];
     while let Some(path) = files.pop() {

@@ -1,4 +1,4 @@
-//! The register: the value before a save or the one after it, whatever breaks in between.
+//! Tests that a register holds the value from before or after a save, whatever fails in between.
 
 use std::io::ErrorKind;
 use std::pin::pin;
@@ -18,12 +18,12 @@ fn open(disk: &MemDisk) -> Result<(Register<MemDisk>, Option<Vec<u8>>), Register
     block_on(Register::open(disk, Path::new(PATH)))
 }
 
-/// The value that is saved as number `number`.
+/// Returns the value for save number `number`.
 fn value(number: u64) -> Vec<u8> {
     vec![number as u8; (number as usize * 61) % (VALUE_LEN_MAX + 1)]
 }
 
-/// The number of the value that was found, 0 for none.
+/// Returns the save number of the value that was found, or 0 for none.
 fn number(found: Option<&[u8]>, upto: u64) -> u64 {
     let Some(found) = found else { return 0 };
     (1..=upto).rev().find(|&number| value(number) == found).expect("a value that was saved")
@@ -74,7 +74,8 @@ fn every_crash_leaves_the_value_before_or_after() {
         let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{what}: {error}"));
         let found = number(found.as_deref(), 4);
         assert!(found >= image.noted && found <= image.noted + 1, "{what}: {found} after {}", image.noted);
-        // What it has shown once stays, and the next save doesn't write over it before it is durable.
+        // A value that was returned once must survive, and must be durable before the next save overwrites the other
+        // slot.
         block_on(register.save(&value(5))).unwrap();
         image.disk.images(|second| {
             let again = number(open(&second.disk).unwrap().1.as_deref(), 5);
@@ -94,7 +95,7 @@ fn value_that_was_in_the_page_cache_only_is_synced_before_it_is_shown() {
     assert!(poll_once(pin!(register.save(&value(2)))).is_pending());
     disk.release_syncs();
     drop(register);
-    // The process was killed; the next one finds what it wrote.
+    // The process was killed. The next one finds its write in the page cache.
     let (_, found) = open(&disk).unwrap();
     assert_eq!(found, Some(value(2)));
     assert_eq!(open(&disk.crash()).unwrap().1, Some(value(2)));

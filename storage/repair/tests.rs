@@ -1,4 +1,4 @@
-//! Repairs of every damage that can be cut, and what they keep.
+//! Tests the repair of every kind of repairable damage, and the data that a repair saves.
 
 use std::collections::HashSet;
 
@@ -19,7 +19,8 @@ fn written(count: u64) -> MemDisk {
     disk.copy()
 }
 
-/// Repairs, and checks that the log then opens, holds a true prefix, can be appended to, and that the cut bytes are there.
+/// Repairs the log. Checks that it then opens, holds a prefix of the records and accepts appends, and that the saved
+/// files exist.
 fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
     assert!(open_from(disk, from_seq).is_err());
     let report = block_on(repair(disk, &options(), from_seq)).unwrap();
@@ -53,7 +54,7 @@ fn damage_in_the_last_segment_is_cut_and_kept_beside() {
     assert!((1..10).contains(&last_seq), "{last_seq}");
     let saved = disk.bytes(report.saved.last().unwrap()).unwrap();
     assert!(saved.len() > 50_000 && saved[..] != whole[whole.len() - saved.len()..]);
-    assert!(saved.windows(100).any(|part| part == &whole[6100..6200]), "the bytes behind the damage are kept");
+    assert!(saved.windows(100).any(|part| part == &whole[6100..6200]), "the bytes after the damage are saved");
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn interrupted_repair_is_still_damaged_or_done() {
                 assert_eq!(recovered.last_seq, report.last_seq);
             }
             Err(_) => {
-                assert_eq!(image.noted, 0, "after it has returned it is done");
+                assert_eq!(image.noted, 0, "a completed repair is durable");
                 let again = block_on(repair(&image.disk, &options(), 0)).unwrap();
                 assert_eq!(again.last_seq, report.last_seq);
             }
@@ -131,7 +132,7 @@ fn nothing_that_is_cut_is_lost_whenever_power_fails() {
     let disk = written(400);
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let disk = disk.copy();
-    // Behind the damage; with several records' headers, so that there is nothing like it elsewhere.
+    // The samples lie after the damage, and include several record headers so that they are unique.
     let samples =
         (2..=disk.paths().len() as u64).map(|index| disk.bytes(&path(index)).unwrap()[31_000..33_000].to_vec());
     let samples: Vec<Vec<u8>> = samples.filter(|sample| sample.iter().any(|byte| *byte != 0)).collect();
@@ -147,7 +148,7 @@ fn nothing_that_is_cut_is_lost_whenever_power_fails() {
     disk.images(|image| {
         let what = format!("operation {}, fates {}", image.ops, image.choice);
         check(&image.disk, &what);
-        // Half of it may be wiped: what the next repair cuts there must not replace what the first one kept.
+        // Part of the segment may be wiped. The next repair must not overwrite what the first one saved.
         if open_from(&image.disk, 0).is_err() {
             block_on(repair(&image.disk, &options(), 0)).unwrap();
             check(&image.disk, &what);
@@ -167,7 +168,7 @@ fn second_repair_keeps_what_the_first_one_kept() {
             disk.vanish(&newest);
         }
         disk.corrupt(&used, |bytes| bytes[20] ^= 1);
-        assert!(begun.insert(used), "an index is used once: nobody can put an old segment in a new one's place");
+        assert!(begun.insert(used), "an index is never reused, so an old segment cannot replace a new one");
         let report = block_on(repair(&disk, &options(), 0)).unwrap();
         kept.extend(report.saved.iter().map(|path| (path.clone(), disk.bytes(path).unwrap())));
         write(&open(&disk).0, 1..=10);

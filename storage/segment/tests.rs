@@ -1,4 +1,4 @@
-//! Headers, names and the walk, by hand-made images.
+//! Tests of headers, names and the batch scan, on constructed segment images.
 
 use super::*;
 
@@ -51,7 +51,7 @@ fn names_are_read_exactly_as_they_are_written() {
     }
 }
 
-/// A segment with three batches of one record, as (image, cursor behind the first).
+/// Returns a segment with three batches of one record each, and the cursors before the first batch and after each one.
 fn image() -> (Vec<u8>, Vec<Cursor>) {
     let mut bytes = vec![0; 65536];
     head().encode(&mut bytes);

@@ -1,4 +1,5 @@
-//! Snapshots: one file per state, named by the seq it is at, written beside the traffic and read once at start.
+//! Snapshots: one file per state, named after its seq. A snapshot is written while the server runs, and read once at
+//! startup.
 //!
 //! ```text
 //! block 0   0 magic "ringsnap"   8 version u32   12 crc u32   16 seq u64   24 chunk_len u32   28 zero
@@ -7,11 +8,13 @@
 //!           0 magic "ringtail"   8 crc u32   12 chain u32   16 payload_len u64   24 chunks u64   32 metadata_len u32   36 metadata
 //! footer    the last 16 bytes of the trailer's last block:   0 magic "ringfoot"   8 blocks of the trailer u32   12 crc u32
 //! ```
-//! Little-endian. A chunk's crc continues the crc of the chunk before it, the first one's continues the header's; `chain`
-//! is the last one's. Every byte of the file is covered or must be zero.
 //!
-//! Writing: `<name>.tmp`, chunk by chunk, sync, rename, sync of the directory. A name without `.tmp` is complete.
-//! Reading: through a map, each chunk is checked before it is handed out. `store.rs` picks which one, and keeps the newest.
+//! Numbers are little-endian. Each chunk's CRC continues that of the previous chunk, and the first continues the
+//! header's. `chain` is the last chunk's CRC. Every byte of the file is covered by a CRC or must be zero.
+//!
+//! A snapshot is written chunk by chunk to `<name>.tmp`, synced and renamed, and then the directory is synced. A file
+//! without `.tmp` is therefore complete. It is read through a memory map, and each chunk is verified before it is
+//! returned. [`Snapshots`] selects the one to load, and retains the newest ones.
 
 mod read;
 mod store;
@@ -28,7 +31,7 @@ const MAGIC: &[u8; 8] = b"ringsnap";
 const TRAILER_MAGIC: &[u8; 8] = b"ringtail";
 const FOOTER_MAGIC: &[u8; 8] = b"ringfoot";
 const VERSION: u32 = 1;
-/// Bytes of a chunk with its header: what one write hands to the disk, so nobody waits longer than for that.
+/// The length of a chunk with its header, in bytes. Each write is one chunk, which bounds the delay for other I/O.
 pub const CHUNK_LEN: usize = 256 * 1024;
 const CHUNK_HEADER_LEN: usize = 16;
 const CHUNK_LAST: u32 = 1;
@@ -50,17 +53,17 @@ pub fn seq_of(name: &str) -> Option<u64> {
     number_after(name, PREFIX)
 }
 
-/// Whether this is what an interrupted write left.
+/// Returns whether this file was left by an interrupted write.
 pub(crate) fn is_left_over(name: &str) -> bool {
     name.strip_suffix(TMP_SUFFIX).is_some_and(|name| seq_of(name).is_some())
 }
 
-/// Blocks that a trailer with this much metadata takes.
+/// Returns the number of blocks of a trailer with this much metadata.
 fn trailer_blocks(metadata_len: usize) -> usize {
     (TRAILER_HEADER_LEN + metadata_len + FOOTER_LEN).div_ceil(BLOCK)
 }
 
-/// The crc of a chunk: over its header behind the crc, and its payload, continuing the one before.
+/// Computes a chunk's CRC over the rest of its header and its payload, continuing `chain`.
 fn chunk_crc(chain: u32, header_rest: &[u8], payload: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(chain);
     hasher.update(header_rest);

@@ -1,5 +1,5 @@
-//! Reading a snapshot: the frame is checked when it is opened, each chunk before it is handed out, and whether the disk could
-//! read all of it, behind that (`DiskMap`).
+//! Reads a snapshot. The header, trailer and footer are verified on opening, and each chunk before it is returned.
+//! After each step the map is checked for unreadable pages (see `DiskMap`).
 
 use std::path::{Path, PathBuf};
 
@@ -11,20 +11,20 @@ use crate::disk::{BLOCK, Disk, DiskMap, UNREADABLE, block_up};
 use crate::error::SnapshotError;
 use crate::record::{u32_at, u64_at};
 
-/// A snapshot that is being read, over the bytes of its file.
+/// Reads a snapshot from the bytes of its file.
 #[derive(Debug)]
 pub struct SnapshotReader<M> {
     path: PathBuf,
     bytes: M,
     frame: Frame,
-    /// Number of the next chunk, and the crc of the one before.
+    /// The number of the next chunk. `chain` is the CRC of the previous one.
     chunk: u32,
     chain: u32,
     payload_read: u64,
     finished: bool,
 }
 
-/// What header, trailer and footer say. They were checked against their crcs and against each other.
+/// The fields of the header, trailer and footer, verified against their CRCs and against each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Frame {
     seq: u64,
@@ -36,23 +36,23 @@ struct Frame {
     metadata_len: usize,
 }
 
-/// Where bytes are wrong, and how.
+/// The offset and description of some damage.
 type Wrong = (usize, &'static str);
 
 impl<M: DiskMap> SnapshotReader<M> {
-    /// Opens the snapshot at `path` and checks its frame.
+    /// Opens the snapshot at `path`, and verifies its header, trailer and footer.
     ///
     /// # Errors
-    /// It can't be mapped, or isn't whole.
+    /// If the file cannot be mapped, or is damaged.
     pub fn open<D: Disk<Map = M>>(disk: &D, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
         let map = disk.map(path).map_err(SnapshotError::io("map", path))?;
         SnapshotReader::new(map, path)
     }
 
-    /// Reads the bytes of a snapshot file; `path` is for messages.
+    /// Creates a reader over the bytes of a snapshot file. `path` is only used in error messages.
     ///
     /// # Errors
-    /// The frame is damaged.
+    /// If the header, trailer or footer is damaged.
     pub fn new(bytes: M, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
         let frame = frame(&bytes);
         all_read(&bytes, path)?;
@@ -61,32 +61,33 @@ impl<M: DiskMap> SnapshotReader<M> {
         Ok(SnapshotReader { path, bytes, frame, chunk: 0, chain, payload_read: 0, finished: false })
     }
 
-    /// Seq of the state.
+    /// Returns the seq of the stored state.
     pub fn seq(&self) -> u64 {
         self.frame.seq
     }
 
-    /// What the writer attached.
+    /// Returns the metadata that the writer attached.
     pub fn metadata(&self) -> &[u8] {
         let at = self.frame.trailer_at + TRAILER_HEADER_LEN;
         &self.bytes[at..at + self.frame.metadata_len]
     }
 
-    /// Bytes that [`next_chunk`](SnapshotReader::next_chunk) gives in total.
+    /// Returns the total number of bytes that [`next_chunk`](SnapshotReader::next_chunk) yields.
     pub fn payload_len(&self) -> u64 {
         self.frame.payload_len
     }
 
-    /// Bytes that it has given so far.
+    /// Returns the number of payload bytes read so far.
     pub fn payload_read(&self) -> u64 {
         self.payload_read
     }
 
-    /// The next piece of the payload, or `None` behind the last. Pieces are cut at any byte. What it holds counts when
-    /// [`confirm`](SnapshotReader::confirm) was asked behind its use.
+    /// Returns the next piece of the payload, or `None` after the last. Pieces may end at any byte.
+    ///
+    /// A piece is valid only if [`confirm`](SnapshotReader::confirm) succeeds after it has been used.
     ///
     /// # Errors
-    /// The bytes here aren't what was written: discard what was made of the ones before.
+    /// The chunk is damaged. Anything derived from earlier pieces must be discarded.
     pub fn next_chunk(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         if self.finished {
             return Ok(None);
@@ -101,15 +102,15 @@ impl<M: DiskMap> SnapshotReader<M> {
         Ok(Some(&self.bytes[begin..end]))
     }
 
-    /// Whether the last piece was there to the end of its use: the disk may lose a page at any time.
+    /// Checks that the last piece stayed readable while it was used. The disk may lose a page at any time.
     ///
     /// # Errors
-    /// Discard what was made of it, and of the ones before.
+    /// A page was lost. Anything derived from this and earlier pieces must be discarded.
     pub fn confirm(&self) -> Result<(), SnapshotError> {
         all_read(&self.bytes, &self.path)
     }
 
-    /// Checks the next chunk: where its payload is, its crc, and whether it is the last.
+    /// Verifies the next chunk. Returns the start and end of its payload, its CRC, and whether it is the last.
     fn check_chunk(&self) -> Result<(usize, usize, u32, bool), Wrong> {
         let at = BLOCK + self.chunk as usize * CHUNK_LEN;
         let limit = self.frame.trailer_at.min(at.saturating_add(CHUNK_LEN));
@@ -125,14 +126,18 @@ impl<M: DiskMap> SnapshotReader<M> {
         let last = flags & CHUNK_LAST != 0;
         let full = CHUNK_HEADER_LEN + len == CHUNK_LEN;
         if !last {
-            return if full { Ok((at + CHUNK_HEADER_LEN, end, crc, false)) } else { Err((at, "a chunk is short")) };
+            return if full { Ok((at + CHUNK_HEADER_LEN, end, crc, false)) } else { Err((at, "a chunk is too short")) };
         }
         let whole = block_up(end as u64) as usize == self.frame.trailer_at
             && u64::from(number) + 1 == self.frame.chunks
             && self.payload_read + len as u64 == self.frame.payload_len
             && crc == self.frame.chain
             && self.bytes[end..self.frame.trailer_at].iter().all(|&byte| byte == 0);
-        if whole { Ok((at + CHUNK_HEADER_LEN, end, crc, true)) } else { Err((at, "the chunks don't add up")) }
+        if whole {
+            Ok((at + CHUNK_HEADER_LEN, end, crc, true))
+        } else {
+            Err((at, "the chunks do not match the trailer"))
+        }
     }
 }
 
@@ -151,14 +156,14 @@ fn damaged(path: &Path, (offset, reason): Wrong) -> SnapshotError {
 fn frame(bytes: &[u8]) -> Result<Frame, Wrong> {
     let (seq, header_crc) = header(bytes)?;
     let footer_at = bytes.len().checked_sub(FOOTER_LEN).filter(|_| bytes.len() >= 2 * BLOCK);
-    let footer_at = footer_at.ok_or((bytes.len(), "the file is short"))?;
+    let footer_at = footer_at.ok_or((bytes.len(), "the file is too short"))?;
     let footer = &bytes[footer_at..];
     if &footer[0..8] != FOOTER_MAGIC || u32_at(footer, 12) != crc32fast::hash(&footer[..12]) {
-        return Err((footer_at, "the footer is damaged, or the file was cut short"));
+        return Err((footer_at, "the footer is damaged, or the file was truncated"));
     }
     let blocks = u32_at(footer, 8) as usize;
     if blocks == 0 || blocks > trailer_blocks(METADATA_LEN_MAX) || !bytes.len().is_multiple_of(BLOCK) {
-        return Err((footer_at, "the footer's lengths don't fit"));
+        return Err((footer_at, "the footer has an invalid length"));
     }
     let trailer_at = (bytes.len() - BLOCK).checked_sub(blocks * BLOCK).map(|at| at + BLOCK);
     let trailer_at = trailer_at.ok_or((footer_at, "the trailer is longer than the file"))?;
@@ -176,7 +181,7 @@ fn frame(bytes: &[u8]) -> Result<Frame, Wrong> {
 }
 
 fn header(bytes: &[u8]) -> Result<(u64, u32), Wrong> {
-    let header = bytes.get(..BLOCK).ok_or((bytes.len(), "the file is short"))?;
+    let header = bytes.get(..BLOCK).ok_or((bytes.len(), "the file is too short"))?;
     let crc = u32_at(header, 12);
     if &header[0..8] != MAGIC || crc != crc32fast::hash(&header[16..32]) {
         return Err((0, "the header is damaged"));
@@ -185,12 +190,13 @@ fn header(bytes: &[u8]) -> Result<(u64, u32), Wrong> {
         return Err((32, "the header is damaged"));
     }
     if u32_at(header, 8) != VERSION || u32_at(header, 24) as usize != CHUNK_LEN {
-        return Err((8, "its format version isn't known to this program"));
+        return Err((8, "this program does not support its format version"));
     }
     Ok((u64_at(header, 16), crc))
 }
 
-/// Any bytes as a snapshot, as they are and with its frame put right: must end, must not panic, must not allocate.
+/// Fuzz entry point: parses arbitrary bytes as a snapshot, both unchanged and with a corrected header, trailer and
+/// footer. The reader must terminate without panicking or allocating.
 pub fn fuzz_snapshot(bytes: &[u8]) {
     fuzz_walk(bytes);
     let mut image = bytes.to_vec();
@@ -222,6 +228,6 @@ fn fuzz_walk(bytes: &[u8]) {
     while let Ok(Some(chunk)) = reader.next_chunk() {
         len += chunk.len() as u64;
     }
-    assert!(len <= bytes.len() as u64, "a snapshot gives no more than it holds");
+    assert!(len <= bytes.len() as u64, "the payload is no longer than the file");
     assert!(reader.metadata().len() <= METADATA_LEN_MAX, "metadata is bounded");
 }

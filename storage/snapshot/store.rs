@@ -1,13 +1,14 @@
-//! A directory of snapshots: which one to start from, which ones to keep.
+//! A directory of snapshots: selects the one to start from, and the ones to retain.
 //!
-//! What happens at start, newest first:
+//! At startup the files are examined newest first:
+//!
 //! ```text
-//! the file                                  then
-//! <name>.tmp                                removed: an interrupted write
-//! can't be read, or can't be understood     noted, the one before is tried; the log must reach back to it
-//! can be read                               the state to start from
-//! none there                                no state: the log is read from its beginning
-//! none can be read                          an error: starting empty would lose everything in silence
+//! file                           result
+//! <name>.tmp                     removed, because its write was interrupted
+//! unreadable or undecodable      reported, and the previous one is tried; the log must reach back to that one
+//! readable                       the state to start from
+//! no snapshot exists             no state: the log is read from its beginning
+//! no snapshot is readable        an error, because starting empty would silently lose everything
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -30,19 +31,19 @@ pub struct Snapshots<D: Disk> {
 pub struct Loaded<T> {
     /// Its seq.
     pub seq: u64,
-    /// What the caller made of it.
+    /// The state that the caller built from it.
     pub state: T,
-    /// The newer ones that couldn't be read, newest first: to be told to the operator.
+    /// The errors of newer snapshots that could not be read, newest first. They should be reported to the operator.
     pub unreadable: Vec<SnapshotError>,
 }
 
 impl<D: Disk> Snapshots<D> {
-    /// Looks into `dir`, which is made if it isn't there, and removes what interrupted writes left.
+    /// Lists the snapshots in `dir`, creating it if necessary, and removes the files of interrupted writes.
     ///
     /// # Errors
-    /// The kernel refused.
+    /// If a system call fails.
     pub async fn open(disk: D, dir: &Path) -> Result<Snapshots<D>, SnapshotError> {
-        disk.create_dir(dir).await.map_err(SnapshotError::io("make the directory", dir))?;
+        disk.create_dir(dir).await.map_err(SnapshotError::io("create the directory", dir))?;
         let mut seqs = Vec::new();
         for entry in disk.list(dir).await.map_err(SnapshotError::io("list", dir))? {
             if is_left_over(&entry.name) {
@@ -55,21 +56,21 @@ impl<D: Disk> Snapshots<D> {
         Ok(Snapshots { disk, dir: dir.to_owned(), seqs })
     }
 
-    /// Their seqs, oldest first.
+    /// Returns the seqs of the snapshots, oldest first.
     pub fn seqs(&self) -> &[u64] {
         &self.seqs
     }
 
-    /// Where the snapshot at `seq` is.
+    /// Returns the path of the snapshot at `seq`.
     pub fn path(&self, seq: u64) -> PathBuf {
         join(&self.dir, &name(seq))
     }
 
-    /// Loads the newest snapshot that can be read: `load` is tried with each, newest first, and must read to the end.
-    /// `None` if there is no snapshot at all.
+    /// Loads the newest readable snapshot, or returns `None` if there are no snapshots. `load` is tried with each one,
+    /// newest first, and must read it to the end.
     ///
     /// # Errors
-    /// There are some, and none can be read.
+    /// If snapshots exist, but none can be read.
     pub fn load<T>(
         &self,
         mut load: impl FnMut(&mut SnapshotReader<D::Map>) -> Result<T, LoadError>,
@@ -95,30 +96,31 @@ impl<D: Disk> Snapshots<D> {
         let path = self.path(seq);
         let mut reader = SnapshotReader::open(&self.disk, &path)?;
         if reader.seq() != seq {
-            let reason = "its header has another seq than its name: files were swapped or renamed";
+            let reason = "the seq in its header differs from its name: files were swapped or renamed";
             return Err(SnapshotError::Damaged { path, offset: 16, reason });
         }
         let state = load(&mut reader).map_err(|error| match error {
             LoadError::Read(error) => error,
             LoadError::Refused(source) => SnapshotError::Refused { path: path.clone(), source },
         })?;
-        // What the caller didn't need must hold too, or the state may be half of one.
+        // Also verify the chunks that the caller did not read, or the state might be incomplete.
         while reader.next_chunk()?.is_some() {}
         Ok(state)
     }
 
-    /// Counts a snapshot that was finished after this was opened.
+    /// Registers a snapshot that was completed after this directory was opened.
     pub fn add(&mut self, seq: u64) {
         if let Err(place) = self.seqs.binary_search(&seq) {
             self.seqs.insert(place, seq);
         }
     }
 
-    /// Removes all above `seq`, newest first and durably, and returns the seq of the newest that is kept. To be called before
-    /// a log is truncated: a state that begins with one of them has what is cut off.
+    /// Durably removes all snapshots above `seq`, newest first, and returns the seq of the newest remaining one.
+    ///
+    /// Call this before truncating the log, because those snapshots contain the truncated records.
     ///
     /// # Errors
-    /// Some may be gone; call again, and don't truncate.
+    /// Some snapshots may have been removed. Retry, and do not truncate the log until this succeeds.
     pub async fn truncate_after(&mut self, seq: u64) -> Result<Option<u64>, PurgeError> {
         while let Some(&newest) = self.seqs.last().filter(|&&newest| newest > seq) {
             let path = self.path(newest);
@@ -130,11 +132,12 @@ impl<D: Disk> Snapshots<D> {
         Ok(self.seqs.last().copied())
     }
 
-    /// Removes all but the `keep` newest (at least one stays), oldest first, and returns the seq of the oldest that is
-    /// kept: what the log holds below it isn't needed any more.
+    /// Removes all but the `keep` newest snapshots, oldest first. At least one is kept.
+    ///
+    /// Returns the seq of the oldest remaining snapshot. Log records below it are no longer needed.
     ///
     /// # Errors
-    /// Some may be gone, none that is to be kept.
+    /// Some snapshots may have been removed, but none that should be kept.
     pub async fn purge(&mut self, keep: usize) -> Result<Option<u64>, PurgeError> {
         while self.seqs.len() > keep.max(1) {
             let path = self.path(self.seqs[0]);
@@ -155,9 +158,9 @@ impl<D: Disk> Snapshots<D> {
 /// Why a caller could not load a snapshot.
 #[derive(Debug)]
 pub enum LoadError {
-    /// The reader said so.
+    /// The reader returned an error.
     Read(SnapshotError),
-    /// The bytes hold, but mean nothing to the caller.
+    /// The bytes are intact, but the caller cannot decode them.
     Refused(VisitError),
 }
 

@@ -1,4 +1,4 @@
-//! Snapshots: every length, every flipped bit, every fault of the disk, every crash.
+//! Tests of snapshots with various lengths, flipped bits, disk faults and crashes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ fn no_bit_can_flip_unseen() {
     block_on(write(&disk, 9, &payload(CHUNK_LEN + 5000))).unwrap();
     let path = dir().join(name(9));
     let image = disk.bytes(&path).unwrap();
-    // Every byte of the frames, and a sample of the payload, whose checksum treats all bytes alike.
+    // Test every framing byte, but only a sample of the payload, whose checksum treats all bytes alike.
     let interesting = (0..image.len()).filter(|at| at % 997 == 0 || at % BLOCK < 40 || at % BLOCK >= BLOCK - 20);
     for at in interesting {
         let mut damaged = image.clone();
@@ -166,7 +166,7 @@ fn trailer_of_another_snapshot_is_not_believed() {
     let read_all = |bytes: &[u8]| read(&mut SnapshotReader::new(bytes, Path::new("image")).unwrap());
     assert!(matches!(read_all(&bytes), Err(SnapshotError::Damaged { .. })));
 
-    // Its own trailer, but with another length and a crc that holds.
+    // Use the snapshot's own trailer, with a wrong length and a valid CRC.
     let mut bytes = image(&[1; 5000]);
     let trailer = &mut bytes[trailer_at..];
     trailer[16..24].copy_from_slice(&5001_u64.to_le_bytes());
@@ -226,7 +226,7 @@ fn retention_keeps_the_newest_and_says_what_the_log_must_keep() {
     assert_eq!(block_on(snapshots.purge(3)).unwrap(), Some(30));
     assert_eq!(snapshots.seqs(), [30, 40, 50]);
     let kept = [30, 40, 50].map(|seq| dir().join(name(seq)));
-    assert_eq!(disk.crash().paths(), kept, "the log may go now, so none that needs it may come back");
+    assert_eq!(disk.crash().paths(), kept, "the removal must be durable, because the log may be purged next");
     assert_eq!(block_on(snapshots.purge(0)).unwrap(), Some(50));
     assert_eq!(disk.paths(), [dir().join(name(50))]);
 }

@@ -1,4 +1,4 @@
-//! Writing a snapshot: bytes in, full chunks to the disk, a name at the end.
+//! Writes a snapshot: collects bytes into chunks, writes each full chunk, and renames the file at the end.
 
 use std::path::{Path, PathBuf};
 
@@ -9,15 +9,17 @@ use super::{
 use crate::disk::{BLOCK, Disk, DiskFile, Open, Strategy, block_up, join, write_padded};
 use crate::error::SnapshotError;
 
-/// A snapshot that is being written. Dropped before [`finish`](SnapshotWriter::finish) it never was; what it leaves is
-/// removed at the next start, or at once by [`abandon`](SnapshotWriter::abandon).
+/// A snapshot that is being written.
+///
+/// If it is dropped before [`finish`](SnapshotWriter::finish), no snapshot is created. The temporary file is removed at
+/// the next start, or immediately by [`abandon`](SnapshotWriter::abandon).
 pub struct SnapshotWriter<D: Disk> {
     disk: D,
     dir: PathBuf,
     seq: u64,
     tmp: PathBuf,
     file: D::File,
-    /// The chunk that is being filled, its header's room first.
+    /// The chunk that is being filled. It starts with space for its header.
     buffer: <D::File as DiskFile>::Buffer,
     used: usize,
     chunks: u32,
@@ -26,14 +28,14 @@ pub struct SnapshotWriter<D: Disk> {
 }
 
 impl<D: Disk> SnapshotWriter<D> {
-    /// Begins the snapshot at `seq` in `dir`.
+    /// Starts the snapshot at `seq` in `dir`.
     ///
     /// # Errors
-    /// Nothing is left but perhaps a `.tmp`.
+    /// If the file cannot be created or written. A `.tmp` file may remain.
     pub async fn create(disk: D, dir: &Path, seq: u64) -> Result<SnapshotWriter<D>, SnapshotError> {
         let tmp = join(dir, &format!("{}{TMP_SUFFIX}", name(seq)));
-        // Past the page cache: dirty pages by the gigabyte would make every sync of the log wait for them.
-        let file = disk.open(&tmp, Open::Fresh, Strategy::Direct).await.map_err(SnapshotError::io("make", &tmp))?;
+        // Bypass the page cache, because gigabytes of dirty pages would delay every sync of the log.
+        let file = disk.open(&tmp, Open::Fresh, Strategy::Direct).await.map_err(SnapshotError::io("create", &tmp))?;
         let mut header = [0; BLOCK];
         header[0..8].copy_from_slice(MAGIC);
         header[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -67,10 +69,10 @@ impl<D: Disk> SnapshotWriter<D> {
     /// Adds bytes. Waits for the disk once per full chunk, so the caller's loop yields at least that often.
     ///
     /// # Errors
-    /// The snapshot can't be finished any more: [`abandon`](SnapshotWriter::abandon) it.
+    /// The snapshot can no longer be finished. Call [`abandon`](SnapshotWriter::abandon).
     ///
     /// # Cancel safety
-    /// Not cancel safe: a chunk may be lost; drop the writer too.
+    /// Not cancel safe: a chunk may be lost, so drop the writer too.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
             if self.used == CHUNK_LEN {
@@ -85,16 +87,16 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(())
     }
 
-    /// Completes the snapshot, makes it durable and gives it its name. `metadata` comes back from the reader.
+    /// Completes the snapshot, makes it durable and gives it its final name. The reader returns `metadata` unchanged.
     ///
     /// # Errors
-    /// There is no snapshot; a `.tmp` may be left.
+    /// The snapshot must not be relied on. A `.tmp` file may remain, or a complete snapshot whose name is not durable.
     ///
     /// # Panics
     /// If the metadata is longer than [`METADATA_LEN_MAX`].
     ///
     /// # Cancel safety
-    /// Safe: the snapshot is there whole or not at all.
+    /// Cancel safe: the snapshot exists completely or not at all.
     pub async fn finish(mut self, metadata: &[u8]) -> Result<(), SnapshotError> {
         assert!(metadata.len() <= METADATA_LEN_MAX, "metadata of {} bytes", metadata.len());
         match self.complete(metadata).await {
@@ -110,11 +112,11 @@ impl<D: Disk> SnapshotWriter<D> {
     pub async fn abandon(self) {
         let SnapshotWriter { disk, tmp, file, .. } = self;
         drop(file);
-        // If it can't be removed now, the next start does it.
+        // If the removal fails, the next start removes the file.
         let _ = disk.remove(&tmp).await;
     }
 
-    /// Bytes that were added so far.
+    /// Returns the number of bytes added so far.
     pub fn payload_len(&self) -> u64 {
         self.payload_len + (self.used - CHUNK_HEADER_LEN) as u64
     }
@@ -131,7 +133,7 @@ impl<D: Disk> SnapshotWriter<D> {
         self.disk.sync_dir(&self.dir).await.map_err(SnapshotError::io("sync the directory", &self.dir))
     }
 
-    /// Hands the chunk to the disk and begins another.
+    /// Writes the current chunk and starts a new one.
     async fn flush(&mut self, flags: u32) -> Result<(), SnapshotError> {
         let payload_len = self.used - CHUNK_HEADER_LEN;
         let len = block_up(self.used as u64) as usize;

@@ -1,12 +1,16 @@
-//! Pages of mapped files that can't be read: the disk has lost them, or somebody has cut the file. The kernel sends SIGBUS to
-//! whoever touches one, which would end the process.
+//! Handles unreadable pages of mapped files, caused by a disk error or by another process truncating the file. An
+//! access to such a page raises SIGBUS, which would otherwise kill the process.
 //!
-//! Flow       a map is watched -> SIGBUS -> the address is in one of the table's maps -> that map has lost a page, which is
-//!            noted -> zeros take its place -> the same instruction finds them -> whoever reads asks the map what it has lost.
-//! Invariant  a loss is noted before its zeros can be seen. Any other SIGBUS goes to who had the signal before us.
-//! Absent     locks and the allocator in the handler. A crate that chains handlers: it would call the one of Rust's own
-//!            runtime first, which gives the signal its default action, the end of the process.
-#![expect(unsafe_code, reason = "the handler of a signal, and the memory that it replaces")]
+//! 1. Each map is registered in a table.
+//! 2. On SIGBUS, the handler finds the map that contains the address, and records the lost page.
+//! 3. It maps a page of zeros there, and the faulting instruction is repeated.
+//! 4. The reader later asks the map whether it has lost a page.
+//!
+//! Invariant: a loss is recorded before its zeros can be seen. Any other SIGBUS goes to the previous handler.
+//!
+//! The handler takes no locks and does not allocate. No handler-chaining crate is used, because it would first call the
+//! Rust runtime's handler, which restores the default action and so kills the process.
+#![expect(unsafe_code, reason = "installs a signal handler that replaces mapped memory")]
 
 use std::ffi::{c_int, c_void};
 use std::io;
@@ -14,8 +18,8 @@ use std::ptr;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use std::sync::{Once, OnceLock};
 
-/// Maps that can be watched at once: as many as Linux lets a process have, unless it is told otherwise. What of the table
-/// was never used takes no memory.
+/// The maximum number of registered maps, which is Linux's default limit of maps per process. Table entries that were
+/// never used take no memory.
 const MAPS_MAX: usize = 1 << 16;
 
 /// No page is lost.
@@ -23,12 +27,12 @@ const NONE: usize = usize::MAX;
 
 static TABLE: [Place; MAPS_MAX] = [const { Place::free() }; MAPS_MAX];
 
-/// A map in the table.
+/// The table entry of one map.
 #[derive(Debug)]
 struct Place {
-    /// Where the map begins, 0 if the place is free.
+    /// The start address of the map, or 0 if the entry is free.
     start: AtomicUsize,
-    /// Behind its last byte, 0 before it is watched and after.
+    /// The address after its last byte, or 0 while the map is not registered.
     end: AtomicUsize,
     /// Offset of the first page that is lost, or `NONE`.
     lost: AtomicUsize,
@@ -39,24 +43,26 @@ impl Place {
         Place { start: AtomicUsize::new(0), end: AtomicUsize::new(0), lost: AtomicUsize::new(0) }
     }
 
-    /// Whether the address is in this map. Another thread may be giving the place to another map: then the end has changed,
-    /// as it is taken back before a start is, and given after it.
+    /// Returns whether the address is in this map.
+    ///
+    /// Another thread may be reassigning the entry. Reading `end` twice detects that, because `end` is cleared before
+    /// `start`, and set after it.
     fn holds(&self, address: usize) -> bool {
         let end = self.end.load(Ordering::Acquire);
         let start = self.start.load(Ordering::Acquire);
         start <= address && address < end && self.end.load(Ordering::Acquire) == end
     }
 
-    /// Puts zeros in the place of the page at `address`. False if the kernel has no memory for them.
+    /// Replaces the page at `address` with zeros. Returns false if the kernel has no memory for that.
     fn replace(&self, address: usize, page_len: usize) -> bool {
         let page = address - address % page_len;
         self.lost.fetch_min(page - self.start.load(Ordering::Relaxed), Ordering::SeqCst);
         // SAFETY:
-        // - ours: the page belongs to a map in the table, which its owner lends while the thread that was interrupted reads or
-        //   writes there, so it isn't unmapped meanwhile; maps begin at a page and end with one;
-        // - allowed here: the call is one system call, which takes no lock of this process; it sets errno only if it fails, and
-        //   then the process ends;
-        // - aliasing: whoever looks at these bytes must expect them to change, as with every map of a file (see `map.rs`).
+        // - Ownership: the page belongs to a map in the table. The interrupted thread has borrowed that map to read or
+        //   write it, so it cannot be unmapped in the meantime. Maps start and end at page boundaries.
+        // - Signal safety: this is a single system call, which takes no lock in this process. It sets errno only on
+        //   failure, and then the process ends.
+        // - Aliasing: readers of these bytes must expect them to change, as with every mapped file (see `map.rs`).
         let zeros = unsafe {
             let access = libc::PROT_READ | libc::PROT_WRITE;
             let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED;
@@ -66,12 +72,12 @@ impl Place {
     }
 }
 
-/// A map that is watched until this is dropped, which must be before it is unmapped.
+/// The registration of a map with the SIGBUS handler. It must be dropped before the map is unmapped.
 #[derive(Debug)]
 pub struct Watch(&'static Place);
 
 impl Watch {
-    /// Watches a map, whose bytes these are.
+    /// Registers the map that consists of these bytes.
     pub fn over(map: &[u8]) -> io::Result<Watch> {
         take_signal();
         let range = map.as_ptr_range();
@@ -80,15 +86,16 @@ impl Watch {
             place.start.load(Ordering::Relaxed) == 0
                 && place.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed).is_ok()
         };
-        let place = TABLE.iter().find(take).ok_or_else(|| io::Error::other("too many files are mapped already"))?;
+        let place = TABLE.iter().find(take).ok_or_else(|| io::Error::other("too many files are mapped"))?;
         place.lost.store(NONE, Ordering::Relaxed);
         place.end.store(end, Ordering::Release);
         Ok(Watch(place))
     }
 
-    /// Offset of the first page that was touched and couldn't be read. It covers whatever was read before the call.
+    /// Returns the offset of the first page that was accessed and could not be read. It covers all reads before this
+    /// call.
     pub fn lost(&self) -> Option<u64> {
-        // Nothing on x86: what was read before must not be read later.
+        // Earlier reads must not be reordered after the load. This is free on x86.
         fence(Ordering::Acquire);
         let lost = self.0.lost.load(Ordering::Relaxed);
         (lost != NONE).then_some(lost as u64)
@@ -102,16 +109,16 @@ impl Drop for Watch {
     }
 }
 
-/// Length of the kernel's pages, in bytes.
+/// Returns the kernel's page size, in bytes.
 pub fn page_len() -> usize {
     // SAFETY: the call only returns a number.
     let len = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    usize::try_from(len).expect("pages have a length")
+    usize::try_from(len).expect("the page size is positive")
 }
 
-/// What the handler needs to know.
+/// The data that the handler needs.
 struct Before {
-    /// Who had the signal.
+    /// The previous action for SIGBUS.
     action: libc::sigaction,
     page_len: usize,
 }
@@ -123,9 +130,10 @@ fn take_signal() {
     static TAKEN: Once = Once::new();
     TAKEN.call_once(|| {
         // SAFETY:
-        // - the structs are C's, for which zeros are a value; the calls only read and write them, and they live long enough;
-        // - the handler has the type that SA_SIGINFO asks for, and does nothing that a handler may not;
-        // - whoever had the signal is known before the handler can run.
+        // - These are C structs, for which all zeros is a valid value. The calls only read and write them, and they
+        //   outlive the calls.
+        // - The handler has the signature that SA_SIGINFO requires, and is async-signal-safe.
+        // - The previous action is stored before the handler can run.
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             let known = libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut action);
@@ -141,17 +149,18 @@ fn take_signal() {
 }
 
 extern "C" fn on_signal(_signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
-    // SAFETY: the kernel gives a handler with SA_SIGINFO the signal's facts, and SIGBUS has an address.
+    // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO, and for SIGBUS it has an address.
     let (code, address) = unsafe { ((*info).si_code, (*info).si_addr().addr()) };
     let Some(before) = BEFORE.get() else { return };
-    // Others are sent by processes, and have no address.
+    // Signals with other codes were sent by a process, and have no address.
     let is_fault = code > 0;
     let place = TABLE.iter().find(|place| is_fault && place.holds(address));
     if place.is_some_and(|place| place.replace(address, before.page_len)) {
         return;
     }
-    // SAFETY: both calls are allowed in a handler, and the action is one that the kernel has given. A fault comes again when
-    // its instruction is run again; a signal that was sent is sent again, and comes when this returns.
+    // SAFETY: both calls are async-signal-safe, and the action came from the kernel. A fault is raised again when its
+    // instruction is repeated. A signal that was sent by a process is raised again here, and is delivered when this
+    // handler returns.
     unsafe {
         libc::sigaction(libc::SIGBUS, &raw const before.action, ptr::null_mut());
         if !is_fault {

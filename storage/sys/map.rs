@@ -1,5 +1,5 @@
-//! Files as memory. What can't be read is zeros, and the map says so (`lost.rs`).
-#![expect(unsafe_code, reason = "a mapped file is memory that others could change or cut")]
+//! Memory-mapped files. An unreadable page reads as zeros, and the map reports it (see the `lost` module).
+#![expect(unsafe_code, reason = "another process could change or truncate a mapped file")]
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -13,16 +13,16 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use super::lost::{Watch, page_len};
 use crate::disk::{DiskMap, UNREADABLE};
 
-/// A whole file, for reading.
+/// A read-only map of a whole file.
 #[derive(Debug)]
 pub struct ReadMap {
-    /// Dropped first: as long as it watches, the map is there.
+    /// Declared first so that it is dropped first: the map must outlive its registration.
     watch: Watch,
     map: Mmap,
 }
 
 impl ReadMap {
-    /// Maps the file, which the kernel is told will be read from front to back.
+    /// Maps the file, and advises the kernel that it will be read sequentially.
     pub fn open(path: &Path) -> io::Result<ReadMap> {
         let read = ReadMap::of(&File::open(path)?)?;
         if !read.is_empty() {
@@ -33,16 +33,18 @@ impl ReadMap {
 
     fn of(file: &File) -> io::Result<ReadMap> {
         // SAFETY:
-        // - no end by SIGBUS: the map is watched before anything is read, so a page that can't be read becomes one of zeros;
-        // - no data race: recovery and the snapshot reader map before anything is appended; a log's cursor looks at what
-        //   is durable only, which is never written again with other bytes while it is mapped (purged segments are pinned);
-        //   and the bytes are parsed by code that bounds-checks every length, so even a foreign writer, or a page that is
-        //   lost meanwhile, could only make a checksum fail.
+        // - SIGBUS cannot kill the process: the map is registered before anything is read, so an unreadable page
+        //   becomes zeros.
+        // - There is no data race. Recovery and the snapshot reader map files before anything is appended. A log cursor
+        //   reads only durable bytes, which are never overwritten with different bytes while they are mapped (purged
+        //   segments are pinned). The parsers bounds-check every length, so even a foreign writer or a lost page could
+        //   only make a checksum fail.
         let map = unsafe { Mmap::map(file)? };
         Ok(ReadMap { watch: Watch::over(&map)?, map })
     }
 
-    /// A map of `bytes` in which the pages at these offsets can't be read, as a disk loses them: for tests.
+    /// Creates a map of `bytes` in which the pages at the offsets `losses` are unreadable, to simulate disk errors in
+    /// tests.
     pub fn with_losses(bytes: &[u8], losses: &[usize]) -> io::Result<ReadMap> {
         let memory = || memfd_create("losses", MemfdFlags::CLOEXEC).map(File::from);
         let (mut file, nothing) = (memory()?, memory()?);
@@ -52,9 +54,10 @@ impl ReadMap {
         for &at in losses {
             let page = read[at - at % page_len..].as_ptr().cast_mut().cast();
             // SAFETY:
-            // - in bounds: the slice above begins in the map, at a page;
-            // - unused: nobody has seen the map yet;
-            // - what is mapped there is behind the end of an empty file: every touch is a SIGBUS, and the map is watched.
+            // - The address is in bounds: the slice above starts at a page boundary inside the map.
+            // - The page is unused: no other code has seen the map yet.
+            // - The new mapping lies beyond the end of an empty file, so every access raises SIGBUS, and the map is
+            //   registered.
             let mapped = unsafe {
                 let kind = libc::MAP_SHARED | libc::MAP_FIXED;
                 libc::mmap(page, page_len, libc::PROT_READ, kind, nothing.as_raw_fd(), 0)
@@ -81,7 +84,7 @@ impl DiskMap for ReadMap {
     }
 }
 
-/// A whole file, for writing: what is stored here reaches the file.
+/// A writable map of a whole file. Stores are written to the file.
 pub struct WriteMap {
     /// Dropped first, as in [`ReadMap`].
     watch: Watch,
@@ -93,21 +96,22 @@ impl WriteMap {
     pub fn open(path: &Path) -> io::Result<WriteMap> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         // SAFETY:
-        // - no end by SIGBUS: as in `ReadMap`; a store that finds no page goes into one that reaches no file, and `check` says
-        //   so;
-        // - no aliasing: the segment's only writer is the log, which holds this map alone; readers bounds-check and checksum.
+        // - SIGBUS cannot kill the process, as in `ReadMap`. A store to a lost page goes to an anonymous page instead
+        //   of the file, and `check` reports that.
+        // - There is no aliasing: the log is the segment's only writer and the only owner of this map. Readers check
+        //   bounds and checksums.
         let map = unsafe { MmapMut::map_mut(&file)? };
         Ok(WriteMap { watch: Watch::over(&map)?, map })
     }
 
-    /// Whether everything that was stored before has reached the file's pages.
+    /// Checks that all earlier stores have reached the file's pages.
     ///
     /// # Errors
-    /// Some of it has not, and nothing that is stored there will.
+    /// A page was lost. Neither earlier nor later stores to it reach the file.
     pub fn check(&self) -> io::Result<()> {
         match self.watch.lost() {
             None => Ok(()),
-            Some(offset) => Err(io::Error::other(format!("nothing can be stored at byte {offset}: {UNREADABLE}"))),
+            Some(offset) => Err(io::Error::other(format!("cannot write at byte {offset}: {UNREADABLE}"))),
         }
     }
 }
@@ -135,7 +139,7 @@ mod tests {
 
     const PAGES: usize = 8;
 
-    /// A file of so many pages, each full of its number from 1 on.
+    /// Creates a file of `PAGES` pages, each filled with its number, starting at 1.
     fn file(dir: &tempfile::TempDir) -> std::path::PathBuf {
         let path = dir.path().join("file");
         let page_len = page_len();
@@ -154,13 +158,13 @@ mod tests {
         let path = file(&dir);
         let (map, other) = (ReadMap::open(&path).unwrap(), ReadMap::open(&path).unwrap());
         cut(&path, 3);
-        assert_eq!((map[3 * page_len - 1], map.lost()), (3, None), "what is not touched is not missed");
+        assert_eq!((map[3 * page_len - 1], map.lost()), (3, None), "a lost page is reported only after an access");
         assert_eq!((map[6 * page_len + 5], map.lost()), (0, Some(6 * page_len as u64)));
         assert_eq!(map[3 * page_len..].iter().max(), Some(&0));
-        assert_eq!(map.lost(), Some(3 * page_len as u64), "the first one counts");
-        assert_eq!((map[0], other[0], other.lost()), (1, 1, None), "each map for itself");
+        assert_eq!(map.lost(), Some(3 * page_len as u64), "the lowest lost offset is reported");
+        assert_eq!((map[0], other[0], other.lost()), (1, 1, None), "each map tracks its own losses");
         drop(map);
-        assert_eq!(ReadMap::open(&path).unwrap().lost(), None, "a new one has lost nothing yet");
+        assert_eq!(ReadMap::open(&path).unwrap().lost(), None, "a new map has no losses yet");
     }
 
     #[test]
@@ -182,7 +186,11 @@ mod tests {
                             readers.map(|reader| reader.join().unwrap())
                         });
                         for (found, lost) in read {
-                            assert_eq!(lost, Some((at * page_len) as u64), "told to whoever has seen the zeros");
+                            assert_eq!(
+                                lost,
+                                Some((at * page_len) as u64),
+                                "every thread that saw the zeros also sees the loss"
+                            );
                             assert!(found.iter().zip(&bytes).enumerate().all(|(place, (found, byte))| {
                                 *found == if place / page_len == at { 0 } else { *byte }
                             }));
@@ -205,12 +213,12 @@ mod tests {
         map[2 * page_len] = 7;
         let error = map.check().unwrap_err().to_string();
         assert!(error.contains(&format!("byte {}", 2 * page_len)), "{error}");
-        assert!(map.check().is_err(), "for ever");
+        assert!(map.check().is_err(), "the failure is permanent");
         drop(map);
         assert_eq!(fs::read(&path).unwrap()[0], 7);
     }
 
-    /// Whether the process that runs this test alone ends by the signal, as it would without us.
+    /// Runs itself in a child process, and checks that a SIGBUS outside the registered maps still kills that process.
     #[test]
     fn another_fault_still_ends_the_process() {
         const CHILD: &str = "RINGKEEPER_TEST_OTHER_FAULT";
@@ -218,10 +226,10 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = file(&dir);
             let watched = ReadMap::open(&path).unwrap();
-            // SAFETY: nobody else knows the file; what happens where it is cut is what is tried.
+            // SAFETY: no other process knows the file, and the access after its truncation is the subject of this test.
             let other = unsafe { Mmap::map(&File::open(&path).unwrap()).unwrap() };
             cut(&path, 1);
-            // It would leave a core file.
+            // Avoid leaving a core file.
             let none = rustix::process::Rlimit { current: Some(0), maximum: Some(0) };
             rustix::process::setrlimit(rustix::process::Resource::Core, none).unwrap();
             assert_eq!(watched.last(), Some(&0));

@@ -1,4 +1,4 @@
-//! The only unsafe code of this crate: maps of files, and what happens where one can't be read.
+//! The only unsafe code in this crate: memory-mapped files, and the handling of their unreadable pages.
 
 mod lost;
 pub(crate) mod map;

@@ -18,7 +18,7 @@ use crate::txn;
 const ENTRY_HEAD_LEN: usize = 12;
 const ENTRY_END: u8 = b'B';
 
-/// A tree while logs are applied to it.
+/// A tree to which logs are being applied.
 pub(super) struct Replay {
     pub tree: Tree,
     /// The last digest that ZooKeeper has recorded, as long as nothing has changed since.
@@ -107,14 +107,14 @@ impl Replay {
         }
         let reached = tree.last_zxid();
         let is_digest_right = noted.filter(|noted| noted.zxid <= reached).map(|noted| noted.digest == tree.digest());
-        // A member that was killed may not have written them down.
+        // A member that was killed may not have saved its epochs.
         let epochs = epochs.map(|epoch| epoch.max(reached.epoch()));
         let epochs = [epochs[0].max(epochs[1]), epochs[1]];
         Found { tree, snapshot: snapshot.to_owned(), txns, is_digest_right, warnings, epochs, went_on: None }
     }
 }
 
-/// Tells damage from the normal end of a log, which is at most one partly written entry followed by zeros.
+/// Distinguishes damage from the normal end of a log, which is at most one partly written entry followed by zeros.
 fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
     let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
     file.seek(SeekFrom::Start(end))?;

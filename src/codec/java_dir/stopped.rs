@@ -1,9 +1,10 @@
 //! Reads the data of a stopped ZooKeeper for `import`, and checks that it is complete.
 //!
-//! ZooKeeper starts with whatever files it finds, so a missing or foreign log silently costs acknowledged writes. An import is refused
-//! if there is any evidence of that: no log, a gap, a log that ends before the snapshot or contradicts it, or a wrong digest.
+//! ZooKeeper starts with whatever files it finds, so a missing or foreign log silently loses acknowledged writes. An
+//! import is refused if there is any evidence of that: no log, a gap, a log that ends before the snapshot or
+//! contradicts it, or a wrong digest.
 //!
-//! Absent     a check for a missing last log file. Nothing in ZooKeeper's files records where the log ends.
+//! A missing last log file cannot be detected, because nothing in ZooKeeper's files records where the log ends.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,8 +30,8 @@ pub struct LogDir<'p> {
 
 /// Reads everything in ZooKeeper's `data_dir`, with the log in `log`.
 ///
-/// With `allow_incomplete`, evidence of missing transactions is reported in [`Found::warnings`] instead of as an error.
-/// [`Found::snapshot`] is empty if the log alone was read.
+/// With `allow_incomplete`, evidence of missing transactions is reported in [`ImportedState::warnings`] instead of as
+/// an error. [`ImportedState::snapshot`] is empty if only the log was read.
 ///
 /// # Errors
 /// If a file is damaged, or the data is incomplete.

@@ -1,11 +1,16 @@
-//! Keeper: what a member of an ensemble does with its disk: promises epochs, reads its log back, cuts it, takes over a
-//! leader's state. Plain async code over any [`Disk`]: the log role drives it for a server, and a simulation can.
+//! The disk operations of an ensemble member: saving epochs, reading the log back, truncating it, and adopting a
+//! leader's state.
 //!
-//! Flow       `open` -> `save`, `truncate` (`cut`), `begin_state` .. `end_state` (`stage`), `reload`, one at a time and in
-//!            the order in which they were asked for; `locate` and `read` (`reading`) beside everything else.
-//! Invariant  one write to the register changes epochs and generation, and never before what they speak of is durable: so
-//!            a crash leaves the old ones with the old state, or the new ones with the new state.
-//! Absent     appending and syncing (`ServerLog`), which go on between these; whoever must be alone locks its mutexes.
+//! This is plain async code over any [`Disk`], so both the log role and the simulator can run it. After `open`, the
+//! operations `save`, `truncate`, `begin_state` to `end_state`, and `reload` run one at a time, in the order requested.
+//! `locate` and `read` run concurrently with everything else.
+//!
+//! Invariant: a single write to the register changes both the epochs and the generation, and only after the data that
+//! they refer to is durable. A crash therefore leaves either the old epochs with the old state, or the new epochs with
+//! the new state.
+//!
+//! Appending and syncing belong to `ServerLog` and continue between these operations. An operation that needs exclusive
+//! access locks the mutexes of `ServerLog`.
 
 mod cut;
 mod reading;
@@ -36,39 +41,39 @@ use stage::Staged;
 pub use cut::Cut;
 pub use reading::COPIER;
 
-/// What lets others go on in the middle of long work.
+/// How long lengthy operations sleep to let other tasks run.
 const REST: Duration = Duration::from_micros(1);
 
-/// The log role's hands. One operation at a time, but for reading.
+/// A member's durable state: its log, snapshots and epochs. Runs one operation at a time, except for reads.
 pub struct Keeper<D: Disk> {
     disk: D,
-    /// Of the generation that counts.
+    /// The paths of the current generation.
     paths: RefCell<DataPaths>,
     recipe: Recipe,
     log: Rc<ServerLog<D>>,
-    /// `None` until there is something to promise.
+    /// `None` until there are epochs to save.
     register: RefCell<Option<Rc<Register<D>>>>,
     record: Cell<EpochRecord>,
-    /// Another member's state, beside the present one.
+    /// A state received from another member, stored next to the current one.
     staged: RefCell<Option<Staged<D>>>,
-    /// The present state's log, while entries go to what was staged. Nobody writes to it.
+    /// The current state's log while entries go to the staged state. It is not written to.
     parked: RefCell<Option<Rc<Log<D>>>>,
-    /// Generations that are to be removed: at most one, unless removing fails.
+    /// Generations that still have to be removed: at most one, unless removal fails.
     stale: RefCell<Vec<u64>>,
-    /// Around their removal.
+    /// Held while stale generations are removed.
     removing: Mutex,
     readers: Readers<D>,
 }
 
-/// Why the server cannot go on.
+/// A failure of the [`MemberStore`] after which the server cannot continue.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum KeeperError {
-    /// What of the log is durable is unknown.
+    /// A sync failed, so it is unknown how much of the log is durable.
     Sync(SyncError),
-    /// Which promise is durable is unknown.
+    /// Saving the register failed, so it is unknown which epochs are durable.
     Register(RegisterError),
-    /// What is on disk cannot be read again.
+    /// The state on disk could not be loaded again.
     Reload(RunError),
 }
 
@@ -77,7 +82,7 @@ impl fmt::Display for KeeperError {
         match self {
             KeeperError::Sync(error) => error.fmt(f),
             KeeperError::Register(error) => error.fmt(f),
-            KeeperError::Reload(error) => write!(f, "the disk's state cannot be loaded: {error}"),
+            KeeperError::Reload(error) => write!(f, "cannot reload the state from disk: {error}"),
         }
     }
 }
@@ -102,10 +107,10 @@ impl<D: Disk> Keeper<D>
 where
     D::Map: Send,
 {
-    /// Reads what is on disk. The directories' locks are the caller's.
+    /// Loads the state from disk. The caller must hold the directory locks.
     ///
     /// # Errors
-    /// When no tree can be made of it, or what was promised cannot be read.
+    /// If no tree can be built from the files, or the epochs cannot be read.
     pub async fn open(disk: D, paths: DataPaths, recipe: Recipe) -> Result<(Keeper<D>, Tree, Cost), RunError> {
         let remembered = remember(&disk, &paths).await.map_err(|error| RunError::Recovery(error.into()))?;
         let (register, record) = remembered.unzip();
@@ -114,7 +119,7 @@ where
         let mut stale = Vec::new();
         for generation in paths.generation.checked_sub(1).into_iter().chain([paths.generation + 1]) {
             if let Err(error) = remove(&disk, &paths.of(generation)).await {
-                tracing::warn!(generation, "removing what is left of another state: {}", with_cause(&error));
+                tracing::warn!(generation, "cannot remove a leftover generation: {}", with_cause(&error));
                 stale.push(generation);
             }
         }
@@ -136,33 +141,35 @@ where
         Ok((keeper, tree, cost))
     }
 
-    /// The log, which is another one after a state was staged, adopted or reloaded.
+    /// Returns the log. The underlying log is replaced when a state is staged, adopted or reloaded.
     pub fn log(&self) -> &Rc<ServerLog<D>> {
         &self.log
     }
 
-    /// What is promised.
+    /// Returns the epochs that this member has promised.
     pub fn epochs(&self) -> Epochs {
         self.record.get().epochs
     }
 
-    /// Where the present state is.
+    /// Returns the paths of the current generation.
     pub fn paths(&self) -> DataPaths {
         self.paths.borrow().clone()
     }
 
-    /// Writes the epochs down, behind everything that was appended. If `adopt`, what is staged becomes the state by the same
-    /// write: then says where snapshots belong from now on. [`remove_stale`](Keeper::remove_stale) is due afterwards.
+    /// Syncs the log, then saves the epochs.
+    ///
+    /// If `adopt` is set, the same write makes the staged state the current one, and the new snapshot directory is
+    /// returned. The caller should then call [`remove_stale`](MemberStore::remove_stale).
     ///
     /// # Errors
-    /// What was promised, and which state is this server's, is unknown: the process must end.
+    /// The epochs and the current generation on disk are unknown. The process must exit.
     ///
     /// # Panics
-    /// If nothing is there to adopt.
+    /// If `adopt` is set and no state is staged.
     pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, KeeperError> {
         self.log.sync().await?;
         let before = self.record.get().generation;
-        assert!(!adopt || self.is_staged(), "what is adopted was staged, and is ready");
+        assert!(!adopt || self.is_staged(), "a state must be completely staged before it is adopted");
         let record = EpochRecord { epochs, generation: before + u64::from(adopt) };
         self.register().await?.save(&record.encode()).await.map_err(KeeperError::Register)?;
         self.record.set(record);
@@ -173,7 +180,7 @@ where
         self.parked.take();
         self.stale.borrow_mut().push(before);
         self.paths.borrow_mut().generation = record.generation;
-        tracing::info!(generation = record.generation, "the leader's state is this server's now");
+        tracing::info!(generation = record.generation, "adopted the leader's state");
         Ok(Some(self.paths.borrow().snapshots()))
     }
 
@@ -189,16 +196,16 @@ where
         Ok(register)
     }
 
-    /// Drops what is staged and loads the present state from disk, as at start.
+    /// Discards any staged state and loads the current state from disk, as at startup.
     ///
     /// # Errors
-    /// It cannot be loaded, or a sync has failed: the process must end.
+    /// The state cannot be loaded, or a sync failed. The process must exit.
     pub async fn reload(&self) -> Result<Tree, KeeperError> {
         let pass = self.log.syncing.lock().await;
         self.log.sync_within(&pass).await?;
         let _purging = self.log.purging.lock().await;
         self.drop_staged(&pass).await;
-        // Of one directory there is one log that makes segments.
+        // Only one log at a time may create segments in a directory.
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
         let paths = self.paths();
@@ -207,20 +214,20 @@ where
         Ok(tree)
     }
 
-    /// Removes the states that others have replaced. What cannot be removed is tried again before another is staged, and
-    /// at the next start.
+    /// Removes generations that have been replaced. A failed removal is retried before another state is staged, and at
+    /// the next start.
     pub async fn remove_stale(&self) {
         let _removing = self.removing.lock().await;
         let stale = self.stale.borrow().clone();
         for generation in stale {
             match remove(&self.disk, &self.paths().of(generation)).await {
                 Ok(()) => self.stale.borrow_mut().retain(|&other| other != generation),
-                Err(error) => tracing::warn!(generation, "removing a state that was replaced: {}", with_cause(&error)),
+                Err(error) => tracing::warn!(generation, "cannot remove a replaced generation: {}", with_cause(&error)),
             }
         }
     }
 
-    /// Seq and length of each snapshot of the present state, newest first.
+    /// Returns the seq and length of each snapshot in the current generation, newest first.
     async fn snapshots(&self) -> io::Result<Vec<(u64, u64)>> {
         let dir = self.paths.borrow().snapshots();
         let entries = self.disk.list(&dir).await?;
@@ -236,7 +243,7 @@ where
     }
 }
 
-/// Removes a generation, durably. Fine if there is none.
+/// Removes a generation durably. Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
     let (snapshots, log) = (paths.snapshots(), paths.log());
     for dir in [Some(&snapshots), (log != snapshots).then_some(&log)].into_iter().flatten() {

@@ -1,7 +1,7 @@
-//! What a member's replica has the log role do besides appending.
+//! Executes the commands, other than appends, that a member's replica sends to the log role.
 //!
-//! Flow       `ToLog` -> the keeper -> `FromLog`. One order at a time, in their order, but for reading, which each time is a
-//!            task of its own.
+//! Each `ToLog` command is passed to the `MemberStore`, and its result is returned as a `FromLog` report. Commands run
+//! one at a time and in order, except for reads, each of which runs as a separate task.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -16,10 +16,10 @@ impl<D: Disk + 'static, R: Runtime> Pipeline<D, R>
 where
     D::Map: Send,
 {
-    /// Carries an order out and answers.
+    /// Executes a command and reports its result.
     ///
     /// # Errors
-    /// The server cannot go on.
+    /// The server cannot continue.
     pub(super) async fn carry_out(&self, order: ToLog) -> Result<(), KeeperError> {
         let keeper = &self.keeper;
         match order {
@@ -64,13 +64,13 @@ where
                 self.report_when_done(read);
             }
             ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::End => {
-                unreachable!("the caller sees to these")
+                unreachable!("the caller handles these")
             }
         }
         Ok(())
     }
 
-    /// Everything that was appended becomes durable and is reported, so that no report speaks of a log that has gone.
+    /// Syncs and reports all appended entries, so that no later report refers to a log that has been replaced.
     async fn settle(&self) -> Result<(), KeeperError> {
         let started = Instant::now();
         self.log.sync().await?;

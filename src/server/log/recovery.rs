@@ -1,10 +1,16 @@
-//! Recovery: from directories to a tree and an open log.
+//! Recovery: builds a tree and an open log from the data directories.
 //!
-//! Flow       lock -> do the directories belong together (`fit`) -> the register of epochs and generation (`epochs`) -> what
-//!            other generations left is removed -> newest readable snapshot (`load`) -> the log above it (`replay`), both
-//!            read ahead (`ahead`) -> what the next start must find is written down (`identity`).
-//! Invariant  runs on the executor of the log role: the files that it opens belong to that executor's ring. What it
-//!            returns holds everything that was ever acknowledged. Only the generation that the register names is read.
+//! 1. Lock the directories, and check that they belong together (`dir_check`).
+//! 2. Read the register with the epochs and the generation (`epochs`).
+//! 3. Remove the leftovers of other generations.
+//! 4. Load the newest readable snapshot (`load`) and replay the log after it (`replay`). A second thread reads ahead
+//!    for both (`read_ahead`).
+//! 5. Record what the next start must find (`identity`).
+//!
+//! Recovery runs on the log role's executor, because the files that it opens belong to that executor's io_uring.
+//!
+//! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
+//! register is read.
 
 mod advice;
 pub mod ahead;
@@ -43,10 +49,10 @@ use config::{Config, LogStrategy};
 use data_paths::DataPaths;
 use generation::{Cost, Recipe};
 
-/// Keeps other servers away from the directories, for as long as the locks are held.
+/// Locks the directories against other servers until the returned locks are dropped.
 ///
 /// # Errors
-/// When another server has one, or it cannot be used.
+/// If another server holds a lock, or a directory cannot be used.
 pub fn lock(paths: &DataPaths, config: &Config) -> Result<Vec<DirLock>, RunError> {
     let mut locks = Vec::new();
     let mut bases = vec![&paths.base];
@@ -54,12 +60,13 @@ pub fn lock(paths: &DataPaths, config: &Config) -> Result<Vec<DirLock>, RunError
         bases.push(&paths.log_base);
     }
     for (number, base) in bases.into_iter().enumerate() {
-        // One directory by two paths is locked once.
+        // If both paths lead to the same directory, lock it only once.
         if number > 0 && !paths.are_two() {
             break;
         }
         if !config.local.storage.create_directories && !base.exists() {
-            let missing = format!("{} does not exist, and datadir.autocreate=false forbids making it", base.display());
+            let missing =
+                format!("{} does not exist and is not created, because datadir.autocreate=false", base.display());
             return Err(RunError::DataDirectory(missing.into()));
         }
         locks.push(DirLock::take(base).map_err(|error| RunError::DataDirectory(error.into()))?);
@@ -67,11 +74,11 @@ pub fn lock(paths: &DataPaths, config: &Config) -> Result<Vec<DirLock>, RunError
     Ok(locks)
 }
 
-/// What would keep a server with this configuration from starting on its directories, as far as that shows without reading the
-/// data through. Changes nothing, and may be asked while a server runs.
+/// Checks whether a server with this configuration could start on its directories, without reading all the data.
+/// Changes nothing, and may be called while a server runs.
 ///
 /// # Errors
-/// As a start.
+/// The error that startup would report.
 pub async fn inspect(config: &Config) -> Result<(), RunError> {
     // The next start replaces both directories, which may be half renamed.
     if restored::is_pending(config) {
@@ -82,7 +89,7 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     find(&OsDisk::new(), config, &paths).await.map(drop)
 }
 
-/// What is there, if it fits together.
+/// Examines the directories, and fails if they do not belong together.
 async fn find(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<fit::Finding, RunError> {
     let finding = fit::check(disk, config, paths).await?;
     match &finding.misfit {
@@ -91,28 +98,28 @@ async fn find(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<fit::
     }
 }
 
-/// What was on disk.
+/// The state recovered from disk.
 pub struct Recovery {
-    /// Everything that was acknowledged.
+    /// The tree, including every acknowledged transaction.
     pub tree: Tree,
-    /// What was promised.
+    /// The saved epochs.
     pub epochs: Epochs,
-    /// Who keeps log and epochs from now on.
+    /// The store that owns the log and the epochs from now on.
     pub keeper: Keeper<OsDisk>,
-    /// How long it took, and how much there was.
+    /// How long recovery took, and how much it read.
     pub cost: Cost,
 }
 
-/// Reads what is on disk. The log will be written by `strategy`.
+/// Recovers the state from disk. The log will be written with `strategy`.
 ///
 /// # Errors
-/// When the directories do not belong together, no tree can be made of them, or what was promised cannot be read.
+/// If the directories do not belong together, no tree can be built from them, or the epochs cannot be read.
 pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> Result<Recovery, RunError> {
     let disk = OsDisk::new();
     let fit::Finding { paths, mut kept, is_new, .. } = find(&disk, config, paths).await?;
     let advice = Advice { config, paths: &paths };
     if is_new {
-        tracing::info!(dir = %config.local.data_dir.display(), "there is no data yet: the server begins empty");
+        tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         kept.save(&disk, Identity::default()).await?;
     }
     let (keeper, mut tree, cost) = open(&disk, advice, &mut kept, strategy).await?;
@@ -193,13 +200,13 @@ fn ends_before_snapshot(error: &RunError) -> bool {
     matches!(error, RunError::Recovery(cause) if cause.downcast_ref().is_some_and(OpenError::ends_before_snapshot))
 }
 
-/// Leaves out the zxids up to `zxid`, with a transaction there that does nothing.
+/// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
 async fn skip_to(keeper: &Keeper<OsDisk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
     let txn = Txn { session: SessionId::new(0), cxid: Xid::new(0), zxid, time: 0, op: TxnOp::Error(0), digest: None };
     let mut entry = Vec::new();
     codec::txn::encode(&txn, &mut entry);
-    // The log itself: nobody waits to hear of this one.
+    // Bypass `ServerLog`, because this transaction must not be reported to the replica.
     let log = keeper.log().log();
     if !log.has_room_for(entry.len()) {
         log.prepare_next().await.map_err(|error| fail(error.into()))?;
@@ -211,7 +218,7 @@ async fn skip_to(keeper: &Keeper<OsDisk>, tree: &mut Tree, zxid: Zxid) -> Result
     Ok(())
 }
 
-/// A log that can be repaired is refused with the command that does it.
+/// Adds the repair command to an error if the log can be repaired.
 fn name_the_command(error: RunError, advice: Advice<'_>) -> RunError {
     let RunError::Recovery(cause) = error else { return error };
     let is_for_repair = matches!(
@@ -224,7 +231,7 @@ fn name_the_command(error: RunError, advice: Advice<'_>) -> RunError {
     }
 }
 
-/// How batches reach the disk.
+/// Converts the configured log strategy to the storage strategy.
 pub fn strategy(configured: LogStrategy) -> Strategy {
     match configured {
         LogStrategy::Auto | LogStrategy::Buffered | LogStrategy::Blocking => Strategy::Buffered,

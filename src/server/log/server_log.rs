@@ -1,5 +1,5 @@
-//! The server's log: transactions in ZooKeeper's own form, one record each, keyed by zxid, and what keeps apart what must not
-//! happen to it at once.
+//! The server's log, with one record per transaction in ZooKeeper's format, keyed by zxid, and the locks that serialize
+//! conflicting operations on it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -14,33 +14,34 @@ use crate::executor::shared::Room;
 use crate::task::mutex::{Mutex, MutexGuard};
 use crate::task::notify::Notify;
 
-/// The log, with what its syncs are measured by. When the server takes over another state, that one's log takes the place.
+/// The log, with counters of appended and synced entries. When the server adopts another state, the underlying log is
+/// replaced by that state's log.
 ///
-/// Whoever locks several of its mutexes does it in the order of the fields.
+/// Its mutexes must be locked in the order of the fields.
 pub struct ServerLog<D: Disk = OsDisk> {
     log: RefCell<Rc<Log<D>>>,
-    /// Entries that came when the log had no place for them yet, in order. Nobody sends more meanwhile, so that these are
-    /// one that is longer than the log's segments, or what was under way behind it.
+    /// Entries for which the log had no space yet, in order. The replica sends no more in the meantime, so this holds
+    /// one entry that is longer than a segment, and those that were in flight after it.
     waiting: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
     taken: Cell<Taken>,
     synced: Cell<Synced>,
-    /// The last try to make a segment has failed.
+    /// Whether the last attempt to create a segment failed.
     is_disk_full: Cell<bool>,
-    /// The highest zxid that somebody wanted to purge before since the last purge.
+    /// The highest zxid below which a purge was requested since the last purge.
     purge_wanted: Cell<u64>,
     /// The last purge that stopped early for a backup. It is repeated when the holds change.
     purge_deferred: Cell<u64>,
     holds: RefCell<Holds>,
     is_purging: Cell<bool>,
-    /// Rung when there is something to sync.
+    /// Notified when there is something to sync.
     pub work: Notify,
-    /// Rung when who makes segments must leave the log that it is at.
+    /// Notified when the task that prepares segments must stop working on its current log.
     left: Notify,
-    /// Around every sync, and whatever replaces or truncates the log.
+    /// Held during every sync, and while the log is replaced or truncated.
     pub syncing: Mutex,
-    /// Around a purge.
+    /// Held during a purge.
     pub purging: Mutex,
-    /// Around the making of a segment.
+    /// Held while a segment is prepared.
     preparing: Mutex,
 }
 
@@ -53,26 +54,26 @@ pub struct Holds {
     pub bytes_max: u64,
 }
 
-/// Entries and bytes that a log has taken since it was opened.
+/// The number of entries and bytes appended to a log since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Taken {
-    /// Entries.
+    /// The number of entries.
     pub entries: u64,
-    /// Their bytes.
+    /// Their total length.
     pub bytes: u64,
 }
 
-/// What syncs have made durable.
+/// How much of the log is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Synced {
-    /// The last zxid when the last one had ended.
+    /// The highest durable zxid after the last sync.
     pub upto: Zxid,
-    /// How much, since the start.
+    /// The entries and bytes made durable since startup.
     pub taken: Taken,
 }
 
 impl<D: Disk> ServerLog<D> {
-    /// Around an open log.
+    /// Wraps an open log.
     pub fn new(log: Log<D>) -> ServerLog<D> {
         ServerLog {
             log: RefCell::new(Rc::new(log)),
@@ -92,10 +93,10 @@ impl<D: Disk> ServerLog<D> {
         }
     }
 
-    /// Takes an entry, in memory.
+    /// Appends an entry in memory.
     ///
     /// # Errors
-    /// It was not taken.
+    /// The entry was not appended.
     pub fn append(&self, zxid: Zxid, entry: &[u8]) -> Result<(), AppendError> {
         self.log.borrow().append(zxid.to_u64(), entry)?;
         let Taken { entries, bytes } = self.taken.get();
@@ -104,19 +105,23 @@ impl<D: Disk> ServerLog<D> {
         Ok(())
     }
 
-    /// Takes an entry for which [`room`](ServerLog::room) was free. It waits here if it is longer than what that stands for.
+    /// Appends an entry for which [`room`](ServerLog::room) returned `Free`. If the entry is too long for the reserved
+    /// space, it is queued here until the log can take it.
     pub fn take(&self, zxid: Zxid, entry: &[u8]) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.is_empty() {
             match self.append(zxid, entry) {
                 Ok(()) => return,
-                Err(error) => assert!(error != AppendError::TooLong, "{zxid} was prepared though no log could hold it"),
+                Err(error) => assert!(
+                    error != AppendError::TooLong,
+                    "{zxid} was prepared although it exceeds the maximum record length"
+                ),
             }
         }
         waiting.push_back((zxid, entry.into()));
     }
 
-    /// Appends what waits, as far as there is a place for it now.
+    /// Appends as many queued entries as the log has space for.
     pub fn take_waiting(&self) {
         let mut waiting = self.waiting.borrow_mut();
         while let Some((zxid, entry)) = waiting.front()
@@ -126,17 +131,17 @@ impl<D: Disk> ServerLog<D> {
         }
     }
 
-    /// What it has taken.
+    /// Returns the totals of appended entries.
     pub fn taken(&self) -> Taken {
         self.taken.get()
     }
 
-    /// What it has made durable.
+    /// Returns how much is durable.
     pub fn synced(&self) -> Synced {
         self.synced.get()
     }
 
-    /// What it does with the next write, however long that is.
+    /// Returns whether the log can accept the next write, whatever its length.
     pub fn room(&self) -> Room {
         let log = self.log.borrow();
         let takes_it = self.waiting.borrow().is_empty() && log.has_room();
@@ -147,20 +152,20 @@ impl<D: Disk> ServerLog<D> {
         }
     }
 
-    /// Whether the next segment can't be made, for the time being.
+    /// Records whether the next segment currently cannot be created.
     pub fn set_disk_full(&self, is_full: bool) {
         self.is_disk_full.set(is_full);
     }
 
-    /// Makes everything that waits durable, when nobody else does. See [`Log::sync`].
+    /// Waits for any other sync, then makes all pending entries durable. See [`Log::sync`].
     ///
     /// # Errors
-    /// The log is closed for ever; the process must end.
+    /// The log is permanently closed. The process must exit.
     pub async fn sync(&self) -> Result<Synced, SyncError> {
         self.sync_by(Wait::Async).await
     }
 
-    /// As [`sync`](ServerLog::sync), in the way that the caller wants to wait.
+    /// Like [`sync`](ServerLog::sync), but `wait` selects whether the thread blocks.
     ///
     /// # Errors
     /// As `sync`.
@@ -169,7 +174,7 @@ impl<D: Disk> ServerLog<D> {
         self.sync_log(wait).await
     }
 
-    /// As [`sync`](ServerLog::sync), for who is within [`syncing`](ServerLog::syncing).
+    /// Like [`sync`](ServerLog::sync), for a caller that already holds [`syncing`](ServerLog::syncing).
     ///
     /// # Errors
     /// As `sync`.
@@ -184,14 +189,16 @@ impl<D: Disk> ServerLog<D> {
         Ok(self.synced.get())
     }
 
-    /// A sync has ended that began when so much was taken. One that crosses into another segment takes along what came
-    /// meanwhile: if nothing waits any more, everything is durable, and nobody would ever say so later.
+    /// Records a completed sync. `before` holds the totals from when it started.
+    ///
+    /// A sync that crosses into another segment also writes the entries that arrived in the meantime. If nothing is
+    /// pending, those must be counted now, because no later sync would report them.
     fn note_synced(&self, log: &Log<D>, upto: Zxid, before: Taken) {
         let taken = if log.pending() == 0 { self.taken.get() } else { before };
         self.synced.set(Synced { upto, taken });
     }
 
-    /// Proves the last batch. See [`Log::mark`].
+    /// Writes an empty batch that proves that the last batch was durable. See [`Log::mark`].
     ///
     /// # Errors
     /// As [`sync`](ServerLog::sync).
@@ -203,12 +210,13 @@ impl<D: Disk> ServerLog<D> {
         Ok(())
     }
 
-    /// The log itself. It may be another one after the next wait.
+    /// Returns the underlying log. It may be replaced at any await point.
     pub fn log(&self) -> Rc<Log<D>> {
         Rc::clone(&self.log.borrow())
     }
 
-    /// Waits until the next segment is wanted and makes it. `None` when the log was left meanwhile: to be called again.
+    /// Waits until the next segment is needed, and prepares it. Returns `None` if the log was replaced or preparation
+    /// was stopped in the meantime. The caller should then call it again.
     pub async fn prepare_next(&self) -> Option<Result<(), PrepareError>> {
         let log = self.log();
         let wanted = async {
@@ -226,22 +234,22 @@ impl<D: Disk> ServerLog<D> {
         None
     }
 
-    /// Has whoever makes a segment leave it, and keeps it from making another.
+    /// Cancels the preparation of a segment, and blocks further ones while the guard is held.
     pub async fn stop_preparing(&self) -> MutexGuard<'_> {
         self.left.ring();
         self.preparing.lock().await
     }
 
-    /// Waits for a segment that is being made, which is soon, and keeps the next from being begun.
+    /// Finishes the preparation of a segment quickly, and blocks further ones while the guard is held.
     pub async fn end_preparing(&self) -> MutexGuard<'_> {
         self.log().hurry();
         self.preparing.lock().await
     }
 
-    /// Puts another log in the place, and returns the one that was there, with nothing that waits for a sync. What was to
-    /// be purged concerned that one.
+    /// Replaces the underlying log, which must have no pending entries, and returns it. Requested purges applied to the
+    /// old log, and are cancelled.
     pub fn switch(&self, log: Rc<Log<D>>, _pass: &MutexGuard<'_>) -> Rc<Log<D>> {
-        assert_eq!(self.log.borrow().pending(), 0, "what was appended is durable before its log is left");
+        assert_eq!(self.log.borrow().pending(), 0, "a log must be synced before it is replaced");
         self.forget_purges();
         self.is_disk_full.set(false);
         let before = self.log.replace(log);
@@ -250,12 +258,13 @@ impl<D: Disk> ServerLog<D> {
         before
     }
 
-    /// A snapshot covers everything up to `oldest`: what is older may go with the next [`purge`](ServerLog::purge).
+    /// Records that a snapshot covers everything up to `oldest`, so that the next [`purge`](ServerLog::purge) may
+    /// remove older segments.
     pub fn want_purge(&self, oldest: u64) {
         self.purge_wanted.set(self.purge_wanted.get().max(oldest));
     }
 
-    /// What a snapshot covered that is no longer there, or of another log, is needed.
+    /// Cancels requested purges, because the snapshot that they relied on is gone or belongs to another log.
     pub fn forget_purges(&self) {
         self.purge_wanted.set(0);
         self.purge_deferred.set(0);
@@ -281,7 +290,8 @@ impl<D: Disk> ServerLog<D> {
         oldest.unwrap_or(wanted)
     }
 
-    /// Removes what is wanted. While one purge is under way it takes the wishes of others along, which return at once.
+    /// Removes the segments that [`request_purge`](ServerLog::request_purge) has released. If a purge is already
+    /// running, this returns immediately, and the running purge handles the request.
     pub async fn purge(&self) {
         if self.is_purging.replace(true) {
             return;
@@ -297,7 +307,7 @@ impl<D: Disk> ServerLog<D> {
             match log.purge_before(oldest).await {
                 Ok(0) => {}
                 Ok(segments) => tracing::info!(segments, below = %Zxid::from_u64(oldest), "log purged"),
-                Err(error) => tracing::warn!("purging the log: {}", with_cause(&error)),
+                Err(error) => tracing::warn!("cannot purge the log: {}", with_cause(&error)),
             }
         }
         self.is_purging.set(false);
@@ -308,8 +318,8 @@ impl<D: Disk> ServerLog<D> {
 mod tests {
     use super::*;
 
-    /// What was never counted kept clients from being read for ever: nobody was left whose write would have led to another
-    /// sync.
+    /// Regression test: such entries were never counted as synced, so backpressure stopped reading from clients
+    /// forever, and no further write triggered another sync.
     #[test]
     fn what_comes_while_a_segment_is_left_is_counted_with_it() {
         const ENTRY: &[u8] = &[7; 32 << 10];
@@ -318,20 +328,20 @@ mod tests {
             let options = storage::LogOptions { record_len_max: 64 << 10, ..storage::LogOptions::new(dir.path(), 7) };
             let opened = Log::open(OsDisk::new(), options.with_segment_len(1 << 20), 0, |_, _| Ok(()), |_, _| ()).await;
             let log = ServerLog::new(opened.expect("a new log").0);
-            log.prepare_next().await.expect("the log is not left").expect("the disk has room");
+            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
             let mut last = 0;
             let append = |log: &ServerLog, last: &mut u64| {
                 *last += 1;
                 log.append(Zxid::from_u64(*last), ENTRY).expect("there is room");
             };
-            // From a segment that is two thirds full into the next.
+            // Start in a segment that is two thirds full, and cross into the next.
             for count in [10, 10, 14] {
                 log.sync().await.expect("the disk works");
                 (0..count).for_each(|_| append(&log, &mut last));
             }
             let meanwhile = async { append(&log, &mut last) };
             future::zip(async { log.sync().await.expect("the disk works") }, meanwhile).await;
-            assert_eq!(log.log().pending(), 0, "the sync took it along");
+            assert_eq!(log.log().pending(), 0, "the sync included the concurrent entry");
             assert_eq!(log.synced().taken, log.taken.get());
         });
     }
@@ -345,15 +355,15 @@ mod tests {
         glommio::LocalExecutor::default().run(async {
             let opened = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await;
             let log = ServerLog::new(opened.expect("a new log").0);
-            log.prepare_next().await.expect("the log is not left").expect("the disk has room");
+            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
             let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
             assert_eq!(log.room(), Room::Free);
             entries.iter().zip(1..).for_each(|(entry, zxid)| log.take(Zxid::from_u64(zxid), entry));
             assert_eq!((log.room(), log.log().last_seq()), (Room::Soon, 1));
             log.sync().await.expect("the disk works");
             log.take_waiting();
-            // It was wanted by then.
-            log.prepare_next().await.expect("the log is not left").expect("the disk has room");
+            // The long entry has requested a longer segment by now.
+            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
             while log.room() != Room::Free {
                 log.take_waiting();
                 log.sync().await.expect("the disk works");

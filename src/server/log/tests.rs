@@ -1,4 +1,4 @@
-//! The log role on a real disk, asked by mail as a member's replica asks it.
+//! Tests of the log role on a real disk, driven through its mailbox as a member's replica does.
 
 use codec::snapshot::Encoder;
 use glommio::LocalExecutor;
@@ -31,7 +31,7 @@ impl Role {
         let recipe =
             Recipe { log, tree: TreeOptions::default(), seed: 7, threads: Threads::Two, part_max_bytes: 1 << 20 };
         let opened = Keeper::open(OsDisk::new(), paths, recipe).await;
-        let (keeper, ..) = opened.unwrap_or_else(|error| panic!("it starts: {error}"));
+        let (keeper, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
         let ((orders, entries), (outlet, reports)) = (near(Rc::default()), near(Rc::default()));
         let pipeline = Pipeline {
             log: Rc::clone(keeper.log()),
@@ -56,11 +56,11 @@ impl Role {
         self.orders.post(ToLog::Entry { zxid, bytes: bytes.into() });
     }
 
-    /// Reports up to the first that `is_last`, without those of room.
+    /// Collects reports until one satisfies `is_last`, leaving out `FromLog::Room`.
     async fn until(&self, is_last: impl Fn(&FromLog) -> bool) -> Vec<FromLog> {
         let mut all = Vec::new();
         while !all.iter().any(&is_last) {
-            let reports = self.reports.receive().await.expect("the role lives");
+            let reports = self.reports.receive().await.expect("the log role is running");
             all.extend(reports.into_iter().filter(|report| !matches!(report, FromLog::Room)));
         }
         all
@@ -105,7 +105,7 @@ fn another_members_state_takes_the_place_and_the_segments_that_follow_are_made_t
     LocalExecutor::default().run(async {
         let role = Role::start().await;
         role.append(zxid(1));
-        // The next segment is there, so that whoever makes segments waits for a wish of the old log.
+        // Wait until the next segment is ready, so that the preparing task is blocked on the old log.
         while !role.reports.receive().await.unwrap().iter().any(|report| matches!(report, FromLog::Room)) {}
         let mut tree = Tree::new(7, TreeOptions::default());
         tree.apply(&txn(zxid(9)), &mut tree::effects::Effects::deaf());
@@ -122,7 +122,7 @@ fn another_members_state_takes_the_place_and_the_segments_that_follow_are_made_t
         let reports = role.until(|report| matches!(report, FromLog::Saved { .. })).await;
         assert!(reports.iter().any(|report| matches!(report, FromLog::StateReady { is_ready: true })), "{reports:?}");
         assert!(matches!(reports.last(), Some(FromLog::Saved { snapshot_dir: Some(_) })), "{reports:?}");
-        // More than the first segment holds.
+        // Append more than the first segment holds.
         for counter in 11..=60 {
             role.orders.post(ToLog::Entry { zxid: zxid(counter), bytes: vec![0; 60 << 10].into() });
         }

@@ -1,12 +1,12 @@
-//! Who waits for a sync of the log: the executor's whole thread, which gets its answer soonest, or the log's task alone, so that
-//! others go on meanwhile.
+//! Decides whether a sync of the log blocks the executor's thread, which has the lowest latency, or only the log's
+//! task, which lets other tasks run.
 //!
-//! Flow       `choose` before each sync, `on_synced` behind it.
-//! Invariant  pure: the caller brings the time and what was counted.
+//! Blocking saves two wake-ups of sleeping CPUs, about 50 to 100 µs, for each client that waits for the batch. It
+//! delays other work: reads that arrive in the meantime, and the preparation of the next batch, which would otherwise
+//! overlap with the disk's work.
 //!
-//! A thread that waits by itself saves two wake-ups of sleeping CPUs, some 50 to 100 us, for each client that waits for the
-//! batch. What it costs is the time of others: reads that come meanwhile, and the preparation of the next batch, which would
-//! otherwise happen beside the disk's work.
+//! Call `choose` before each sync and `on_synced` after it. The code is pure: the caller supplies the time and the
+//! counters.
 
 use std::time::{Duration, Instant};
 
@@ -14,50 +14,52 @@ use storage::Wait;
 
 use super::server_log::Taken;
 
-/// Transactions in a batch from which on the work for them and for their successors is worth doing beside the sync.
+/// The most transactions in a batch that is synced by blocking. For larger batches it pays to overlap their processing,
+/// and that of the next batch, with the sync.
 const ENTRIES_MAX: u64 = 16;
 
-/// Bytes in a batch that the disk takes as fast as one block.
+/// The most bytes in a batch that is synced by blocking. The disk writes this much as fast as one block.
 const BYTES_MAX: u64 = 64 << 10;
 
-/// Syncs in whose time one request that is no write may come, on average.
+/// Blocking is allowed if, on average, at most one non-write request arrives during this many syncs.
 const SYNCS_PER_OTHER: u32 = 4;
 
-/// A disk whose syncs take longer on average holds up nobody but those who write: they would not notice the wake-ups.
+/// The longest average sync time at which blocking is allowed. On a slower disk only writers should wait, and they
+/// would not notice the saved wake-ups.
 const USUAL_MAX: Duration = Duration::from_millis(2);
 
-/// The part of an average that each new value makes up is one in so many.
+/// Each new value contributes `1 / WEIGHT` to a moving average.
 const WEIGHT: u32 = 8;
 
-/// How a log's syncs are waited for.
+/// How the log waits for its syncs.
 #[derive(Clone, Debug)]
 pub enum WaitRule {
-    /// Always the same way.
+    /// Always in the same way.
     Always(Wait),
-    /// As suits the moment.
+    /// Chosen for each sync, from the recent load.
     ByMoment(Moments),
 }
 
-/// What has been seen lately of the disk, and of requests that are no writes.
+/// Moving averages of the sync time and of the rate of non-write requests.
 #[derive(Clone, Debug)]
 pub struct Moments {
-    /// What a sync takes.
+    /// The average duration of a sync.
     usual: Duration,
-    /// From one choice to the next, and the other requests in that time.
+    /// The average time between two syncs. `others` is the average number of non-write requests in that time.
     pause: Duration,
     others: f64,
     last: Option<(Instant, u64)>,
 }
 
 impl Default for Moments {
-    /// A disk that is not known yet counts as slow.
+    /// A disk is assumed to be slow until it has been measured.
     fn default() -> Moments {
         Moments { usual: USUAL_MAX * 2, pause: Duration::ZERO, others: 0.0, last: None }
     }
 }
 
 impl WaitRule {
-    /// For a batch, when so many other requests have come since the start.
+    /// Chooses how to wait for the sync of `batch`. `others` is the total number of non-write requests since startup.
     pub fn choose(&mut self, batch: Taken, others: u64, now: Instant) -> Wait {
         match self {
             WaitRule::Always(wait) => *wait,
@@ -65,7 +67,7 @@ impl WaitRule {
         }
     }
 
-    /// A sync has ended.
+    /// Records the duration of a completed sync.
     pub fn on_synced(&mut self, took: Duration) {
         if let WaitRule::ByMoment(moments) = self {
             moments.usual = average(moments.usual, took);
@@ -93,16 +95,16 @@ fn average(before: Duration, next: Duration) -> Duration {
 mod tests {
     use super::*;
 
-    /// A server on which everything repeats.
+    /// A steady, periodic workload.
     struct Load {
         batch: Taken,
-        /// Other requests between two syncs.
+        /// Non-write requests between two syncs.
         others: u64,
         pause_us: u64,
         sync_us: u64,
     }
 
-    /// A hundred syncs, with what was chosen for each.
+    /// Simulates 100 syncs, and returns the choice for each.
     fn choices(rule: &mut WaitRule, load: &Load) -> Vec<Wait> {
         let begin = Instant::now();
         let moment = |at: u64| begin + Duration::from_micros(at * load.pause_us);
@@ -116,7 +118,7 @@ mod tests {
 
     fn settled(load: &Load) -> Wait {
         let choices = choices(&mut WaitRule::ByMoment(Moments::default()), load);
-        assert_eq!(choices[0], Wait::Async, "the disk is not known yet");
+        assert_eq!(choices[0], Wait::Async, "the disk has not been measured yet");
         assert!(choices[50..].iter().all(|wait| *wait == choices[99]), "{choices:?}");
         choices[99]
     }
@@ -130,7 +132,7 @@ mod tests {
             settled(&Load { batch: Taken { entries: ENTRIES_MAX, bytes: BYTES_MAX }, ..WRITER }),
             Wait::Blocking
         );
-        // A get every 10 ms beside 100 sets a second.
+        // One get every 10 ms, with 100 sets per second.
         assert_eq!(settled(&Load { others: 1, pause_us: 10_000, ..WRITER }), Wait::Blocking);
     }
 
@@ -139,7 +141,7 @@ mod tests {
         assert_eq!(settled(&Load { others: 1, ..WRITER }), Wait::Async);
         assert_eq!(settled(&Load { batch: Taken { entries: ENTRIES_MAX + 1, bytes: 200 }, ..WRITER }), Wait::Async);
         assert_eq!(settled(&Load { batch: Taken { entries: 1, bytes: BYTES_MAX + 1 }, ..WRITER }), Wait::Async);
-        // 9,000 gets beside 100 sets a second.
+        // 9,000 gets and 100 sets per second.
         assert_eq!(settled(&Load { others: 90, pause_us: 10_000, ..WRITER }), Wait::Async);
     }
 

@@ -1,4 +1,5 @@
-//! Cursors: every durable record once and in order, while the log is appended to, purged and truncated.
+//! Tests that cursors return every durable record once and in order, while the log is appended to, purged and
+//! truncated.
 
 use std::pin::pin;
 use std::task::{Context, Waker};
@@ -23,7 +24,7 @@ fn read(log: &Log<MemDisk>, seq: u64) -> Seen {
     rest(&mut log.read_after(seq).unwrap()).unwrap()
 }
 
-/// Seqs are multiples of ten, in batches of three.
+/// Writes a log whose seqs are multiples of ten, in batches of three.
 fn written(last: u64) -> (MemDisk, Log<MemDisk>) {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -72,7 +73,7 @@ fn neighbours_of_any_seq_are_found() {
     assert_eq!(log.locate(3000).unwrap(), Located { at_or_below: 3000, above: None });
     assert_eq!(log.locate(9999).unwrap(), Located { at_or_below: 3000, above: None });
     log.append(3010, b"waits").unwrap();
-    assert_eq!(log.locate(3000).unwrap().above, None, "what waits isn't there yet");
+    assert_eq!(log.locate(3000).unwrap().above, None, "pending records are not visible");
 }
 
 #[test]
@@ -118,7 +119,7 @@ fn purged_is_an_error_and_what_is_mapped_can_be_read_to_its_end() {
     let mut late = log.read_after(3900).unwrap();
     assert_eq!(early.next().unwrap().unwrap().0, 10);
     assert!(block_on(log.purge_before(3900)).unwrap() > 1);
-    assert_eq!(spares(&disk), 1, "the one that is read isn't kept, the next is");
+    assert_eq!(spares(&disk), 1, "the segment being read is not kept as a spare, but the next one is");
     let oldest = log.oldest();
     for number in 2.. {
         match early.next() {
@@ -142,13 +143,13 @@ fn nobody_begins_to_read_a_segment_while_it_is_purged() {
     let (disk, log) = written(400);
     disk.hold_syncs();
     let meanwhile = {
-        // The first becomes a spare, the second is to be removed.
+        // The first segment becomes a spare, and the purge is cancelled while removing the second.
         let mut purge = pin!(log.purge_before(3900));
         assert!(purge.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         log.oldest()
     };
     let oldest = log.oldest();
-    assert!(0 < oldest && oldest < meanwhile, "what was given up on comes back");
+    assert!(0 < oldest && oldest < meanwhile, "a cancelled purge restores its segment");
     assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 400));
     disk.release_syncs();
     assert!(block_on(log.purge_before(3900)).unwrap() > 1);
@@ -157,14 +158,14 @@ fn nobody_begins_to_read_a_segment_while_it_is_purged() {
 #[test]
 fn a_purge_that_came_further_than_it_knew_does_not_stop_the_next() {
     let (disk, log) = written(400);
-    // The name was removed, but the purge was told of an error.
+    // Simulates an earlier purge that removed the file but then failed.
     block_on(disk.remove(&log.segment_path(1))).unwrap();
     assert!(block_on(log.purge_before(3900)).unwrap() > 1);
 }
 
 #[test]
 fn cursor_that_has_read_all_goes_on_though_its_segment_was_purged_since() {
-    // An empty batch closes the segment when the log rolls; the cursor has not seen it.
+    // On rollover an empty batch closes the segment. The cursor has not read that batch.
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     let mut cursor = log.read_after(0).unwrap();
@@ -197,7 +198,7 @@ fn cursor_from_beyond_the_durable_end_does_not_need_what_was_purged_below_it() {
 
 #[test]
 fn purged_segment_without_records_is_not_missed() {
-    // A truncation to where a segment begins leaves it in the log without any.
+    // Truncating to the start of a segment leaves that segment in the log without records.
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=300);
@@ -220,7 +221,7 @@ fn segment_that_is_read_is_not_used_again() {
     let (disk, log) = written(300);
     drop(log.read_after(0).unwrap());
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
-    assert_eq!(spares(&disk), 1, "nobody reads it");
+    assert_eq!(spares(&disk), 1, "an unread segment is kept as a spare");
 }
 
 #[test]
@@ -244,7 +245,7 @@ fn truncated_log_is_read_after_a_restart() {
     block_on(log.truncate_after(1505)).unwrap();
     write(&log, 1501..=1700);
     drop(log);
-    // Recovery reads the last segment only; the table of those below must know where the first was cut.
+    // Recovery reads only the last segment, but its segment table must still record where the first one was truncated.
     for from_seq in [0, 1550, 1700] {
         let (log, ..) = open_from(&disk.copy(), from_seq).unwrap();
         assert_eq!(log.oldest(), 0);
@@ -301,7 +302,7 @@ fn swapped_or_emptied_segment_is_damage() {
 
 #[test]
 fn segment_of_another_history_is_damage() {
-    // Of the same index, salt and seqs, but its records follow others.
+    // The foreign segment has the same index, salt and seqs, but follows different records.
     let other = |change: &[u8]| {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
@@ -352,9 +353,9 @@ enum Step {
     Purge(u8),
     Truncate(u8),
     Restart,
-    /// A new cursor at a fraction of the log.
+    /// Creates a cursor at this fraction of the log.
     Begin(u8),
-    /// Records read by each cursor.
+    /// Reads this many records with each cursor.
     Read(u8),
 }
 
@@ -372,7 +373,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A log, what is in it by rights, and cursors, each with the number of truncations that it has not seen.
+/// A log, a model of its expected contents, and cursors, each with the truncation count at its creation.
 struct World {
     disk: MemDisk,
     log: Log<MemDisk>,

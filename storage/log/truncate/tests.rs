@@ -1,4 +1,4 @@
-//! Truncations: what is cut off is gone for good, what is kept is there, whatever breaks in between.
+//! Tests that truncated records are permanently gone and the others remain, whatever fails in between.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::snapshot::{SnapshotWriter, Snapshots};
 
 type Seen = Vec<(u64, Vec<u8>)>;
 
-/// What is appended after a truncation: with the seqs of what was cut off, but not its bytes.
+/// Returns the payload of a record appended after a truncation. It differs from the truncated record with the same seq.
 fn newer(seq: u64) -> Vec<u8> {
     [payload(seq).as_slice(), b"newer"].concat()
 }
@@ -21,7 +21,7 @@ fn newly(seqs: impl IntoIterator<Item = u64>) -> Seen {
     seqs.into_iter().map(|seq| (seq, newer(seq))).collect()
 }
 
-/// Appends `1..=last` in batches of three, and leaves no segment ready to go on in.
+/// Appends `1..=last` in batches of three, and leaves no prepared segment.
 fn written(last: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -68,7 +68,7 @@ fn what_is_above_is_gone_and_the_log_goes_on() {
 
 #[test]
 fn same_records_again_do_not_revive_what_stood_behind_them() {
-    // What was cut off continues the chain of what is appended now, if that is the same as before.
+    // If the same records are appended again, the truncated records after them would continue their CRC chain.
     for (last, seq) in [(40, 10), (400, 250), (400, 20)] {
         for added in 0..9 {
             let disk = written(last);
@@ -185,7 +185,7 @@ fn what_was_cut_off_takes_no_room_and_its_damage_does_not_matter() {
 
 #[test]
 fn loss_of_the_header_behind_the_cut_is_noticed() {
-    // Else the old log would be back, in silence.
+    // Otherwise the old log would silently come back.
     let disk = written(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
@@ -197,7 +197,7 @@ fn loss_of_the_header_behind_the_cut_is_noticed() {
 
 #[test]
 fn other_records_before_the_cut_are_noticed() {
-    // A segment of the same index, salt, seqs and lengths, as from an older copy.
+    // The foreign segment has the same index, salt, seqs and lengths, as in an older copy.
     let disk = written(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
@@ -232,8 +232,8 @@ fn damage_before_the_cut_is_noticed() {
     }
 }
 
-/// Truncates to `seq`, goes on, and looks at every crash: the old log, or the truncated one; once it has returned only
-/// that, with all that was acknowledged since.
+/// Truncates to `seq`, appends more, and checks every crash image. Each must hold the old log or the truncated one.
+/// Once the truncation has returned, it must be the truncated one, with every record acknowledged since.
 fn check_crashes(before: &MemDisk, last: u64, seq: u64, prepared: bool) -> usize {
     let disk = before.copy();
     let (log, ..) = open(&disk);
@@ -261,7 +261,7 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, prepared: bool) -> usize
             assert_eq!(seen, [expected(1..=seq), newly(seq + 1..=found)].concat(), "{what}: the truncated log");
         }
         write_newer(&log, [recovered.last_seq + 1]);
-        // What one recovery has shown stays, though the next crash comes while it is at work or goes on.
+        // The records that one recovery has returned must survive a second crash, during or after that recovery.
         image.disk.images(|second| {
             let what = format!("{what}, then operation {}, fates {}", second.ops, second.choice);
             let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -288,7 +288,7 @@ fn every_crash_of_a_truncation_leaves_one_log_or_the_other() {
 
 #[test]
 fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
-    // The segment that it goes on in held other records of this log.
+    // The log continues in a recycled segment that held other records of this log.
     let disk = written(500);
     let (log, ..) = open(&disk);
     assert!(block_on(log.purge_before(300)).unwrap() > 0);
@@ -312,7 +312,7 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
 #[test]
 fn snapshots_above_go_first_and_every_crash_finds_a_state_with_its_log() {
     let disk = written(300);
-    // In a directory of their own: the log's syncs of its directory must not be what makes their removal durable.
+    // Use a separate directory, so that the log's directory syncs do not make the removal of snapshots durable.
     let dir = Path::new("/snapshots");
     block_on(Snapshots::open(disk.clone(), dir)).unwrap();
     let snapshot = async |seq| SnapshotWriter::create(disk.clone(), dir, seq).await.unwrap().finish(b"").await.unwrap();
@@ -327,7 +327,7 @@ fn snapshots_above_go_first_and_every_crash_finds_a_state_with_its_log() {
     assert_eq!(snapshots.seqs(), [50]);
     block_on(log.truncate_after(100)).unwrap();
     disk.note(100);
-    // Beyond what the snapshots were at: with one of them the start would find it all, and be wrong.
+    // Append beyond the removed snapshots. If one came back, startup would succeed with the wrong state.
     for seq in 101..=260 {
         block_on(log.prepare_next()).unwrap();
         log.append(seq, &newer(seq)).unwrap();

@@ -1,9 +1,12 @@
-//! Cutting the log, and the state with it: what a leader has told a deposed one's followers to forget.
+//! Truncates the log, and the state with it, when a new leader does not have the last transactions of this member.
 //!
-//! Flow       everything appended is durable -> is the cut possible? the tree that will be left is loaded -> snapshots that
-//!            go further are removed, durably -> the log is cut.
-//! Invariant  nothing is changed before it is certain what will be left. A snapshot that goes further is gone before the
-//!            log is cut: it holds what is cut off, and would bring it back (ZOOKEEPER-1549).
+//! 1. Sync everything that was appended.
+//! 2. Check that the truncation is possible, and load the tree that will remain.
+//! 3. Durably remove the snapshots beyond the truncation point.
+//! 4. Truncate the log.
+//!
+//! Invariant: nothing is changed until it is certain what will remain. Later snapshots are removed before the log is
+//! truncated, because they contain the removed transactions and would bring them back (ZOOKEEPER-1549).
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -18,30 +21,30 @@ use super::{Keeper, KeeperError, REST};
 use crate::log::recovery::load;
 use crate::log::recovery::replay::{CatchUpError, catch_up};
 
-/// A log that was cut.
+/// The result of a successful truncation.
 #[derive(Debug)]
 pub struct Cut {
-    /// What it ends with.
+    /// The last zxid that remains in the log.
     pub kept: Zxid,
-    /// The tree at that place, if it was asked for.
+    /// The tree at that zxid, if it was requested.
     pub tree: Option<Box<Tree>>,
 }
 
-/// Why nothing was cut. The state is what it was.
+/// Why the log was not truncated. The state is unchanged.
 #[derive(Debug)]
 pub(super) enum CutError {
-    /// Another state is staged, and has the log's place.
+    /// Another state is staged, and its log is the active one.
     Staged,
-    /// The log has no such record, or does not reach back to one.
+    /// The log has no record with that zxid, or does not reach back that far.
     NoPlace {
-        /// The last one up to there.
+        /// The highest seq at or below the requested one.
         floor: u64,
     },
-    /// No snapshot is left, and the log does not reach back to the beginning.
+    /// No usable snapshot would remain, and the log does not reach back to the beginning.
     NoBase,
-    /// What would be left ends elsewhere.
+    /// The remaining state would end at a different zxid.
     Elsewhere {
-        /// Where.
+        /// The zxid at which it would end.
         at: Zxid,
     },
     Read(ReadError),
@@ -58,9 +61,9 @@ impl fmt::Display for CutError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CutError::Staged => f.write_str("another state is staged"),
-            CutError::NoPlace { floor } => write!(f, "the log has no such record, the one before is {floor:#x}"),
-            CutError::NoBase => f.write_str("there is no snapshot before it from which the log goes on"),
-            CutError::Elsewhere { at } => write!(f, "what would be left ends at {at}"),
+            CutError::NoPlace { floor } => write!(f, "the log has no such record; the previous one is {floor:#x}"),
+            CutError::NoBase => f.write_str("there is no earlier snapshot from which the log continues"),
+            CutError::Elsewhere { at } => write!(f, "the remaining state would end at {at}"),
             CutError::Read(error) => error.fmt(f),
             CutError::CatchUp(error) => error.fmt(f),
             CutError::Io { doing, path, source } => write!(f, "cannot {doing} {}: {source}", path.display()),
@@ -91,13 +94,14 @@ impl<D: Disk> Keeper<D>
 where
     D::Map: Send,
 {
-    /// Cuts the log behind `last`, with every snapshot that goes further, and loads the tree at that place if `reload`. `None`
-    /// if it cannot be cut exactly there: then the state is what it was.
+    /// Truncates the log after `last` and removes every later snapshot. If `reload` is set, also loads the tree at
+    /// `last`.
     ///
-    /// No snapshot may be written meanwhile, and none purged.
+    /// Returns `None`, leaving the state unchanged, if the log cannot be truncated exactly there. No snapshot may be
+    /// written or purged during the call.
     ///
     /// # Errors
-    /// What of the log is durable is unknown: the process must end.
+    /// It is unknown how much of the log is durable. The process must exit.
     pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Cut>, KeeperError> {
         let pass = self.log.syncing.lock().await;
         self.log.sync_within(&pass).await?;
@@ -106,7 +110,7 @@ where
             Ok(tree) => Ok(Some(Cut { kept: last, tree: tree.map(Box::new) })),
             Err(CutError::Log(TruncateError::Sync(error))) => Err(error.into()),
             Err(error) => {
-                tracing::warn!(%last, "the log cannot be cut there: {}", with_cause(&error));
+                tracing::warn!(%last, "cannot truncate the log: {}", with_cause(&error));
                 Ok(None)
             }
         }
@@ -123,17 +127,17 @@ where
         }
         let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
         let tree = self.rehearse(&log, last, &snapshots, reload).await?;
-        // Whoever wanted to purge relied on a snapshot that may go now.
+        // A requested purge relied on a snapshot that may be removed now.
         self.log.forget_purges();
         self.readers.clear();
         self.remove_above(last, &snapshots).await?;
         let _preparing = self.log.end_preparing().await;
         let truncated = log.truncate_after(last.to_u64()).await.map_err(CutError::Log)?;
-        assert_eq!(truncated.last_seq, last.to_u64(), "the log was found to have a record there");
+        assert_eq!(truncated.last_seq, last.to_u64(), "`locate` found a record with this seq");
         Ok(tree)
     }
 
-    /// What will be left, if anything is: the tree, or just the certainty that there is one.
+    /// Checks that a usable state will remain after the truncation. Returns its tree if `reload` is set.
     async fn rehearse(
         &self,
         log: &Log<D>,
@@ -150,7 +154,7 @@ where
                     base = Some(tree);
                     break;
                 }
-                Err(error) => tracing::error!("{}; going back to the snapshot before it", with_cause(&error)),
+                Err(error) => tracing::error!("{}; falling back to the previous snapshot", with_cause(&error)),
             }
         }
         let Some(mut tree) = base.ok_or(CutError::NoBase)? else { return Ok(None) };
@@ -162,7 +166,7 @@ where
         }
     }
 
-    /// Loads a snapshot, or finds that it can be.
+    /// Verifies a snapshot, and returns its tree if `reload` is set.
     fn snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
         let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
         let mut reader = SnapshotReader::open(&self.disk, &path)?;

@@ -1,10 +1,14 @@
-//! Reading the log back, for members that catch up.
+//! Reads the log back for members that are catching up.
 //!
-//! Flow       `locate` what a learner has -> `read` a part, and the next behind it, ... : each where the last one ended.
-//! Invariant  what is handed out is durable, in order, without a gap. Whatever cannot be read counts as not there, as what
-//!            was purged meanwhile: the learner is sent a snapshot then. Where a damage is only met on the way, it comes again,
-//!            and the damage is remembered.
-//! Bound      [`CURSORS_MAX`] cursors are kept between reads, each a segment's map; the one that rests longest goes.
+//! The leader first calls `locate` with the learner's last zxid, then calls `read` repeatedly. Each read continues
+//! where the previous one ended.
+//!
+//! Invariant: the returned entries are durable, in order and without gaps. Entries that cannot be read are treated as
+//! absent, like purged ones, and the learner is sent a snapshot instead. Damage that is only found during a read is
+//! remembered for when the learner reconnects.
+//!
+//! At most [`CURSORS_MAX`] cursors are kept between reads, each with one mapped segment. The one that has been idle
+//! longest is evicted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,34 +22,35 @@ use zab::sync::Located;
 
 use super::{Keeper, REST};
 
-/// DataPaths in the log that are remembered for learners which read on.
+/// The maximum number of log positions that are cached for learners between reads.
 const CURSORS_MAX: usize = 8;
 
-/// A log that is shorter is sent, whatever a snapshot's length, bytes.
+/// A log suffix of up to this many bytes is always sent as a log, whatever the size of the snapshot.
 const LONG_MIN_BYTES: u64 = 4 << 20;
 
-/// The log is the longer way if it has more bytes than the snapshot divided by this: ZooKeeper's `snapshotSizeFactor`
-/// of 0.33.
+/// A snapshot is sent if the log suffix is larger than the snapshot's size divided by this. It matches ZooKeeper's
+/// `snapshotSizeFactor` of 0.33.
 const SNAPSHOT_SHARE: u64 = 3;
 
-/// Stands for whoever copies the server's data, among the learners that read the log.
+/// The link id under which backups read the log, as if they were a learner.
 pub const COPIER: LinkId = LinkId(u64::MAX);
 
-/// Bytes read before others go on.
+/// Bytes to read before yielding to other tasks.
 const TURN_BYTES: u64 = 256 << 10;
 
-/// What stands around a zxid that cannot be read up to, or on from.
+/// The result of `locate` for a zxid that the log cannot be read up to, or from.
 const NOWHERE: Located = Located { floor: None, next: None, is_long: false };
 
-/// What was read.
+/// Log entries with their zxids.
 pub type Entries = Vec<(Zxid, Bytes)>;
 
-/// Where learners have stopped reading, the longest ago first.
+/// Cached cursors at the positions where learners stopped reading, least recently used first.
 pub(super) struct Readers<D: Disk> {
     resting: RefCell<VecDeque<Reader<D>>>,
-    /// How often the log was replaced or cut: a reader from before reads what is no longer this server's.
+    /// How many times the log was replaced or truncated. An older reader would return entries that no longer belong to
+    /// this server.
     era: Cell<u64>,
-    /// Who reads on from here, or from before, comes to a damage.
+    /// A read that starts at or before this zxid runs into damage.
     damaged_behind: Cell<Option<Zxid>>,
 }
 
@@ -53,9 +58,9 @@ struct Reader<D: Disk> {
     link: LinkId,
     era: u64,
     cursor: LogCursor<D>,
-    /// The last entry that was handed out.
+    /// The last entry that was returned.
     after: Zxid,
-    /// Read, and too much for the last answer.
+    /// An entry that was read but did not fit into the last response.
     next: Option<(Zxid, Bytes)>,
 }
 
@@ -72,7 +77,7 @@ impl<D: Disk> Readers<D> {
         self.damaged_behind.take();
     }
 
-    /// Takes out what the link's last read left, if this one goes on there.
+    /// Removes the link's cached reader, and returns it if it stopped at `after`.
     fn take(&self, link: LinkId, after: Zxid) -> Option<Reader<D>> {
         let readers = &mut *self.resting.borrow_mut();
         let at = readers.iter().position(|reader| reader.link == link)?;
@@ -112,7 +117,7 @@ impl<D: Disk> Reader<D> {
     }
 }
 
-/// Whether trying again would end in the same way.
+/// Returns whether a retry would fail in the same way.
 fn is_damage(error: &ReadError) -> bool {
     matches!(error, ReadError::Damaged { .. } | ReadError::Io { .. })
 }
@@ -121,14 +126,14 @@ impl<D: Disk> Keeper<D>
 where
     D::Map: Send,
 {
-    /// What stands around `zxid` in the log.
+    /// Finds the neighbours of `zxid` in the log.
     pub async fn locate(&self, zxid: Zxid) -> Located {
         let log = self.log.log();
         let located = match log.locate(zxid.to_u64()) {
             Ok(located) => located,
             Err(error) => {
                 if is_damage(&error) {
-                    tracing::warn!(%zxid, "the log cannot be searched for what a learner has: {}", with_cause(&error));
+                    tracing::warn!(%zxid, "cannot search the log for a learner's last zxid: {}", with_cause(&error));
                 } else {
                     tracing::debug!(%zxid, "not found in the log: {}", with_cause(&error));
                 }
@@ -143,13 +148,13 @@ where
         match self.is_long(&log, zxid).await {
             Ok(is_long) => Located { floor: Some(floor), next, is_long },
             Err(error) => {
-                tracing::warn!(%zxid, "the log cannot be read from there: {}", with_cause(&error));
+                tracing::warn!(%zxid, "cannot read the log from this zxid: {}", with_cause(&error));
                 NOWHERE
             }
         }
     }
 
-    /// Whether a snapshot is the shorter way to what stands above `zxid`.
+    /// Returns whether sending a snapshot is cheaper than sending the log after `zxid`.
     async fn is_long(&self, log: &Log<D>, zxid: Zxid) -> Result<bool, ReadError> {
         let Ok(snapshots) = self.snapshots().await else { return Ok(false) };
         let Some((_, snapshot_len)) = snapshots.first() else { return Ok(false) };
@@ -169,8 +174,10 @@ where
         Ok(false)
     }
 
-    /// Entries above `after` up to `upto`, as many as fit into `part_max_bytes` and at least one; fewer if there are no
-    /// more. `None` if the log does not reach back so far any more, or cannot be read there.
+    /// Returns the entries after `after`, up to and including `upto`. The result is limited to `part_max_bytes`, but
+    /// has at least one entry if any is available.
+    ///
+    /// Returns `None` if the log no longer reaches back that far, or cannot be read there.
     pub async fn read(&self, link: LinkId, after: Zxid, upto: Zxid) -> Option<Entries> {
         let log = self.log.log();
         let reader = match self.readers.take(link, after) {
@@ -184,7 +191,7 @@ where
         match read {
             Ok(entries) => Some(entries),
             Err(error) => {
-                tracing::warn!(%after, "the log cannot be read from there: {}", with_cause(&error));
+                tracing::warn!(%after, "cannot read the log from this zxid: {}", with_cause(&error));
                 if is_damage(&error) {
                     self.readers.damaged_behind.set(self.readers.damaged_behind.get().max(Some(after)));
                 }
@@ -211,7 +218,7 @@ where
                 self.disk.rest(REST).await;
             }
         }
-        // A learner that has everything hears the rest from the leader. A copier comes again.
+        // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
         let goes_on = !is_behind && reader.after < upto || reader.link == COPIER;
         if goes_on && !entries.is_empty() {
             self.readers.put(reader);

@@ -1,8 +1,11 @@
-//! Another member's state, written beside the present one until it is adopted: a snapshot and the log behind it.
+//! Stages another member's state, a snapshot and the log after it, next to the current state until it is adopted.
 //!
-//! Flow       `begin_state` -> the next generation's directories, empty -> `add_state` .. -> `end_state`: the snapshot
-//!            durable, an empty log behind it, which entries go to from then on -> `Keeper::save` with `adopt`.
-//! Invariant  nothing of the present state is changed, and its log is not written, while another one is staged.
+//! 1. `begin_state` creates the empty directories of the next generation.
+//! 2. `add_state` writes the snapshot in pieces.
+//! 3. `end_state` makes the snapshot durable and creates an empty log after it, which receives all further entries.
+//! 4. `MemberStore::save` with `adopt` makes it the current state.
+//!
+//! Invariant: while a state is staged, the current state is not changed and its log is not written.
 
 use std::error::Error;
 use std::fmt;
@@ -16,19 +19,19 @@ use super::{Keeper, KeeperError, remove};
 use crate::log::recovery::data_paths::DataPaths;
 use crate::task::mutex::MutexGuard;
 
-/// A state that is not this server's yet.
+/// A state that has not been adopted yet.
 pub(super) enum Staged<D: Disk> {
     /// Its snapshot is being written.
     Writing { zxid: Zxid, writer: Box<SnapshotWriter<D>> },
-    /// Everything of it that was said before is on disk, and entries go to its log.
+    /// Its snapshot is complete and durable, and new entries go to its log.
     Ready,
 }
 
-/// Why a state was not staged.
+/// Why a state could not be staged.
 #[derive(Debug)]
 pub(super) enum StageError {
     Generation(GenerationError),
-    /// What the state before the present one left is still there.
+    /// Files of the previous generation are still there.
     Stale,
     Snapshot(SnapshotError),
     Open(OpenError),
@@ -38,7 +41,7 @@ impl fmt::Display for StageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StageError::Generation(error) => error.fmt(f),
-            StageError::Stale => f.write_str("an older state cannot be removed"),
+            StageError::Stale => f.write_str("cannot remove an older generation"),
             StageError::Snapshot(error) => error.fmt(f),
             StageError::Open(error) => error.fmt(f),
         }
@@ -72,11 +75,11 @@ impl<D: Disk> Keeper<D>
 where
     D::Map: Send,
 {
-    /// Begins a snapshot of a state up to `zxid` that another member has. What was staged before is dropped. When this
-    /// fails, `end_state` says so.
+    /// Starts staging another member's snapshot at `zxid`, discarding any previously staged state. A failure to write
+    /// it is reported by `end_state`.
     ///
     /// # Errors
-    /// A sync has failed: the process must end.
+    /// A sync failed. The process must exit.
     pub async fn begin_state(&self, zxid: Zxid) -> Result<(), KeeperError> {
         let pass = self.log.syncing.lock().await;
         self.log.sync_within(&pass).await?;
@@ -84,7 +87,7 @@ where
         drop(pass);
         match self.begin_stage(zxid).await {
             Ok(writer) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer: Box::new(writer) }))),
-            Err(error) => tracing::error!("a leader's state cannot be written: {}", with_cause(&error)),
+            Err(error) => tracing::error!("cannot write the leader's state: {}", with_cause(&error)),
         }
         Ok(())
     }
@@ -102,29 +105,30 @@ where
         Ok(SnapshotWriter::create(self.disk.clone(), &next.snapshots(), zxid.to_u64()).await?)
     }
 
-    /// Adds a piece of the snapshot's body. When this fails, or nothing was begun, `end_state` says so.
+    /// Adds a piece of the snapshot's body. If this fails, or staging was not started, `end_state` reports it.
     pub async fn add_state(&self, bytes: &[u8]) {
         let Some(Staged::Writing { zxid, mut writer }) = self.staged.take() else { return };
         match writer.write(bytes).await {
             Ok(()) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer }))),
             Err(error) => {
-                tracing::error!("a leader's state cannot be written: {}", with_cause(&error));
+                tracing::error!("cannot write the leader's state: {}", with_cause(&error));
                 writer.abandon().await;
                 self.remove_next().await;
             }
         }
     }
 
-    /// Completes the snapshot, and has entries go to an empty log behind it. Whether that worked; if not, nothing is staged.
+    /// Completes the snapshot and directs new entries to an empty log after it. Returns whether that succeeded. If not,
+    /// nothing is staged.
     ///
     /// # Errors
-    /// A sync has failed: the process must end.
+    /// A sync failed. The process must exit.
     pub async fn end_state(&self, metadata: &[u8]) -> Result<bool, KeeperError> {
         let Some(Staged::Writing { zxid, writer }) = self.staged.take() else { return Ok(false) };
         let log = match self.end_stage(zxid, *writer, metadata).await {
             Ok(log) => log,
             Err(error) => {
-                tracing::error!("a leader's state cannot be written: {}", with_cause(&error));
+                tracing::error!("cannot write the leader's state: {}", with_cause(&error));
                 self.remove_next().await;
                 return Ok(false);
             }
@@ -146,12 +150,12 @@ where
         Ok(log)
     }
 
-    /// Whether there is a state to be adopted.
+    /// Returns whether a staged state is ready to be adopted.
     pub(super) fn is_staged(&self) -> bool {
         matches!(*self.staged.borrow(), Some(Staged::Ready))
     }
 
-    /// Forgets what is staged, if anything is: entries go to the present state's log again.
+    /// Discards the staged state, if any. New entries go to the current state's log again.
     pub(super) async fn drop_staged(&self, pass: &MutexGuard<'_>) {
         let Some(staged) = self.staged.take() else { return };
         if let Staged::Writing { writer, .. } = staged {
@@ -168,10 +172,10 @@ where
         paths.of(paths.generation + 1)
     }
 
-    /// Removes what was staged. What is left is removed when something is staged again, or at the next start.
+    /// Removes the staged files. Any that remain are removed when another state is staged, or at the next start.
     async fn remove_next(&self) {
         if let Err(error) = remove(&self.disk, &self.next_paths()).await {
-            tracing::warn!("removing a state that was not adopted: {}", with_cause(&error));
+            tracing::warn!("cannot remove a state that was not adopted: {}", with_cause(&error));
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The keeper over a disk in memory: what it decides, and what is left of it at any crash.
+//! Tests of `MemberStore` on an in-memory disk: its results, and what remains after a crash.
 //!
-//! A state is told by its sessions: transaction z makes session z.
+//! A state is identified by its sessions: transaction z creates session z.
 
 mod crash;
 
@@ -34,7 +34,7 @@ fn recipe(segment_len: u64) -> Recipe {
     Recipe { log, tree: TreeOptions::default(), seed: 7, threads: Threads::One, part_max_bytes: 1 << 20 }
 }
 
-/// A disk with the directories that a server's lock makes.
+/// Returns a disk with the directories that a server creates when it takes its locks.
 fn new_disk() -> MemDisk {
     let disk = MemDisk::forgetful();
     block_on(async {
@@ -47,7 +47,7 @@ fn new_disk() -> MemDisk {
 
 fn open_at(disk: &MemDisk, is_one_disk: bool) -> (Keeper<MemDisk>, Tree) {
     let opened = block_on(Keeper::open(disk.clone(), paths(is_one_disk), recipe(SEGMENT_LEN)));
-    let (keeper, tree, _) = opened.unwrap_or_else(|error| panic!("it starts: {error}"));
+    let (keeper, tree, _) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     (keeper, tree)
 }
 
@@ -81,7 +81,7 @@ fn append_synced(keeper: &Keeper<MemDisk>, zxids: impl IntoIterator<Item = Zxid>
     block_on(keeper.log().sync()).unwrap();
 }
 
-/// First epoch, these counters.
+/// Returns the zxids with these counters in epoch 1.
 fn first(counters: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = Zxid> {
     counters.map(|counter| zxid(1, counter))
 }
@@ -93,7 +93,7 @@ fn sessions(tree: &Tree) -> Vec<Zxid> {
     found
 }
 
-/// The tree that these transactions make.
+/// Returns the tree that results from these transactions.
 fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
     let mut tree = Tree::new(7, TreeOptions::default());
     for zxid in zxids {
@@ -102,7 +102,7 @@ fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
     tree
 }
 
-/// A snapshot's body and metadata.
+/// Returns the body and metadata of a snapshot of `tree`.
 fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
     let head = tree.begin_snapshot();
     let mut encoder = Encoder::new(head.sessions);
@@ -111,7 +111,7 @@ fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
     (encoder.bytes().to_vec(), snapshots::metadata(&head).to_vec())
 }
 
-/// A snapshot of its own state, as housekeeping writes it.
+/// Writes a snapshot of the member's own state, as housekeeping does.
 fn write_snapshot(disk: &MemDisk, keeper: &Keeper<MemDisk>, tree: &mut Tree) {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
@@ -122,7 +122,7 @@ fn write_snapshot(disk: &MemDisk, keeper: &Keeper<MemDisk>, tree: &mut Tree) {
     });
 }
 
-/// Stages a leader's state; whether that worked.
+/// Stages a leader's state, and returns whether that succeeded.
 fn stage(keeper: &Keeper<MemDisk>, tree: &mut Tree) -> bool {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
@@ -137,7 +137,7 @@ fn stage(keeper: &Keeper<MemDisk>, tree: &mut Tree) -> bool {
 fn truncate(keeper: &Keeper<MemDisk>, last: Zxid) -> Option<Tree> {
     let cut = block_on(keeper.truncate(last, true)).unwrap()?;
     assert_eq!(cut.kept, last);
-    Some(*cut.tree.expect("it was asked for"))
+    Some(*cut.tree.expect("the tree was requested"))
 }
 
 fn snapshot_path(last: Zxid) -> PathBuf {
@@ -152,7 +152,7 @@ fn a_server_without_a_register_has_promised_what_its_log_shows() {
     append_synced(&keeper, [zxid(4, 1)]);
     let (keeper, _) = open(&disk);
     assert_eq!(keeper.epochs(), Epochs { origin: keeper.epochs().origin, ..epochs(4, 4) });
-    assert!(keeper.epochs().origin.decided().is_some(), "its data are its own");
+    assert!(keeper.epochs().origin.decided().is_some(), "existing data has a decided ensemble id");
     assert!(disk.bytes(&keeper.paths().register()).is_none(), "nothing was promised yet");
 }
 
@@ -164,7 +164,7 @@ fn epochs_are_there_at_the_next_start() {
     assert_eq!(block_on(keeper.save(epochs(5, 1), false)).unwrap(), None);
     let (keeper, tree) = open(&disk.crash());
     assert_eq!(keeper.epochs(), epochs(5, 1));
-    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "what was appended before is durable, too");
+    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "entries appended before the save are durable too");
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_promise_that_cannot_be_written_ends_the_server() {
     block_on(keeper.save(epochs(1, 1), false)).unwrap();
     disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
     assert!(matches!(block_on(keeper.save(epochs(2, 1), false)), Err(KeeperError::Register(_))));
-    assert!(block_on(keeper.save(epochs(2, 1), false)).is_err(), "it stays closed");
+    assert!(block_on(keeper.save(epochs(2, 1), false)).is_err(), "the register stays closed");
     assert_eq!(open(&disk.crash()).0.epochs(), epochs(1, 1));
 }
 
@@ -253,7 +253,7 @@ fn a_state_that_cannot_be_written_changes_nothing() {
             append_synced(&keeper, first(4..=4));
             let (_, tree) = open(&disk.crash());
             assert!(sessions(&tree).into_iter().eq(first(1..=4)), "{call:?} {skip}");
-            assert!(stage(&keeper, &mut tree_of([zxid(2, 1)])), "another try works");
+            assert!(stage(&keeper, &mut tree_of([zxid(2, 1)])), "a retry succeeds");
         }
     }
 }
@@ -266,10 +266,10 @@ fn the_log_is_cut_and_the_tree_is_the_one_at_that_place() {
     for last in [2, 4, 7] {
         write_snapshot(&disk, &keeper, &mut tree_of(first(1..=last)));
     }
-    let tree_at_5 = truncate(&keeper, zxid(1, 5)).expect("there is a way");
+    let tree_at_5 = truncate(&keeper, zxid(1, 5)).expect("the truncation is possible");
     assert!(sessions(&tree_at_5).into_iter().eq(first(1..=5)));
     assert_eq!(tree_at_5.last_zxid(), zxid(1, 5));
-    assert!(disk.bytes(&snapshot_path(zxid(1, 7))).is_none(), "it holds what was cut off");
+    assert!(disk.bytes(&snapshot_path(zxid(1, 7))).is_none(), "this snapshot contains truncated transactions");
     assert!(disk.bytes(&snapshot_path(zxid(1, 4))).is_some());
     append_synced(&keeper, [zxid(2, 1)]);
     let (_, tree) = open(&disk.crash());
@@ -284,7 +284,7 @@ fn the_log_is_cut_to_where_a_snapshot_ends_and_it_begins() {
     block_on(keeper.save(epochs(1, 1), true)).unwrap();
     append_synced(&keeper, first(6..=8));
     assert_eq!(sessions(&truncate(&keeper, zxid(1, 5)).unwrap()), [zxid(1, 5)]);
-    assert!(truncate(&keeper, zxid(1, 4)).is_none(), "nothing knows that state");
+    assert!(truncate(&keeper, zxid(1, 4)).is_none(), "no snapshot or log covers that zxid");
 }
 
 #[test]
@@ -314,12 +314,12 @@ fn what_cannot_be_cut_is_left_as_it_is() {
     assert!(sessions(&tree).into_iter().eq(first(1..=3).chain(first(5..=6))));
 }
 
-/// A full log of which the beginning was purged.
+/// Returns a store whose log spans several segments, the first of which were purged.
 fn purged() -> (MemDisk, Keeper<MemDisk>) {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     for counter in 1..=30 {
-        // So that a segment holds only some.
+        // Large entries, so that a segment holds only a few.
         keeper.log().append(zxid(1, counter), &[7; 10_000]).unwrap();
         block_on(keeper.log().sync()).unwrap();
         block_on(keeper.log().log().prepare_next()).unwrap();
@@ -344,7 +344,8 @@ fn a_purge_that_relied_on_a_snapshot_goes_with_it() {
     block_on(keeper.log().log().prepare_next()).unwrap();
     write_snapshot(&disk, &keeper, &mut tree_of(first(1..=3)));
     keeper.log().want_purge(zxid(1, 3).to_u64());
-    // The cut goes on in another segment: the first would be purged, and with it everything.
+    // After the truncation the log continues in a new segment. The purge would remove the first one, which holds all
+    // the data.
     assert!(truncate(&keeper, zxid(1, 2)).is_some());
     append_synced(&keeper, [zxid(2, 1)]);
     block_on(keeper.log().purge());
@@ -397,16 +398,20 @@ fn a_place_in_the_log_is_found_with_its_neighbours() {
     let oldest = Zxid::from_u64(keeper.log().log().oldest());
     let found = |floor, next| Located { floor: Some(floor), next, is_long: false };
     assert_eq!(located(zxid(1, 25)), found(zxid(1, 25), Some(zxid(1, 26))));
-    assert_eq!(located(oldest), found(oldest, Some(zxid(1, oldest.counter() + 1))), "behind it everything is there");
+    assert_eq!(
+        located(oldest),
+        found(oldest, Some(zxid(1, oldest.counter() + 1))),
+        "everything after the oldest zxid is available"
+    );
     assert_eq!(located(zxid(1, oldest.counter() - 1)).floor, None);
     assert_eq!(located(zxid(1, 99)), found(zxid(1, 30), None));
 }
 
-/// Six MiB of log.
+/// Returns a store with 6 MiB of log.
 fn long() -> (MemDisk, Keeper<MemDisk>) {
     let disk = new_disk();
     let opened = block_on(Keeper::open(disk.clone(), paths(false), recipe(16 << 20)));
-    let (keeper, ..) = opened.unwrap_or_else(|error| panic!("it starts: {error}"));
+    let (keeper, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     for counter in 1..=600 {
         keeper.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
     }
@@ -418,10 +423,10 @@ fn long() -> (MemDisk, Keeper<MemDisk>) {
 fn a_log_is_long_when_a_snapshot_is_the_shorter_way() {
     let (disk, keeper) = long();
     let is_long = |counter| block_on(keeper.locate(zxid(1, counter))).is_long;
-    assert!(!is_long(1), "there is no other way");
+    assert!(!is_long(1), "there is no snapshot to send instead");
     write_snapshot(&disk, &keeper, &mut tree_of(first(1..=2)));
     assert!(is_long(1));
-    assert!(!is_long(300), "three MiB are always sent");
+    assert!(!is_long(300), "3 MiB of log are always sent");
     let path = snapshot_path(zxid(1, 2));
     disk.corrupt(&path, |bytes| bytes.resize(20 << 20, 0));
     assert!(!is_long(1), "a snapshot of 20 MiB is longer");
@@ -441,7 +446,11 @@ fn the_log_is_read_part_by_part() {
             after = *zxid;
         }
         reads += 1;
-        assert_eq!(keeper.readers.len(), usize::from(after < zxid(1, 590)), "a reader rests until its end is reached");
+        assert_eq!(
+            keeper.readers.len(),
+            usize::from(after < zxid(1, 590)),
+            "a reader is cached until it reaches its end"
+        );
     }
     assert_eq!((after, reads), (zxid(1, 590), 6));
     assert_eq!(block_on(keeper.read(LinkId(1), zxid(1, 600), zxid(1, 700))), Some(Vec::new()));
@@ -455,7 +464,7 @@ fn readers_are_few_and_none_outlives_its_log() {
     }
     assert_eq!(keeper.readers.len(), 8);
     let entries = block_on(keeper.read(LinkId(19), zxid(1, 7), zxid(1, 600))).unwrap();
-    assert_eq!(entries[0].0, zxid(1, 8), "not continued: begun anew");
+    assert_eq!(entries[0].0, zxid(1, 8), "a read at another position starts a new cursor");
     assert!(stage(&keeper, &mut tree_of([zxid(2, 1)])));
     assert_eq!(keeper.readers.len(), 0);
     assert_eq!(block_on(keeper.read(LinkId(19), zxid(1, 7), zxid(1, 600))), None, "the new log does not reach back");
@@ -473,7 +482,8 @@ fn log_path(keeper: &Keeper<MemDisk>) -> PathBuf {
     keeper.paths().log().join(storage::segment::name(1))
 }
 
-/// Without a snapshot on disk it is not known beforehand that the log cannot be read: the learner came again for ever.
+/// Regression test: without a snapshot on disk, `locate` does not notice that the log is unreadable, so the learner
+/// reconnected forever.
 #[test]
 fn a_learner_that_comes_again_after_a_damage_is_sent_a_snapshot() {
     let (disk, keeper) = long();
@@ -487,7 +497,7 @@ fn a_learner_that_comes_again_after_a_damage_is_sent_a_snapshot() {
     for at in [zxid(1, 10), after, zxid(1, 590)] {
         assert_eq!(block_on(keeper.locate(at)).floor, None, "{at}");
     }
-    assert!(truncate(&keeper, zxid(1, 590)).is_none(), "a member that cannot find the place is sent a snapshot, too");
+    assert!(truncate(&keeper, zxid(1, 590)).is_none(), "a member that cannot truncate is also sent a snapshot");
     append_synced(&keeper, [zxid(1, 601)]);
 }
 
@@ -501,8 +511,13 @@ fn a_start_goes_around_a_page_that_cannot_be_read_or_names_it() {
     }
     disk.lose_page(&snapshot_path(zxid(1, 3)), 4096);
     let (_, tree) = open(&disk);
-    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "the snapshot before it, and the log");
+    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "recovered from the previous snapshot and the log");
     disk.lose_page(&log_path(&keeper), 4096);
-    let error = block_on(Keeper::open(disk.clone(), paths(false), recipe(SEGMENT_LEN))).err().expect("nothing is left");
-    assert!(error.to_string().contains("segment.0000000000000001 at byte 4096: the disk can't read it"), "{error}");
+    let error = block_on(Keeper::open(disk.clone(), paths(false), recipe(SEGMENT_LEN)))
+        .err()
+        .expect("no readable state remains");
+    assert!(
+        error.to_string().contains("segment.0000000000000001 at byte 4096: the disk cannot read this page"),
+        "{error}"
+    );
 }

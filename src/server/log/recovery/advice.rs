@@ -1,5 +1,6 @@
-//! Advice: what is wrong with the directories, and the way out, as one message. Its commands can be pasted: they move what is
-//! in the way and remove nothing.
+//! Error messages that explain what is wrong with the directories and how to fix it.
+//!
+//! The commands in them can be pasted into a shell. They move files aside and never delete anything.
 
 use std::path::Path;
 
@@ -9,17 +10,17 @@ use tuning::shell::quoted;
 use super::data_paths::{DataPaths, is_same};
 use super::fit::Misfit;
 
-/// Who asks for advice.
+/// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]
 pub struct Advice<'a> {
-    /// As configured.
+    /// The server's configuration.
     pub config: &'a Config,
-    /// Of the generation that counts.
+    /// The paths of the current generation.
     pub paths: &'a DataPaths,
 }
 
 impl Advice<'_> {
-    /// The whole message.
+    /// Returns the complete message for a mismatch.
     pub fn on(self, misfit: &Misfit) -> String {
         let local = &self.config.local;
         let (data, log) = (local.data_dir.display(), local.data_log_dir.display());
@@ -36,53 +37,56 @@ impl Advice<'_> {
             ),
             Misfit::CopyWithoutLog { original, log_dir } => self.on_copy_without_log(original, log_dir),
             Misfit::Ages => format!(
-                "the data in {data} and the log in {log} are not of the same age: one of them is an older copy. Restore the \
-                 newer one{}",
+                "the data in {data} and the log in {log} belong to different generations: one of them is an \
+                     older copy. Restore the newer one{}",
                 self.or_fetch()
             ),
             Misfit::LogGone => format!(
-                "{data} holds a server's data, and {log} not its log: is that disk mounted, and dataLogDir right? If the \
-                 log is lost, this says what is missing, and lets the server start from its newest snapshot when you \
-                 agree: {repair}{}",
+                "{data} holds a server's data, but its log is not in {log}: check that the disk is mounted and \
+                     that dataLogDir is correct. If the log is lost, this command reports what is missing and, after \
+                     you confirm, lets the server start from its newest snapshot: {repair}{}",
                 self.or_fetch()
             ),
             Misfit::DataGone { last } => {
                 let last = last.as_ref().map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
                 format!(
-                    "{log} holds a server's log, and {data} not its data{last}: is that disk mounted, and dataDir right? If \
-                     the data is lost, this says whether the log is enough: {repair}{}",
+                    "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is \
+                         mounted and that dataDir is correct. If the data is lost, this command checks whether the \
+                         log alone is sufficient: {repair}{}",
                     self.or_fetch()
                 )
             }
             Misfit::OtherLog => format!(
-                "the log in {log} is not the one that belongs to the data in {data}: another server's, or one from before a \
-                 repair. Put the right one in its place. If that is lost, take this one away, and repair: {} && {repair}{}",
+                "the log in {log} does not belong to the data in {data}: it is from another server, or from \
+                     before a repair. Replace it with the correct log. If that log is lost, move this one aside and \
+                     repair: {} && {repair}{}",
                 self.take_log_away(),
                 self.or_fetch()
             ),
             Misfit::OtherMember { member, me } => {
                 let (member, me, my_id) = (member.to_u64(), me.to_u64(), local.data_dir.join("myid"));
                 format!(
-                    "{data} holds the data of member {member}, and {} says {me}. If that was changed by mistake, write it \
-                     back: echo {member} > {}{}",
+                    "{data} holds the data of member {member}, but {} contains {me}. If the file was changed by \
+                         mistake, write it back: echo {member} > {}{}",
                     my_id.display(),
                     quoted(&my_id),
                     self.or_fetch()
                 )
             }
             Misfit::OldLog { ends, reached } => format!(
-                "the log in {log} ends with {ends}, and this server had already come to {reached}: it is an older copy. \
-                 Restore the newer one. If that is lost, this says what is missing, and lets the server go on when you \
-                 agree: {repair}"
+                "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log \
+                     is an older copy. Restore the newer one. If that is lost, this command reports what is missing \
+                     and, after you confirm, lets the server start: {repair}"
             ),
         }
     }
 
-    /// What helps against a log that cannot be read. A member that repairs it forgets what it has acknowledged.
+    /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
+    /// that it has acknowledged.
     pub fn on_damage(self) -> String {
         let repair = self.repair_command();
         match self.fetch_from_others() {
-            Some(fetch) => format!("Better than a repair: {fetch}; only if they are lost, repair it: {repair}"),
+            Some(fetch) => format!("Recommended: {fetch}; only if their data is lost too, repair it: {repair}"),
             None => format!("To repair it: {repair}"),
         }
     }
@@ -107,8 +111,8 @@ impl Advice<'_> {
         };
         let file = local.file.as_deref().unwrap_or(Path::new("zoo.cfg"));
         let mut text = format!(
-            "the configuration says {}, but this server's data is in {} and its log in {}. Starting so would leave \
-             that behind. Either let {} say {}",
+            "the configuration has {}, but this server's data is in {} and its log is in {}. Starting with this \
+                 configuration would ignore them. Either change {} to {}",
             lines(&local.data_dir, &local.data_log_dir),
             data_dir.display(),
             log_dir.display(),
@@ -170,7 +174,8 @@ impl Advice<'_> {
         )
     }
 
-    /// A later generation's log shares its directory with snapshots, or did.
+    /// Returns the command that moves a log. After generation 0 it moves only the segments, because the directory may
+    /// also hold snapshots.
     fn move_log(self, from: &Path, to: &Path) -> String {
         let parent = to.parent().map_or(String::new(), quoted);
         let (from, to) = (quoted(from), quoted(to));
@@ -185,18 +190,19 @@ impl Advice<'_> {
         self.move_log(&log, &aside(&log))
     }
 
-    /// How an operator has it repaired.
+    /// Returns the command that repairs this server's directories.
     pub fn repair_command(self) -> String {
         self.command("repair")
     }
 
-    /// One of our commands, for the server that is configured so.
+    /// Returns the command line that runs the subcommand `words` with this server's configuration.
     pub fn command(self, words: &str) -> String {
         let local = &self.config.local;
         if let Some(file) = &local.file {
             return format!("ringkeeper {words} {}", quoted(file));
         }
-        // Wherever it is pasted, and whatever the server was started with.
+        // Name the directories explicitly, so that the command works from any working directory and without the
+        // server's options.
         let mut command = format!("ringkeeper {words} -DdataDir={}", quoted(&local.data_dir));
         if local.data_log_dir != local.data_dir {
             command.push_str(&format!(" -DdataLogDir={}", quoted(&local.data_log_dir)));
@@ -212,30 +218,31 @@ impl Advice<'_> {
         let moves: Vec<String> =
             bases.iter().map(|base| format!("mv -T {} {}", quoted(base), quoted(aside(base)))).collect();
         Some(format!(
-            "while the other members are healthy and up to date, let this one fetch its state from them by starting it without \
-             data: {}",
+            "if the other members are healthy and up to date, let this one fetch its state from them by \
+                 starting it without data: {}",
             moves.join(" && ")
         ))
     }
 
-    /// Behind a command, which a semicolon leaves whole when it is pasted along.
+    /// Returns the resync advice as a suffix for a command. The semicolon keeps that command intact if both are pasted.
     fn or_fetch(self) -> String {
         self.fetch_from_others().map_or(String::new(), |text| format!("; or better, {text}"))
     }
 }
 
-/// A name beside `path` that nothing has.
+/// Returns an unused name next to `path`.
 pub(super) fn aside(path: &Path) -> std::path::PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let names = (1..).map(|number| path.with_file_name(format!("{name}.aside-{number}")));
-    names.into_iter().find(|path| !path.exists()).expect("one of endlessly many names is free")
+    names.into_iter().find(|path| !path.exists()).expect("an unbounded sequence has an unused name")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Without a file the command meant the directories that a server has by default, and not this one's.
+    /// Regression test: without a configuration file, the command used the default directories instead of this
+    /// server's.
     #[test]
     fn without_a_file_a_repair_is_told_the_directories() {
         let mut config = config::load(None, &[]).unwrap().config;
@@ -245,7 +252,7 @@ mod tests {
         assert_eq!(advice.repair_command(), "ringkeeper repair -DdataDir='/my data' -DdataLogDir=/log");
     }
 
-    /// A member that is repaired has forgotten what it acknowledged.
+    /// A repair makes a member lose writes that it has acknowledged.
     #[test]
     fn a_member_with_a_damaged_log_is_told_that_others_have_it_all() {
         let dir = tempfile::tempdir().unwrap();
@@ -257,7 +264,7 @@ mod tests {
             let config = config::load(Some(&file), &[]).unwrap().config;
             let paths = DataPaths::new(&config);
             let text = Advice { config: &config, paths: &paths }.on_damage();
-            let repair = text.find("ringkeeper repair ").expect("the last way out");
+            let repair = text.find("ringkeeper repair ").expect("repair is offered as a last resort");
             let is_first = text.find("let this one fetch its state").is_some_and(|fetch| fetch < repair);
             assert_eq!(is_first, is_sent_to_others, "{text}");
         }

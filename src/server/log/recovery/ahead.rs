@@ -1,36 +1,43 @@
-//! Reading ahead: a thread of its own reads, checks and decodes, while the caller's makes a tree of it.
+//! Read-ahead for recovery: a second thread reads, verifies and decodes, while the calling thread builds the tree.
 //!
-//! Flow       `read` fills a batch and passes it -> `take` on the caller's thread -> back to `read`, to be filled again.
-//! Invariant  batches come in the order in which they were passed, all of them, before `ahead` returns. The thread that
-//!            fills a batch also empties it: what the allocator gave a thread goes back to it, and the memory of the tree
-//!            comes from the thread that lives on.
-//! Bound      `BATCHES` are under way, each of `BATCH_ITEMS`, or of `BATCH_BYTES` and one item more.
+//! `read` fills a batch and passes it on, `take` consumes it on the calling thread, and the batch returns to `read` to
+//! be refilled. `BATCHES` batches are in circulation. Each holds up to `BATCH_ITEMS` items, or `BATCH_BYTES` bytes plus
+//! one item.
+//!
+//! Invariants:
+//!
+//! - All batches are consumed, in the order in which they were passed, before `read_ahead` returns.
+//! - The thread that fills a batch also clears it. Memory is thus freed by the thread that allocated it, and the tree's
+//!   memory is allocated by the thread that keeps running.
 
 use std::sync::mpsc;
 use std::{io, panic, thread};
 
-/// Enough that neither side waits for the other's hiccups.
+/// Enough batches that a short stall of one thread does not block the other.
 const BATCHES: usize = 8;
 
-/// When a batch is full: its items then fit into a core's own cache, however small or large they are.
+/// The item limit of a batch. Together with [`BATCH_BYTES`], it keeps a batch within a core's private cache for any
+/// item size.
 pub const BATCH_ITEMS: usize = 256;
-/// See [`BATCH_ITEMS`].
+/// The byte limit of a batch. See [`BATCH_ITEMS`].
 pub const BATCH_BYTES: usize = 256 << 10;
 
-/// By how many threads a state is loaded.
+/// How many threads load a state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Threads {
-    /// The caller's alone: each batch is taken when it is full.
+    /// Only the calling thread, which consumes each batch as soon as it is full.
     One,
-    /// Another one, too, which reads ahead.
+    /// The calling thread, and a second one that reads ahead.
     Two,
 }
 
-/// Runs `read`, on another thread if there may be `Two`. It is given `pass`, which hands a full batch over and puts a used
-/// one in its place; `take` gets the full ones here. What `read` returns is returned.
+/// Runs `read`, on a second thread if `threads` is `Two`, and returns its result.
+///
+/// `read` receives a function that hands over a full batch and replaces it with a used one. `take` receives the full
+/// batches on the calling thread.
 ///
 /// # Errors
-/// The kernel refused the thread: nothing was read.
+/// The thread could not be spawned. Nothing was read.
 pub fn ahead<B: Default + Send, R: Send>(
     threads: Threads,
     read: impl FnOnce(&mut dyn FnMut(&mut B)) -> R + Send,
@@ -42,14 +49,14 @@ pub fn ahead<B: Default + Send, R: Send>(
     let (passed, full) = mpsc::channel();
     let (returned, used) = mpsc::channel();
     for _ in 1..BATCHES {
-        returned.send(B::default()).expect("the receiver is here");
+        returned.send(B::default()).expect("the receiver is still in scope");
     }
     thread::scope(|scope| {
         let reader = thread::Builder::new().name("read-ahead".into()).spawn_scoped(scope, move || {
             leave_pinned_cpu();
             let mut pass = |batch: &mut B| {
-                let used = used.recv().expect("`take` gives every batch back");
-                passed.send(std::mem::replace(batch, used)).expect("`take` goes on to the last batch");
+                let used = used.recv().expect("every batch is returned after `take`");
+                passed.send(std::mem::replace(batch, used)).expect("the consumer runs until the last batch");
             };
             let result = read(&mut pass);
             drop(passed);
@@ -58,7 +65,7 @@ pub fn ahead<B: Default + Send, R: Send>(
         })?;
         for mut batch in full {
             take(&mut batch);
-            // The reader empties its batches to the last.
+            // Return even the last batches, because the reader must free them.
             returned.send(batch).expect("the reader waits for every batch");
         }
         drop(returned);
@@ -66,8 +73,8 @@ pub fn ahead<B: Default + Send, R: Send>(
     })
 }
 
-/// An executor may be pinned, and a thread inherits that from the one that starts it. The process's first thread has the
-/// CPUs that were given to the process. It is no harm if this fails.
+/// Moves this thread to the CPUs of the main thread, which has all the CPUs of the process. It may have inherited the
+/// affinity of a pinned executor. A failure is harmless.
 fn leave_pinned_cpu() {
     let process = rustix::process::getpid();
     if let Ok(cpus) = rustix::thread::sched_getaffinity(Some(process)) {

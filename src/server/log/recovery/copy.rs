@@ -1,7 +1,9 @@
-//! Recognises data that was copied or restored from another server, so that it does not disturb its original.
+//! Recognises data that was copied or restored from another server, so that it does not disturb the original.
 //!
-//! Invariant  nothing of the original is written or locked.
-//! Absent     copies made below the file system, such as volume snapshots: they look like the original after a power failure.
+//! Invariant: no file of the original is written or locked.
+//!
+//! Copies made below the file system, such as volume snapshots, are not detected. They look like the original after a
+//! power failure.
 
 use std::fs;
 use std::net::IpAddr;
@@ -60,7 +62,7 @@ pub fn stamp(paths: &DataPaths) {
         fs::write(&path, birth(&path).unwrap_or_default())?;
         file.sync_all()
     };
-    // A server starts on a full disk, too. Without a stamp, a copy is only checked as strictly as its original.
+    // A server must also start on a full disk. Without a stamp, a copy is simply checked as strictly as its original.
     if let Err(error) = write() {
         tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
     }
@@ -84,7 +86,7 @@ pub fn clear_members(tree: &mut Tree) {
 pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
     let (membership, stored) = (config.membership.as_ref()?, seen_members(tree)?);
     let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
-    // Every member may list itself as 0.0.0.0, which says nothing as long as there are other addresses to compare.
+    // Every member may list itself as 0.0.0.0, so ignore wildcards as long as there are other addresses to compare.
     let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
     let mut addresses = stored.members().values().flat_map(|member| &member.addresses);
     let is_shared = addresses.any(|address| {

@@ -1,14 +1,14 @@
-//! Where the files are, generation by generation.
+//! The locations of a server's files, for each generation.
 //!
 //! ```text
-//! <base>/epochs                     the register, once this server has been a member of an ensemble
-//! <base>/identity                   whose data it is, and which log belongs to it
-//! <base>/stamp                      shows whether the directory was copied since the last start
-//! <log base>/owner                  where the data is, if the bases are two
+//! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
+//! <base>/identity                   which member owns the data, and which log belongs to it
+//! <base>/stamp                      detects whether the directory was copied since the last start
+//! <log base>/owner                  location of the data, if the two bases differ
 //! <base>/snapshots <log base>/log   generation 0
-//! <base>.importing                  an import that is under way, or was interrupted
-//! <base>/history-<n>                generation n: snapshots, and the log if both bases are one
-//! <log base>/history-<n>            its log, if they are not
+//! <base>.importing                  an import that is in progress or was interrupted
+//! <base>/history-<n>                generation n: snapshots, and the log if both bases are the same
+//! <log base>/history-<n>            generation n: the log, if the bases differ
 //! ```
 
 use std::os::unix::fs::MetadataExt;
@@ -17,46 +17,46 @@ use std::path::{Path, PathBuf};
 use config::Config;
 use storage::generation_dir;
 
-/// Below ZooKeeper's own `version-2`, in a directory that ZooKeeper does not look into.
+/// The paths of one generation. They are under ZooKeeper's `version-2`, in a subdirectory that ZooKeeper ignores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataPaths {
-    /// Of snapshots.
+    /// The base directory for snapshots.
     pub base: PathBuf,
-    /// Of the log. Maybe another disk.
+    /// The base directory for the log, which may be on another disk.
     pub log_base: PathBuf,
-    /// Which state: another one begins whenever this server takes over a leader's.
+    /// The generation number. It increases whenever this server adopts a leader's state.
     pub generation: u64,
 }
 
 impl DataPaths {
-    /// As configured, of the first generation.
+    /// Returns the paths of generation 0 in the configured directories.
     pub fn new(config: &Config) -> DataPaths {
         DataPaths::within(&config.local.data_dir, &config.local.data_log_dir)
     }
 
-    /// Of the first generation, in these directories.
+    /// Returns the paths of generation 0 in the given directories.
     pub fn within(data_dir: &Path, data_log_dir: &Path) -> DataPaths {
         let below = |dir: &Path| dir.join("version-2").join("ringkeeper");
         DataPaths { base: below(data_dir), log_base: below(data_log_dir), generation: 0 }
     }
 
-    /// Of the first generation, everything in one directory.
+    /// Returns the paths of generation 0, with snapshots and log under the same `base`.
     pub fn in_one(base: PathBuf) -> DataPaths {
         DataPaths { log_base: base.clone(), base, generation: 0 }
     }
 
-    /// What an import fills, until it takes the place of `base`.
+    /// Returns the directory that an import fills and then renames to `base`.
     pub fn unfinished(&self) -> PathBuf {
         self.base.with_extension("importing")
     }
 
-    /// The same of another generation.
+    /// Returns the same paths for another generation.
     #[must_use]
     pub fn of(&self, generation: u64) -> DataPaths {
         DataPaths { generation, ..self.clone() }
     }
 
-    /// The directory of snapshots.
+    /// Returns the snapshot directory.
     pub fn snapshots(&self) -> PathBuf {
         match self.generation {
             0 => self.base.join("snapshots"),
@@ -64,7 +64,7 @@ impl DataPaths {
         }
     }
 
-    /// The directory of the log.
+    /// Returns the log directory.
     pub fn log(&self) -> PathBuf {
         match self.generation {
             0 => self.log_base.join("log"),
@@ -72,34 +72,34 @@ impl DataPaths {
         }
     }
 
-    /// The file of epochs and generation, which all generations have in common.
+    /// Returns the register file with the epochs and the generation number. All generations share it.
     pub fn register(&self) -> PathBuf {
         self.base.join("epochs")
     }
-    /// The file of the data's identity.
+    /// Returns the file that stores the data's identity.
     pub fn identity(&self) -> PathBuf {
         self.base.join("identity")
     }
 
-    /// The file that shows whether the directory was copied since the last start.
+    /// Returns the file that detects whether the directory was copied since the last start.
     pub fn stamp(&self) -> PathBuf {
         self.base.join("stamp")
     }
 
-    /// The file that says whose the log is.
+    /// Returns the file that records which data directory the log belongs to.
     pub fn owner(&self) -> PathBuf {
         self.log_base.join("owner")
     }
 
-    /// Whether snapshots and log have a directory each.
+    /// Returns whether the log and the snapshots have different base directories.
     pub fn are_two(&self) -> bool {
         !is_same(&self.base, &self.log_base)
     }
 }
 
-/// Whether two paths lead to one directory.
+/// Returns whether two paths lead to the same directory.
 pub fn is_same(one: &Path, other: &Path) -> bool {
-    // By inode, because a bind mount has a canonical path of its own.
+    // Compare inodes, because a bind mount has its own canonical path.
     let real = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
     one == other || real(one).is_some_and(|path| real(other) == Some(path))
 }

@@ -1,8 +1,10 @@
 //! Turns a file copy of a server's directories into the data of an independent server or ensemble.
 //!
-//! Flow       load the copy -> write its state as a restore does (`import`) -> put that in the copy's place (`restored`).
-//! Invariant  only the configured directories are changed, and never a log that belongs to another dataDir. The files of the
-//!            copy are kept.
+//! It loads the copy, writes its state as a restore does (`import`), and replaces the copy with the result
+//! (`restored`).
+//!
+//! Invariant: only the configured directories are changed, and never a log that belongs to another dataDir. The files
+//! of the copy are kept.
 
 use std::path::PathBuf;
 
@@ -42,7 +44,7 @@ pub async fn detach(config: &Config) -> Result<Detached, RunError> {
 
 async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let disk = OsDisk::new();
-    // Before the locks too, because they are files, and the log's may be the original's.
+    // Check before locking too, because locks are files, and the log directory may be the original's.
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
     let Finding { paths, kept, .. } = check(&disk, config).await?;
@@ -61,8 +63,8 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     Ok(Detached { last, nodes: tree.node_count(), replaced: restored::replaced(&paths.base) })
 }
 
-/// Loads the state of the copy. A log that ends before the newest snapshot is not cut, so that a member still refuses to start
-/// if this command is interrupted.
+/// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
+/// refuses to start if this command is interrupted.
 async fn load(disk: &OsDisk, advice: Advice<'_>, kept: &Kept<OsDisk>) -> Result<Tree, RunError> {
     match open_unchanged(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
         Ok((_, tree, _)) => Ok(tree),

@@ -1,12 +1,13 @@
-//! Epochs, generation and the ensemble's id: what a member must never forget, as one value of a register, so that they change
-//! together.
+//! The values that a member must never lose: its epochs, its generation and the ensemble id. They are stored as one
+//! register value, so that they change atomically.
 //!
 //! ```text
 //! 0 format u8    1 accepted epoch u32    5 current epoch u32    9 generation u64
-//!                17 origin u8 (1 founder, 2 tentative, 3 decided)    18 the ensemble's id u64
+//!                17 origin u8 (1 founder, 2 tentative, 3 decided)    18 ensemble id u64
 //! ```
-//! Little-endian. Format 1 ends before the origin, and is written as long as there is none to keep: the versions that know
-//! nothing else open it.
+//!
+//! Numbers are little-endian. Format 1 ends before the origin. It is written as long as there is no origin, so that
+//! versions that only know format 1 can still read it.
 
 use std::{fmt, io};
 
@@ -17,31 +18,31 @@ use zab::outbox::Epochs;
 
 use super::data_paths::DataPaths;
 
-/// Without an origin.
+/// The format without an origin.
 const FORMAT_PLAIN: u8 = 1;
 const PLAIN_LEN: usize = 17;
-/// With one.
+/// The format with an origin.
 const FORMAT: u8 = 2;
 const RECORD_LEN: usize = 26;
 
-/// What the register holds.
+/// The value stored in the register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochRecord {
-    /// What was promised.
+    /// The epochs that this member has promised.
     pub epochs: Epochs,
-    /// Which state is this server's.
+    /// The generation that holds the current state.
     pub generation: u64,
 }
 
-/// Why the register's value means nothing to this version.
+/// Why the register's value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// Written by a version that this one does not know.
+    /// The format number is unknown to this version.
     Format(u8),
-    /// Not as long as its format says.
+    /// The length does not match the format.
     Length(usize),
-    /// An origin that its format does not have.
+    /// The origin code is invalid.
     Origin(u8),
 }
 
@@ -51,14 +52,15 @@ impl fmt::Display for RecordError {
             RecordError::Format(format) => {
                 write!(
                     f,
-                    "the record of epochs has format {format}, this program knows {FORMAT_PLAIN} and {FORMAT}: start a newer one"
+                    "the epochs file has format {format}, but this version supports only {FORMAT_PLAIN} and \
+                         {FORMAT}: use a newer version"
                 )
             }
             RecordError::Length(len) => {
-                write!(f, "the record of epochs is {len} bytes long, not {PLAIN_LEN} or {RECORD_LEN}")
+                write!(f, "the record in the epochs file is {len} bytes long, expected {PLAIN_LEN} or {RECORD_LEN}")
             }
             RecordError::Origin(origin) => {
-                write!(f, "the record of epochs names an origin {origin}, which there is not")
+                write!(f, "the epochs file has an invalid origin code {origin}")
             }
         }
     }
@@ -67,15 +69,17 @@ impl fmt::Display for RecordError {
 impl std::error::Error for RecordError {}
 
 impl EpochRecord {
-    /// Of a server without a register, which has never been a member. Its log ends with `last`: it has promised what that shows.
-    /// Data that it has are an ensemble of its own, called by `digest`, what they are: copies of them are of the same.
+    /// Returns the record for a server that has never been a member, and so has no register.
+    ///
+    /// Both epochs are those of `last`, the end of its log. If it has data, the ensemble id is derived from `last` and
+    /// the tree's `digest`, so that copies of the same data get the same id.
     pub fn first(last: Zxid, digest: u64) -> EpochRecord {
         let id = EnsembleId::new(digest ^ last.to_u64().rotate_left(32));
         let origin = if last == Zxid::ZERO { Origin::Unknown } else { Origin::Decided(id) };
         EpochRecord { epochs: Epochs { accepted: last.epoch(), current: last.epoch(), origin }, generation: 0 }
     }
 
-    /// As bytes.
+    /// Encodes the record.
     pub fn encode(&self) -> Vec<u8> {
         let (kind, id) = match self.epochs.origin {
             Origin::Unknown => (0, 0),
@@ -94,10 +98,10 @@ impl EpochRecord {
         bytes
     }
 
-    /// From bytes.
+    /// Decodes a record.
     ///
     /// # Errors
-    /// They are no record of this version.
+    /// If the bytes are not a record that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<EpochRecord, RecordError> {
         let len = match bytes.first() {
             Some(&FORMAT_PLAIN) | None => PLAIN_LEN,
@@ -130,13 +134,13 @@ fn decode_origin(bytes: &[u8]) -> Result<Origin, RecordError> {
     }
 }
 
-/// Why the register cannot be read.
+/// Why the epochs cannot be read.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RememberError {
-    /// The register itself.
+    /// The register cannot be opened.
     Register(RegisterError),
-    /// Its value.
+    /// Its value cannot be decoded.
     Record(RecordError),
 }
 
@@ -158,10 +162,11 @@ impl std::error::Error for RememberError {
     }
 }
 
-/// The register and what it holds, if this server has ever been a member. Makes none: a standalone server has none.
+/// Opens the register and decodes its value. Returns `None`, without creating the file, if this server has never been a
+/// member.
 ///
 /// # Errors
-/// What was promised is unknown.
+/// The saved epochs cannot be read.
 pub async fn remember<D: Disk>(
     disk: &D,
     paths: &DataPaths,
@@ -188,7 +193,7 @@ mod tests {
         EpochRecord { epochs: Epochs { origin, ..RECORD.epochs }, ..RECORD }
     }
 
-    /// Directories of the first releases have such a record, and those releases read it.
+    /// The first releases wrote this format, and must still be able to read it.
     #[test]
     fn a_record_without_an_origin_is_these_bytes() {
         let bytes = [1, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1];
@@ -225,8 +230,8 @@ mod tests {
     #[test]
     fn data_without_a_record_are_an_ensemble_s_own() {
         let of = |last, digest| EpochRecord::first(Zxid::from_u64(last), digest).epochs.origin;
-        assert_eq!(of(0, 5), Origin::Unknown, "there are none");
-        assert!(of(3, 5).decided().is_some() && of(3, 5) == of(3, 5), "copies are the same");
+        assert_eq!(of(0, 5), Origin::Unknown, "there is no data");
+        assert!(of(3, 5).decided().is_some() && of(3, 5) == of(3, 5), "copies get the same id");
         assert!(of(3, 5) != of(4, 5) && of(3, 5) != of(3, 6));
     }
 }

@@ -1,7 +1,8 @@
-//! Export: a server's data as ZooKeeper's files, so that ZooKeeper can go on with them.
+//! Exports a server's data in ZooKeeper's file format, so that ZooKeeper can start from it.
 //!
-//! Flow       as a start -> the tree -> a snapshot and the epochs in ZooKeeper's form.
-//! Invariant  the snapshot gets its name last, and is on disk then.
+//! The tree is recovered as at startup, then written as a ZooKeeper snapshot together with the epoch files.
+//!
+//! Invariant: the snapshot gets its final name last, after it is durable.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -19,29 +20,30 @@ use super::{Recovery, fit, lock, recover, strategy};
 use crate::error::RunError;
 use crate::replica::snapshots::Body;
 
-/// A quota of the whole tree.
+/// The znode that holds a quota on the whole tree.
 const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";
 
-/// What was written.
+/// The result of an export.
 pub struct Exported {
-    /// The file.
+    /// The snapshot file.
     pub snapshot: PathBuf,
     /// The last transaction in it.
     pub last: Zxid,
-    /// Nodes in it.
+    /// The number of znodes in it.
     pub nodes: usize,
 }
 
-/// Writes the data of the server with this configuration to `dir`, which becomes a dataDir of ZooKeeper's. No server may run.
+/// Writes the data of the server with this configuration to `dir`, for use as ZooKeeper's dataDir. The server must not
+/// be running.
 ///
 /// # Errors
-/// When there is no data, ZooKeeper has files in `dir` already, or a directory cannot be used.
+/// If there is no data, `dir` already contains ZooKeeper files, or a directory cannot be used.
 pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     let refuse = |text: String| Err(RunError::DataDirectory(text.into()));
     let paths = DataPaths::new(config);
     if has_files(dir) {
         return refuse(format!(
-            "ZooKeeper has files in {} already: nothing was changed. Name an empty directory",
+            "{} already contains ZooKeeper files: nothing was changed. Specify an empty directory",
             dir.display()
         ));
     }
@@ -58,12 +60,12 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
     let written = promise(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR)));
     let snapshot = written
-        .map_err(|error| RunError::DataDirectory(format!("can't write to {}: {error}", dir.display()).into()))?;
+        .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
     Ok(Exported { snapshot, last: tree.last_zxid(), nodes: tree.node_count() })
 }
 
-/// Writes down who a member is and what it has promised: with a snapshot and without these, ZooKeeper would take it to have promised
-/// less.
+/// Writes a member's `myid` and epoch files. Without them, ZooKeeper would derive epochs from the snapshot that may be
+/// lower than the promised ones.
 fn promise(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<()> {
     let version_dir = dir.join(VERSION_DIR);
     fs::create_dir_all(&version_dir)?;
@@ -78,7 +80,7 @@ fn promise(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<()> {
 
 fn write(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     let path = dir.join(format!("{SNAPSHOT}.{:x}", tree.last_zxid().to_u64()));
-    // ZooKeeper would take a name that begins with `snapshot.` for one.
+    // The temporary name must not start with `snapshot.`, or ZooKeeper would load it.
     let unfinished = dir.join("exporting");
     let mut file = SnapshotFile::begin(BufWriter::new(File::create(&unfinished)?))?;
     let (head, mut body) = Body::begin(tree);

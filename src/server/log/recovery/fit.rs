@@ -1,24 +1,29 @@
-//! Fit: whether dataDir and dataLogDir hold the two halves of one server's data. What does not fit is refused before
-//! anything is changed, since a server that begins empty beside its data looks like the loss of everything.
+//! Checks that dataDir and dataLogDir hold the data and the log of the same server.
+//!
+//! A mismatch is rejected before anything is changed, because a server that starts empty next to its real data looks
+//! like total data loss.
 //!
 //! ```text
-//! data    log                                    then
-//! none    none, here or in the other's place     a new server
-//! there   its own                                starts
-//! there   its own, but a longer one elsewhere    Elsewhere: an older copy was left here
-//! there   the log of another dataDir             SharedLog
-//! there   shorter than its original's            OlderCopy, unless both are standalone and the original runs
-//! there   none here, but its original has it     CopyWithoutLog
-//! there   another one                            OtherLog
-//! there   none here, but elsewhere               Elsewhere
-//! there   none, but another state's              Ages
-//! there   none                                   LogGone, unless it was never made, or its loss was accepted
-//! none    there                                  Elsewhere or DataGone
-//! another member's                               OtherMember
+//! data      log                                       result
+//! none      none, in either directory                 a new server
+//! present   its own                                   starts
+//! present   its own, but a longer one is elsewhere    Elsewhere: an older copy was left here
+//! present   the log of another dataDir                SharedLog
+//! present   shorter than its original's               OlderCopy, unless both are standalone and the original runs
+//! present   none here, but its original has it        CopyWithoutLog
+//! present   another one                               OtherLog
+//! present   none here, but elsewhere                  Elsewhere
+//! present   only that of another generation           DifferentGeneration
+//! present   none                                      LogGone, unless it was never created or its loss was accepted
+//! none      present                                   Elsewhere or DataGone
+//! of another member                                   OtherMember
 //! ```
-//! Data is there when `identity` says so, or `epochs` or the directory of snapshots is there: a server from before `identity` has
-//! one of these.
-//! Absent     telling a new server from one whose only directory is gone: nothing outside of it would know.
+//!
+//! Data is present if the `identity` file records a log, or if the `epochs` file or the snapshot directory exists.
+//! Servers that predate `identity` have one of the latter two.
+//!
+//! A server whose only directory is gone cannot be distinguished from a new one, because nothing is recorded outside
+//! that directory.
 
 use std::path::{Path, PathBuf};
 
@@ -31,22 +36,22 @@ use super::identity::{Identity, Kept, LogMark};
 use super::{copy, epochs};
 use crate::error::RunError;
 
-/// What was found.
+/// The result of checking the directories.
 pub struct Finding {
-    /// Of the generation that counts.
+    /// The paths of the current generation.
     pub paths: DataPaths,
-    /// What the data remembers.
+    /// The identity stored with the data.
     pub kept: Kept<OsDisk>,
     /// Whether there is neither data nor log.
     pub is_new: bool,
-    /// Why a server must not start.
+    /// The reason why a server must not start, if any.
     pub misfit: Option<Misfit>,
 }
 
 /// What is wrong with the directories.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Misfit {
-    /// Both halves are there, and not where the configuration says.
+    /// Both the data and the log exist, but not in the configured directories.
     Elsewhere { data_dir: PathBuf, log_dir: PathBuf },
     /// The configured log belongs to the data in `original`.
     SharedLog { original: PathBuf },
@@ -54,24 +59,24 @@ pub enum Misfit {
     OlderCopy { original: PathBuf },
     /// The data is a copy of that in `original`, whose log in `log_dir` was not copied.
     CopyWithoutLog { original: PathBuf, log_dir: PathBuf },
-    /// The log's directory has another state's log: one half is an older copy.
+    /// The log directory holds the log of another generation, so either the data or the log is an older copy.
     Ages,
-    /// The log of the data is nowhere.
+    /// The data exists, but its log was not found.
     LogGone,
-    /// The data of the log is nowhere. `last` is where it was.
+    /// The log exists, but its data was not found. `last` is the data's last known location.
     DataGone { last: Option<PathBuf> },
     /// The log belongs to other data.
     OtherLog,
     /// The data belongs to another member.
     OtherMember { member: Sid, me: Sid },
-    /// The log is shorter than it was.
+    /// The log ends earlier than it did at the last start.
     OldLog { ends: Zxid, reached: Zxid },
 }
 
-/// Looks at the directories. Changes nothing.
+/// Checks the directories without changing them.
 ///
 /// # Errors
-/// They cannot be read.
+/// If they cannot be read.
 pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<Finding, RunError> {
     let kept = Kept::open(disk, first.identity()).await?;
     let remembered = epochs::remember(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
@@ -91,7 +96,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     async fn misfit(&self) -> Result<Option<Misfit>, RunError> {
-        // First, because the advice for the other misfits moves the configured log.
+        // Check this first, because the advice for the other mismatches moves the configured log.
         if self.has_data()
             && let Some(original) = self.original(&self.config.local.data_log_dir)
         {
@@ -108,7 +113,7 @@ impl Search<'_> {
         match (self.has_data(), self.log().await?) {
             (true, LogLook::Log(sign)) if !self.is_ours(sign) => Ok(Some(Misfit::OtherLog)),
             (true, LogLook::Log(sign)) => self.longer_log(sign).await,
-            // A first start that ended while it made the log, of a version without `identity`.
+            // A version without `identity` crashed during its first start, while creating the log.
             (true, LogLook::Unfinished) if !self.has_snapshot() => Ok(None),
             (true, LogLook::Unfinished | LogLook::Nothing) => self.find_log().await.map(Some),
             (false, _) => self.find_data().await,
@@ -131,27 +136,29 @@ impl Search<'_> {
         look_at(self.disk, self.paths).await
     }
 
-    /// Whether it is the log that is remembered, as far as that can be said: a state that was taken over since has another.
+    /// Returns whether this is the log recorded in the identity. Also true if that cannot be determined, as when a
+    /// generation with a new log was adopted since.
     fn is_ours(&self, sign: Option<LogSign>) -> bool {
         let mark = self.identity.and_then(|identity| identity.log);
         let mark = mark.filter(|mark| mark.generation == self.paths.generation);
         mark.zip(sign).is_none_or(|(mark, sign)| mark.salt == sign.salt)
     }
 
-    /// Where else the log may be: where it was, or with the data.
+    /// Returns other directories that may hold the log: its previous location and the data directory.
     fn other_log_dirs(&self) -> impl Iterator<Item = &Path> {
         let last = self.identity.map(|identity| &*identity.other_dir).filter(|dir| !dir.as_os_str().is_empty());
         let local = &self.config.local;
         last.into_iter().chain([&*local.data_dir]).filter(|dir| !is_same(dir, &local.data_log_dir))
     }
 
-    /// When the log was copied and the configuration changed later, or changed back, the longer one counts.
+    /// Looks for a longer copy of the log in another directory. One exists if the log was copied and the configuration
+    /// was changed too late, or changed back.
     async fn longer_log(&self, here: Option<LogSign>) -> Result<Option<Misfit>, RunError> {
         let Some(here) = here else { return Ok(None) };
         for log_dir in self.other_log_dirs() {
             let original = self.original(log_dir);
             let there = DataPaths::within(&self.config.local.data_dir, log_dir).of(self.paths.generation);
-            // The data was not moved away from a server that still runs. A member's copy has that member's number.
+            // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
             if let Some(original) = original.clone().filter(|original| copy::is_in_use(original)) {
                 let has_our_log = matches!(mark(self.disk, &there).await, Ok(Some(mark)) if mark.salt == here.salt);
                 if has_our_log || self.is_same_member(&original) {
@@ -165,7 +172,7 @@ impl Search<'_> {
             }
             let end =
                 async |paths: &DataPaths, sign: LogSign| look::last_seq(self.disk, &paths.log(), sign.prev_seq).await;
-            // What cannot be read to its end is no better.
+            // A log that cannot be read to its end is not considered longer.
             if let (Ok(there_ends), Ok(here_ends)) = (end(&there, sign).await, end(self.paths, here).await)
                 && there_ends > here_ends
             {
@@ -235,11 +242,11 @@ fn has_data(paths: &DataPaths) -> bool {
 
 async fn look_at(disk: &OsDisk, paths: &DataPaths) -> Result<LogLook, RunError> {
     let dir = paths.log();
-    let fail = |error| RunError::DataDirectory(format!("can't read the log in {}: {error}", dir.display()).into());
+    let fail = |error| RunError::DataDirectory(format!("cannot read the log in {}: {error}", dir.display()).into());
     look::look(disk, &dir).await.map_err(fail)
 }
 
-/// Whether there is a log of any generation.
+/// Returns whether a log of any generation exists.
 async fn has_any_log(disk: &OsDisk, paths: &DataPaths) -> Result<bool, RunError> {
     let entries = std::fs::read_dir(&paths.log_base).into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("history-")?.parse().ok());
@@ -251,10 +258,10 @@ async fn has_any_log(disk: &OsDisk, paths: &DataPaths) -> Result<bool, RunError>
     Ok(false)
 }
 
-/// Which log is there now.
+/// Returns the id of the log that is currently in the log directory, if any.
 ///
 /// # Errors
-/// It cannot be read.
+/// If the log cannot be read.
 pub async fn mark(disk: &OsDisk, paths: &DataPaths) -> Result<Option<LogMark>, RunError> {
     let LogLook::Log(Some(sign)) = look_at(disk, paths).await? else { return Ok(None) };
     Ok(Some(LogMark { generation: paths.generation, salt: sign.salt }))
@@ -267,7 +274,7 @@ mod tests {
 
     use super::*;
 
-    /// The identity's file is made before it has a value: a start that ended between the two had nothing yet.
+    /// The identity file is created before it has a value. A server that crashed in between had no data yet.
     #[test]
     fn an_identity_without_a_value_is_a_new_server() {
         let directory = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Foreign data: a directory with a Java server's data and none of ours, or with half of an import. Starting empty there would look like the loss of
-//! everything.
+//! Detects a directory that holds only ZooKeeper's data, or an incomplete import. Starting empty there would look like
+//! total data loss.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,21 +11,23 @@ use super::advice::Advice;
 use super::data_paths::{DataPaths, is_same};
 use crate::error::RunError;
 
-/// What a Java server's files begin with. A zxid in hex follows.
+/// The name prefixes of ZooKeeper's files. A zxid in hex follows.
 const PREFIXES: [&str; 2] = ["snapshot.", "log."];
 
-/// Looks for such data. Changes nothing.
+/// Fails if the configured directories hold ZooKeeper's data or an incomplete import, and no Ringkeeper data. Changes
+/// nothing.
 ///
 /// # Errors
-/// When the configuration names such a directory.
+/// A message with the command that imports the data.
 pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
-    // Another generation than the first has the register beside it.
+    // Generations after the first use other directories, but always have a register.
     if [paths.snapshots(), paths.log(), paths.register()].iter().any(|path| path.exists()) {
         return Ok(());
     }
     if paths.unfinished().exists() {
         let text = format!(
-            "an import to {} was interrupted, or is under way: run `ringkeeper import` once more. To start empty, take that away: rm -r {}",
+            "an import to {} was interrupted or is still running: run `ringkeeper import` again. To start with \
+                 no data instead, remove the partial import: rm -r {}",
             config.local.data_dir.display(),
             quoted(paths.unfinished())
         );
@@ -41,8 +43,8 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
     let command = Advice { config, paths }.command(&format!("import {data}{log}"));
     Err(RunError::DataDirectory(
         format!(
-            "{} was written by ZooKeeper. Starting here would serve an empty tree. While ZooKeeper is stopped, this takes its data \
-             over, and leaves its files as they are: {command}",
+            "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import \
+                 its data, which leaves its files unchanged: {command}",
             file.display()
         )
         .into(),

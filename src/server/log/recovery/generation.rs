@@ -1,4 +1,4 @@
-//! One generation, read from its directories: the newest readable snapshot, and the log above it, which is opened on the way.
+//! Loads one generation: reads the newest readable snapshot, then replays and opens the log after it.
 
 use std::error;
 use std::time::{Duration, Instant};
@@ -15,36 +15,36 @@ use crate::error::RunError;
 use crate::mailbox::messages::READ_MAX_BYTES;
 use crate::serve::settings::tree_options;
 
-/// What a start cost.
+/// How long recovery took, and how many transactions it replayed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cost {
-    /// All of it.
+    /// Total time.
     pub took: Duration,
-    /// Reading the snapshot.
+    /// Time spent reading the snapshot.
     pub snapshot_took: Duration,
-    /// Replaying the log.
+    /// Time spent replaying the log.
     pub log_took: Duration,
-    /// Transactions replayed.
+    /// The number of transactions replayed.
     pub records: u64,
 }
 
-/// How a state is read, and its log written.
+/// Options for loading a state and writing its log.
 #[derive(Clone, Debug)]
 pub struct Recipe {
-    /// As every log is opened, but for the directory. Its salt is the first generation's.
+    /// The options for every generation's log, except for the directory. The salt is that of generation 0.
     pub log: LogOptions,
-    /// As every tree is made.
+    /// The options for every tree.
     pub tree: TreeOptions,
-    /// Of the trees' hashes.
+    /// The seed for the trees' hashes.
     pub seed: u64,
-    /// By how many threads.
+    /// How many threads load a state.
     pub threads: Threads,
-    /// Bytes of the log that are read at once for a member that catches up.
+    /// The most log bytes that one read returns for a member that is catching up.
     pub part_max_bytes: usize,
 }
 
 impl Recipe {
-    /// Of a server with these settings, whose log will be written by `strategy`.
+    /// Returns the options for a server with this configuration, whose log is written with `strategy`.
     pub fn new(config: &Config, strategy: Strategy) -> Recipe {
         let log = LogOptions { strategy, ..log_options(config) };
         Recipe {
@@ -56,17 +56,17 @@ impl Recipe {
         }
     }
 
-    /// For the log of a generation. Each has a salt of its own, as each is a log of its own.
+    /// Returns the options for one generation's log. Each generation has a separate log, and so its own salt.
     pub fn log_at(&self, paths: &DataPaths) -> LogOptions {
         let salt = self.log.salt ^ paths.generation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         LogOptions { dir: paths.log(), salt, ..self.log.clone() }
     }
 }
 
-/// Reads one generation, and opens its log.
+/// Loads one generation and opens its log.
 ///
 /// # Errors
-/// When it cannot be made a tree of.
+/// If no tree can be built from it.
 pub async fn read<D: Disk>(disk: &D, paths: &DataPaths, recipe: &Recipe) -> Result<(Tree, Log<D>, Cost), RunError>
 where
     D::Map: Send,
@@ -84,7 +84,10 @@ where
     let mut tree = match loaded {
         Some(loaded) => {
             for error in &loaded.unreadable {
-                tracing::error!("{}; going back to the snapshot before it and to the log", with_cause(error));
+                tracing::error!(
+                    "{}; falling back to the previous snapshot and replaying the log from there",
+                    with_cause(error)
+                );
             }
             loaded.state
         }
@@ -93,7 +96,7 @@ where
     let (snapshot_took, started) = (began.elapsed(), Instant::now());
     let (log, recovered) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
-        tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "cut a torn tail: a write that was never acknowledged");
+        tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
     }
     let cost = Cost { took: began.elapsed(), snapshot_took, log_took: started.elapsed(), records: recovered.records };
     Ok((tree, log, cost))
@@ -118,7 +121,11 @@ where
     };
     let opened = Log::open_by(disk.clone(), options, from, read).await;
     if mismatches > 0 {
-        tracing::error!(mismatches, "transactions in the log carry another digest than the tree has after them");
+        tracing::error!(
+            mismatches,
+            "digest mismatch: the digests of some logged transactions differ from the tree's digest after replaying \
+             them"
+        );
     }
     opened.map_err(|error| RunError::Recovery(error.into()))
 }
@@ -126,12 +133,12 @@ where
 fn log_options(config: &Config) -> LogOptions {
     let settings = &config.local.storage;
     let mut options = LogOptions::new("", random::bits());
-    // A record holds what a client may send and what preparing adds to it, which is less.
+    // A record holds a client's request plus what the server adds to it, which is smaller than the request limit.
     options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
     options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)
 }
 
-/// Tells the log how far a long read has come, how fast, and how long it will take.
+/// Logs the progress, speed and remaining time of a long read.
 struct Progress {
     what: &'static str,
     started: Instant,

@@ -1,11 +1,12 @@
-//! Identity: what a server's data remembers of itself, so that a directory in the wrong place is not taken for its own.
+//! The identity of a server's data, which detects a directory that belongs to another server or is in the wrong place.
 //!
 //! ```text
 //! 0 format u8 = 1    1 has a log u8    2 member u64, or all ones    10 generation u64    18 salt u64
 //! 26 reached u64    34 skip to u64    42 the other directory, as text
 //! ```
-//! Little-endian, the value of a register. The data's half (`identity`) decides. The log's half (`owner`), which is there when
-//! the log has a directory of its own, is for messages only: it says where the data was.
+//!
+//! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
+//! separate directory, an `owner` file there records where the data was, for use in messages only.
 
 use std::path::{Path, PathBuf};
 
@@ -19,27 +20,28 @@ const FORMAT: u8 = 1;
 const PATH_AT: usize = 42;
 const NO_MEMBER: u64 = u64::MAX;
 
-/// Which log belongs to the data.
+/// Identifies the log that belongs to the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogMark {
-    /// The state that it is the log of.
+    /// The generation that the log belongs to.
     pub generation: u64,
-    /// The log's own number.
+    /// The log's random salt.
     pub salt: u64,
 }
 
-/// What is remembered.
+/// The identity record.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Identity {
-    /// Whose data it is; `None` alone.
+    /// The member that owns the data, or `None` for a standalone server.
     pub member: Option<Sid>,
-    /// `None` as long as there may be no log: at the first start, and when an operator has accepted that it is lost.
+    /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
+    /// accepted its loss.
     pub log: Option<LogMark>,
-    /// A server alone: how far the log had come at the last start. It never becomes shorter.
+    /// Standalone only: the log's last zxid at the last start. The log must never end earlier.
     pub reached: Zxid,
-    /// A server alone: zxids below were given to transactions that are lost, and are not given again.
+    /// Standalone only: zxids below this may belong to lost transactions, and are not reused.
     pub skip_to: Zxid,
-    /// Where the other half was at the last start. Empty when that is unknown, or too long to be kept.
+    /// The location of the other directory (log or data) at the last start. Empty if unknown or too long to store.
     pub other_dir: PathBuf,
 }
 
@@ -56,7 +58,7 @@ impl Identity {
         for number in [member, mark.generation, mark.salt, self.reached.to_u64(), self.skip_to.to_u64()] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        assert_eq!(bytes.len(), PATH_AT, "as drawn above");
+        assert_eq!(bytes.len(), PATH_AT, "the layout in the module documentation");
         let path = self.other_dir.to_str().filter(|path| PATH_AT + path.len() <= VALUE_LEN_MAX);
         bytes.extend_from_slice(path.unwrap_or_default().as_bytes());
         bytes
@@ -78,19 +80,19 @@ impl Identity {
     }
 }
 
-/// An identity and the file that holds it.
+/// An identity and the file that stores it.
 pub struct Kept<D: Disk> {
     path: PathBuf,
     register: Option<Register<D>>,
-    /// `None` when nothing was remembered yet.
+    /// `None` if no identity has been saved yet.
     pub identity: Option<Identity>,
 }
 
 impl<D: Disk> Kept<D> {
-    /// Reads the one at `path`. Makes none.
+    /// Reads the identity at `path`. Does not create the file.
     ///
     /// # Errors
-    /// It is there, and cannot be read.
+    /// If the file exists but cannot be read.
     pub async fn open(disk: &D, path: PathBuf) -> Result<Kept<D>, RunError> {
         if disk.map(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
             return Ok(Kept { path, register: None, identity: None });
@@ -103,10 +105,10 @@ impl<D: Disk> Kept<D> {
         Ok(Kept { path, register: Some(register), identity })
     }
 
-    /// Remembers another one, durably. The same again costs nothing.
+    /// Saves the identity durably. Does nothing if it is unchanged.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// If the file cannot be written.
     pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
         if self.identity.as_ref().is_some_and(|known| known.encode() == identity.encode()) {
             return Ok(());
@@ -123,15 +125,17 @@ impl<D: Disk> Kept<D> {
 }
 
 fn unknown(path: &Path) -> RunError {
-    RunError::DataDirectory(format!("{} was written by a newer version: start that one", path.display()).into())
+    RunError::DataDirectory(
+        format!("{} was written by a newer version of Ringkeeper: use that version", path.display()).into(),
+    )
 }
 
 fn explain(error: RegisterError, path: &Path) -> RunError {
     match error {
         RegisterError::Damaged { .. } => RunError::DataDirectory(
             format!(
-                "{} is damaged. It says which log belongs to the data. If both directories are right, remove it, and the \
-                 next start writes it anew: rm {}",
+                "{} is damaged. It records which log belongs to the data. If dataDir and dataLogDir are both \
+                     correct, remove it, and the next start recreates it: rm {}",
                 path.display(),
                 tuning::shell::quoted(path)
             )

@@ -1,12 +1,13 @@
-//! Import: what ZooKeeper has kept, or a backup, becomes a server's data.
+//! Imports ZooKeeper's files, or a backup, as a server's data.
 //!
-//! Flow       a tree of ZooKeeper's files (`java_dir`) -> our snapshot, identity and epochs, in a directory beside the one that
-//!            a server uses -> renamed to it.
-//! Invariant  before the rename a server has no data and does not start, and after it has all of them: whatever interrupts an
-//!            import, the same command begins again. ZooKeeper's files are only read.
+//! A tree is built from ZooKeeper's files (`java_dir`). Its snapshot, identity and epochs are written to a temporary
+//! directory, which is then renamed to the directory that the server uses.
 //!
-//! An imported member continues in its ensemble. A restored member (`Found::went_on`) begins a new one, with the members of its
-//! own configuration (`zab::restored`).
+//! Invariant: before the rename, the server has no data and refuses to start. After it, the server has all the data. An
+//! interrupted import is therefore restarted with the same command. ZooKeeper's files are only read.
+//!
+//! An imported member continues in its ensemble. A restored member (`ImportedState::went_on`) starts a new ensemble
+//! with the members in its own configuration (`zab::restored`).
 
 use std::path::Path;
 use std::{fs, io};
@@ -29,10 +30,11 @@ use crate::error::RunError;
 use crate::replica::snapshots::{Body, metadata};
 use crate::serve::settings::tree_options;
 
-/// Makes what ZooKeeper's files say the data of a server with this configuration. No server may run, neither ZooKeeper's nor ours.
+/// Imports the state that `read` returns as the data of the server with this configuration. Neither ZooKeeper nor
+/// Ringkeeper may be running.
 ///
 /// # Errors
-/// When there is data already, the files cannot be read, or a directory cannot be used.
+/// If the server already has data, the files cannot be read, or a directory cannot be used.
 pub async fn import(
     config: &Config,
     read: impl FnOnce(TreeOptions) -> Result<Found, Unreadable>,
@@ -41,22 +43,22 @@ pub async fn import(
     let _locks = lock(&paths, config)?;
     if !fit::check(&disk, config, &paths).await?.is_new {
         let text = format!(
-            "there is data in {} already: nothing was changed. Name another dataDir, or take that directory away",
+            "{} already contains data: nothing was changed. Specify another dataDir, or move that directory away",
             paths.base.display()
         );
         return Err(RunError::DataDirectory(text.into()));
     }
     let found = prepare(config, read).await?;
     put(&disk, &paths.unfinished(), &paths.base).await.map_err(|error| {
-        RunError::DataDirectory(format!("can't rename {}: {error}", paths.unfinished().display()).into())
+        RunError::DataDirectory(format!("cannot rename {}: {error}", paths.unfinished().display()).into())
     })?;
     Ok(found)
 }
 
-/// Makes a state in a directory beside the one that a server uses.
+/// Writes the state that `read` returns to a temporary directory next to the one that the server uses.
 ///
 /// # Errors
-/// The files cannot be read, or nothing can be written.
+/// If the files cannot be read, or the state cannot be written.
 pub async fn prepare(
     config: &Config,
     read: impl FnOnce(TreeOptions) -> Result<Found, Unreadable>,
@@ -74,22 +76,22 @@ pub async fn prepare(
     Ok(found)
 }
 
-/// Makes the empty directory in which a new state is written.
+/// Creates the empty temporary directory for a new state.
 pub(super) fn begin(config: &Config) -> Result<DataPaths, RunError> {
     let unfinished = DataPaths::in_one(DataPaths::new(config).unfinished());
-    // An import that was interrupted has left one.
+    // An interrupted import may have left one.
     if unfinished.base.exists() {
         fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
     }
-    fs::create_dir_all(&unfinished.base).map_err(|error| cannot("make", &unfinished, &error))?;
+    fs::create_dir_all(&unfinished.base).map_err(|error| cannot("create", &unfinished, &error))?;
     Ok(unfinished)
 }
 
 fn cannot(doing: &str, paths: &DataPaths, error: &io::Error) -> RunError {
-    RunError::DataDirectory(format!("can't {doing} {}: {error}", paths.base.display()).into())
+    RunError::DataDirectory(format!("cannot {doing} {}: {error}", paths.base.display()).into())
 }
 
-/// Writes a server's state to `paths`. `epochs` and `went_on` are as in [`Found`].
+/// Writes a server's state to `paths`. `epochs` and `went_on` are as in [`ImportedState`].
 pub(super) async fn write(
     paths: &DataPaths,
     config: &Config,
@@ -105,7 +107,7 @@ pub(super) async fn write(
         copy::clear_members(tree);
     }
     write_snapshot(disk, paths, tree).await?;
-    // Clients that have seen more than this would otherwise be refused, until as much has happened again.
+    // Otherwise clients that have seen later zxids would be rejected until the server reaches those zxids again.
     let skip_to = went_on.map_or(Zxid::ZERO, unseen);
     let Some(membership) = &config.membership else {
         let skip_to = went_on.map_or(Zxid::ZERO, |_| skip_to.max(after_later_elections(tree.last_zxid())));
@@ -155,7 +157,7 @@ async fn write_snapshot(disk: &OsDisk, paths: &DataPaths, tree: &mut Tree) -> Re
     writer.finish(&metadata(&head)).await.map(drop).map_err(refused)
 }
 
-/// Gives a directory the place of one in which there is nothing but locks.
+/// Renames `from` to `to`, replacing a directory that contains only locks.
 async fn put(disk: &OsDisk, from: &Path, to: &Path) -> io::Result<()> {
     disk.sync_dir(from).await?;
     fs::remove_dir_all(to)?;

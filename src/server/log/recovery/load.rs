@@ -1,5 +1,5 @@
-//! Loading a snapshot: one side reads, checks and decodes it, ahead where there are two threads; the other makes a tree of
-//! its items.
+//! Loads a snapshot. One side reads, verifies and decodes it, on a second thread if available. The other builds the
+//! tree from the decoded items.
 
 use codec::snapshot::{Decoder, Item};
 use ids::SessionId;
@@ -13,7 +13,7 @@ use tree::tree::{Tree, TreeOptions};
 use super::ahead::{BATCH_BYTES, BATCH_ITEMS, Threads, ahead};
 use crate::replica::snapshots::parse_metadata;
 
-/// Decoded items in their order, with paths and data one behind the other.
+/// Decoded items in order. Their paths and their data are concatenated in one buffer each.
 #[derive(Default)]
 struct Batch {
     items: Vec<BatchItem>,
@@ -35,10 +35,10 @@ struct BatchNode {
     hashes: NodeHashes,
 }
 
-/// Builds the tree that a snapshot holds, and checks it against the digest that was noted when it was begun.
+/// Builds the tree stored in a snapshot, and checks it against the digest recorded when the snapshot was started.
 ///
 /// # Errors
-/// The file is damaged, or its body is no tree.
+/// If the file is damaged, or its body is not a valid tree.
 pub fn load<M: DiskMap + Send>(
     reader: &mut SnapshotReader<M>,
     seed: u64,
@@ -61,14 +61,14 @@ pub fn load<M: DiskMap + Send>(
     let tree = loader.finish(zxid);
     match noted {
         Some((digest, _)) if options.digest && digest != tree.digest() => {
-            let wrong = format!("the tree's digest is {:#x}, noted was {digest:#x}", tree.digest());
+            let wrong = format!("the tree's digest is {:#x}, but the snapshot recorded {digest:#x}", tree.digest());
             Err(LoadError::Refused(wrong.into()))
         }
         _ => Ok(tree),
     }
 }
 
-/// Passes all items of the body on.
+/// Decodes all items of the body and passes them on in batches.
 fn decode<M: DiskMap>(
     reader: &mut SnapshotReader<M>,
     hasher: NodeHasher,
@@ -79,7 +79,7 @@ fn decode<M: DiskMap>(
     let (mut decoder, mut batch) = (Decoder::new(), Batch::default());
     while let Some(chunk) = reader.next_chunk()? {
         decoder.push(chunk);
-        // The decoder has a copy: the disk can take nothing away from it any more.
+        // The decoder has copied the chunk, so a page that is lost after this check no longer matters.
         reader.confirm()?;
         while let Some(item) = decoder.next_item().map_err(|error| LoadError::Refused(error.into()))? {
             batch.push(item, hasher);
@@ -91,7 +91,7 @@ fn decode<M: DiskMap>(
         progress(reader.payload_read(), total);
     }
     pass(&mut batch);
-    if decoder.is_done() { Ok(()) } else { Err(LoadError::Refused("the body ends before its end mark".into())) }
+    if decoder.is_done() { Ok(()) } else { Err(LoadError::Refused("the body has no end marker".into())) }
 }
 
 impl Batch {

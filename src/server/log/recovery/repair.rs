@@ -1,9 +1,14 @@
-//! Repair, because an operator asks for it: a damaged log is cut, a lost one begun anew behind the newest snapshot.
+//! Repairs a server's directories at the operator's request.
 //!
-//! Flow       directories that fit -> the damage is cut; a half that is lost -> `Loss` -> agreed -> one write to the identity,
-//!            after which a server may start with what is there.
-//! Invariant  nothing is changed before the operator has agreed to a loss. A server alone gives no zxid a second time: it goes
-//!            on in an epoch that nobody has seen. (An ensemble's next leader begins one anyway.)
+//! A damaged log is truncated at the damage, and the removed bytes are saved. If the log or the data directory is lost,
+//! the operator is shown a [`DataLoss`] and asked to accept it. One write to the identity then allows the server to
+//! start with what remains. A lost log is recreated after the newest snapshot.
+//!
+//! Invariants:
+//!
+//! - If a `DataLoss` is shown, nothing is changed before the operator has accepted it.
+//! - A standalone server never reuses a zxid: it continues in an unused epoch. In an ensemble, the next leader starts a
+//!   new epoch anyway.
 
 use std::{fmt, fs};
 
@@ -20,37 +25,37 @@ use super::identity::{Identity, Kept};
 use super::{load, lock};
 use crate::error::RunError;
 
-/// More transactions than a server makes between two snapshots.
+/// An upper bound on the transactions that a server commits between two snapshots.
 const LOST_MAX: u64 = 1 << 31;
 
-/// What was done.
+/// What a repair did.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The log was cut.
+    /// The log was truncated.
     Cut {
-        /// Where, and what was kept.
+        /// Where it was truncated, and the files that keep the removed part.
         repaired: Repaired,
-        /// Where zxids go on, if they leave some out.
+        /// The next zxid, if some are skipped.
         next: Option<Zxid>,
     },
-    /// The next start goes on with what is there.
+    /// The loss was accepted, and the next start continues with the remaining data.
     Accepted,
-    /// The log is whole.
+    /// The log is not damaged.
     Sound,
 }
 
-/// What is lost if the server goes on with what is there.
+/// Describes what is lost if the server continues with the remaining data.
 #[derive(Debug)]
 pub struct Loss {
-    /// Which half, and how it was noticed.
+    /// Whether the log or the data is lost, and how that was detected.
     pub reason: String,
-    /// From where on.
+    /// Which transactions are missing.
     pub missing: String,
-    /// What a server would start with.
+    /// The state that the server would start with.
     pub kept: String,
     /// What clients will notice.
     pub clients: Option<String>,
-    /// What would be better.
+    /// A better alternative to accepting the loss.
     pub better: Option<String>,
 }
 
@@ -68,10 +73,11 @@ impl fmt::Display for Loss {
     }
 }
 
-/// Repairs what can be repaired. `agree` is asked before anything is given up that a cut would not keep. No server may run.
+/// Repairs the directories. `agree` is asked before accepting any loss, except for a truncation, which keeps the
+/// removed bytes. The server must not be running.
 ///
 /// # Errors
-/// When there are no data, nothing that would help, or no agreement; or the directories cannot be used.
+/// If there is no data, no repair is possible, the operator declines, or the directories cannot be used.
 pub async fn repair(config: &Config, agree: impl FnOnce(&Loss) -> bool) -> Result<Outcome, RunError> {
     let disk = OsDisk::new();
     let first = DataPaths::new(config);
@@ -79,7 +85,7 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&Loss) -> bool) -> Resul
         let text = format!("there is no data in {}: nothing was changed", config.local.data_dir.display());
         RunError::Recovery(text.into())
     };
-    // Locks are files.
+    // Check before locking, because locking would create files.
     if !first.base.exists() && !first.log_base.exists() {
         return Err(nothing());
     }
@@ -137,7 +143,7 @@ struct Case<'a> {
 }
 
 impl Case<'_> {
-    /// Cuts the log at its damage, or has a log accepted that is sound and too short.
+    /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
     async fn cut(&self, kept: &mut Kept<OsDisk>, agree: impl FnOnce(&Loss) -> bool) -> Result<Outcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
@@ -146,17 +152,18 @@ impl Case<'_> {
             Ok(ends) if self.is_alone() && ends < reached => {
                 return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;
             }
-            // Before the cut: a crash behind it must not have zxids given again.
+            // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
             Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
                 self.go_on(kept, Some(from)).await?;
             }
             Err(OpenError::NoLog { .. }) => {
-                let text = "nothing was changed: the loss of the log is accepted already, and the next start goes on";
+                let text =
+                    "nothing was changed: the loss of the log has already been accepted, and the server can be started";
                 return Err(RunError::Recovery(text.into()));
             }
             Ok(_) | Err(_) => {}
         }
-        // The log stays the same one, whatever is cut.
+        // Keep the salt, so that the log keeps its identity however much is removed.
         let mut options = Recipe::new(self.advice.config, Strategy::default()).log_at(paths);
         options.salt = fit::mark(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
         // Each round after the first sets one segment aside.
@@ -167,7 +174,7 @@ impl Case<'_> {
             match storage::repair(self.disk, &options, from.to_u64()).await {
                 Ok(repaired) => break repaired,
                 Err(RepairError::Sound) => return Ok(Outcome::Sound),
-                // What the cut has left is older than the snapshot.
+                // The remaining log ends before the snapshot.
                 Err(RepairError::Hopeless(error)) if error.ends_before_snapshot() && rounds < rounds_max => {}
                 Err(error) => return Err(RunError::Recovery(error.into())),
             }
@@ -191,8 +198,9 @@ impl Case<'_> {
         Ok(Outcome::Accepted)
     }
 
-    /// Has the next start take what is there for the whole. What was done after `last` is lost, unless that is `None`: then zxids
-    /// go on where none was given.
+    /// Updates the identity so that the next start accepts the remaining data as complete.
+    ///
+    /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
     async fn go_on(&self, kept: &mut Kept<OsDisk>, last: Option<Zxid>) -> Result<(), RunError> {
         let known = kept.identity.clone().unwrap_or_default();
         let skip_to = last.filter(|_| self.is_alone()).map_or(Zxid::ZERO, |last| unseen(last.max(known.reached)));
@@ -209,17 +217,17 @@ impl Case<'_> {
         let local = &self.advice.config.local;
         Loss {
             reason: format!(
-                "the log of {}: there is none in {}",
+                "the log of {}: no log was found in {}",
                 local.data_dir.display(),
                 local.data_log_dir.display()
             ),
             missing: format!("every transaction after zxid {from}"),
             kept: match from {
-                Zxid::ZERO => "nothing: there is no snapshot, and the server begins empty".to_owned(),
+                Zxid::ZERO => "nothing: there is no snapshot, so the server starts empty".to_owned(),
                 from => format!("the newest snapshot, with everything up to zxid {from}"),
             },
             clients: self.clients(reached),
-            better: self.better("look whether the log's disk is only not mounted, or restore the log from a copy"),
+            better: self.better("check that the log disk is mounted, or restore the log from a backup"),
         }
     }
 
@@ -227,24 +235,24 @@ impl Case<'_> {
         let local = &self.advice.config.local;
         Loss {
             reason: format!(
-                "the data of the log in {}: {} is empty",
+                "the data directory that belongs to the log in {}: {} is empty",
                 local.data_log_dir.display(),
                 local.data_dir.display()
             ),
-            missing: "no transaction: the log is whole from its beginning".to_owned(),
+            missing: "no transactions: the log is complete from its beginning".to_owned(),
             kept: format!("everything up to zxid {last}"),
             clients: None,
-            better: self.better("look whether the data's disk is only not mounted"),
+            better: self.better("check that the data disk is mounted"),
         }
     }
 
     fn old_log(&self, ends: Zxid, reached: Zxid) -> Loss {
         Loss {
             reason: format!(
-                "the end of the log in {}: it is an older copy",
+                "the end of the log in {}: this log is an older copy",
                 self.advice.config.local.data_log_dir.display()
             ),
-            missing: format!("every transaction after zxid {ends}; the server had come to {reached} at least"),
+            missing: format!("every transaction after zxid {ends}; the server had reached at least {reached}"),
             kept: format!("everything up to zxid {ends}"),
             clients: self.clients(reached),
             better: self.better("restore the newer log"),
@@ -252,10 +260,9 @@ impl Case<'_> {
     }
 
     fn clients(&self, last: Zxid) -> Option<String> {
-        let text =
-            "they find older data than they have seen, and sessions that began later have expired. New transactions";
+        let text = "clients will see older data than before, and sessions created later have expired. New transactions";
         self.is_alone()
-            .then(|| format!("{text} begin at zxid {}, so that none is taken for one that is lost", unseen(last)))
+            .then(|| format!("{text} start at zxid {}, so that no zxid of a lost transaction is reused", unseen(last)))
     }
 
     fn better(&self, alone: &str) -> Option<String> {
@@ -265,20 +272,20 @@ impl Case<'_> {
     fn no_way_back(&self) -> String {
         let local = &self.advice.config.local;
         format!(
-            "the log in {} does not reach back to the beginning, so it is nothing without the snapshots, and {} has none: \
-             restore that directory from a copy",
+            "the log in {} does not reach back to the first transaction, so it cannot be used without a \
+                 snapshot, and {} has none: restore that directory from a backup",
             local.data_log_dir.display(),
             local.data_dir.display()
         )
     }
 
-    /// The zxid of the newest snapshot that can be read, 0 if there is none.
+    /// Returns the zxid of the newest readable snapshot, or 0 if there is none.
     async fn newest_snapshot(&self) -> Result<Zxid, RunError> {
         Ok(self.load_newest_snapshot().await?.map_or(Zxid::ZERO, |tree| tree.last_zxid()))
     }
 
     async fn load_newest_snapshot(&self) -> Result<Option<Tree>, RunError> {
-        // Looking for snapshots makes their directory.
+        // `Snapshots::open` would create the directory.
         if !self.advice.paths.snapshots().exists() {
             return Ok(None);
         }
@@ -290,7 +297,7 @@ impl Case<'_> {
     }
 }
 
-/// The first zxid of an epoch that nobody has seen, whatever was done after `last`.
+/// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
 pub(super) fn unseen(last: Zxid) -> Zxid {
     let epoch = (last.to_u64().saturating_add(LOST_MAX) >> 32) as u32;
     Zxid::new(Epoch::new(epoch.saturating_add(1)), 1)
@@ -305,6 +312,6 @@ mod tests {
         let after = |last| unseen(Zxid::from_u64(last)).to_u64();
         assert_eq!(after(0), 0x1_0000_0001);
         assert_eq!(after(0x1_2345), 0x1_0000_0001);
-        assert_eq!(after(0x7_ffff_fff0), 0x9_0000_0001, "an epoch that was almost full may have ended since");
+        assert_eq!(after(0x7_ffff_fff0), 0x9_0000_0001, "a nearly exhausted epoch may have rolled over since");
     }
 }

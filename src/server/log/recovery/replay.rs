@@ -1,5 +1,7 @@
-//! Replaying the log: one side reads, checks and decodes it, ahead where there are two threads; the other applies. At start
-//! that is a log that is being opened (`replay`), later one that is open (`catch_up`).
+//! Replays the log. One side reads, verifies and decodes it, on a second thread if available. The other applies the
+//! transactions.
+//!
+//! `replay` reads a log that is being opened at startup, and `catch_up` reads one that is already open.
 
 use std::error::Error;
 use std::fmt;
@@ -14,11 +16,11 @@ use tree::txn::Txn;
 
 use super::ahead::{BATCH_BYTES, BATCH_ITEMS, Threads, ahead};
 
-/// Decoded transactions in their order.
+/// Decoded transactions in order.
 #[derive(Default)]
 struct Batch {
-    /// Those behind `count` are used ones, left over: each is dropped when the next comes in its place, so that the
-    /// allocator gives the same memory again, over and over.
+    /// Entries from index `count` on are left over from an earlier batch. Each is dropped only when it is overwritten,
+    /// so that the allocator keeps reusing the same memory.
     txns: Vec<(Txn, Option<NodeHashes>)>,
     count: usize,
     bytes: usize,
@@ -43,7 +45,7 @@ impl Batch {
     }
 }
 
-/// Transactions on their way into a tree.
+/// Applies batches of transactions to a tree, and counts digest mismatches.
 struct Applier<'t> {
     tree: &'t mut Tree,
     effects: Effects,
@@ -67,10 +69,11 @@ impl<'t> Applier<'t> {
     }
 }
 
-/// Applies what `reader` reads to `tree`. Says too how many transactions carry another digest than the tree has after them.
+/// Applies the transactions from `reader` to `tree`. Also returns the number of transactions whose digest differs from
+/// the tree's.
 ///
 /// # Errors
-/// The log cannot be read, or holds what is no transaction.
+/// If the log cannot be read, or contains an entry that is not a valid transaction.
 pub fn replay<M: DiskMap + Send>(
     reader: LogReader<M>,
     tree: &mut Tree,
@@ -88,13 +91,13 @@ pub fn replay<M: DiskMap + Send>(
     Ok((exam, applier.mismatches))
 }
 
-/// Why an open log cannot be read into a tree.
+/// Why an open log cannot be replayed into a tree.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum CatchUpError {
-    /// It cannot be read.
+    /// The log cannot be read.
     Read(ReadError),
-    /// An entry is no transaction.
+    /// An entry is not a valid transaction.
     Decode(DecodeError),
 }
 
@@ -102,7 +105,7 @@ impl fmt::Display for CatchUpError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CatchUpError::Read(error) => error.fmt(f),
-            CatchUpError::Decode(error) => write!(f, "an entry of the log is no transaction: {error}"),
+            CatchUpError::Decode(error) => write!(f, "a log entry is not a valid transaction: {error}"),
         }
     }
 }
@@ -122,11 +125,11 @@ impl From<ReadError> for CatchUpError {
     }
 }
 
-/// Applies what an open log has durable above the tree's last zxid, up to `upto`, to `tree`. Between batches `rest` lets
-/// others go on.
+/// Applies the durable transactions after the tree's last zxid, up to `upto`, to `tree`. Calls `rest` between batches
+/// to let other tasks run.
 ///
 /// # Errors
-/// The tree is half way.
+/// If the log cannot be read or decoded. The tree is then partly updated.
 pub async fn catch_up<D: Disk>(
     log: &Log<D>,
     tree: &mut Tree,
@@ -153,7 +156,7 @@ pub async fn catch_up<D: Disk>(
     Ok(())
 }
 
-/// Passes all transactions on.
+/// Decodes all transactions and passes them on in batches.
 fn decode<M: DiskMap>(
     reader: LogReader<M>,
     hasher: NodeHasher,
@@ -162,7 +165,7 @@ fn decode<M: DiskMap>(
 ) -> Result<Exam, OpenError> {
     let mut batch = Batch::default();
     let visit = |_, entry: &[u8]| {
-        // Not as soon as it is full: its last entry counts only now.
+        // Pass a full batch on only now, because the reader has only just confirmed that its last entry was readable.
         if batch.is_full() {
             pass(&mut batch);
             batch.reuse();

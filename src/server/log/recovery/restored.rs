@@ -1,9 +1,10 @@
-//! A state that was restored while the server ran: it takes the place of the old one at the next start, which follows at once.
+//! A state that was restored while the server was running. It replaces the old state at the next start, which follows
+//! immediately.
 //!
 //! ```text
-//! <base>.importing    the new state is being made
-//! <base>.restored     it is whole: **this rename is the restore.** Whatever happens now, the next start goes on with it
-//! <base>.replaced     the old one, until the next restore or an operator removes it; beside the log's base, too
+//! <base>.importing    the new state is being written
+//! <base>.restored     the new state is complete; this rename commits the restore, and the next start will use it
+//! <base>.replaced     the old state, until the next restore or an operator removes it; also next to the log's base
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -28,10 +29,10 @@ pub(super) fn replaced(base: &Path) -> PathBuf {
     base.with_extension("replaced")
 }
 
-/// Has a state ready for the next start. The server may run.
+/// Prepares a state for the next start. The server may be running.
 ///
 /// # Errors
-/// The next start goes on with what there is.
+/// If the state cannot be read or written. The next start then uses the existing data.
 pub async fn restore(
     config: &Config,
     read: impl FnOnce(TreeOptions) -> Result<Found, Unreadable>,
@@ -46,18 +47,18 @@ pub fn is_pending(config: &Config) -> bool {
     restored(&DataPaths::new(config)).exists()
 }
 
-/// Makes the state that was prepared the one that the next start uses.
+/// Commits the prepared state, so that the next start uses it.
 pub(super) fn commit(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let target = restored(&paths);
     let renamed = remove(&target).and_then(|()| fs::rename(paths.unfinished(), &target)).and_then(|()| sync(&target));
-    renamed.map_err(|error| RunError::DataDirectory(format!("can't rename to {}: {error}", target.display()).into()))
+    renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename to {}: {error}", target.display()).into()))
 }
 
-/// Puts a restored state in the place of the old one, if there is one.
+/// Replaces the old state with the restored one, if there is one.
 ///
 /// # Errors
-/// Another server runs, or the directories cannot be renamed: trying again goes on.
+/// If another server is running, or the directories cannot be renamed. A retry continues where this call stopped.
 pub fn take_place(config: &Config) -> Result<(), RunError> {
     if is_pending(config) {
         finish(config)?;
@@ -67,10 +68,10 @@ pub fn take_place(config: &Config) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Does the same as [`take_place`] without logging, for commands that print their own result.
+/// Does the same as [`activate`] without logging, for commands that print their own result.
 ///
 /// # Errors
-/// As [`take_place`].
+/// As [`activate`].
 pub fn finish(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let new = restored(&paths);
@@ -83,7 +84,7 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
         fs::rename(&new, &paths.base)?;
         sync(&new)
     });
-    put.map_err(|error| RunError::DataDirectory(format!("can't put {} in its place: {error}", new.display()).into()))
+    put.map_err(|error| RunError::DataDirectory(format!("cannot move {} into place: {error}", new.display()).into()))
 }
 
 /// Renames the files that an earlier restore or `detach` has replaced, so that the next one does not remove them.
@@ -95,7 +96,8 @@ pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
     Ok(())
 }
 
-/// What is there counts as old as long as the new state has not its name. A directory with nothing but a lock is none.
+/// Renames `base` to `<base>.replaced`, or removes it if it contains only a lock. Until the new state has been renamed
+/// to `base`, whatever is there is the old state.
 fn put_aside(base: &Path) -> io::Result<()> {
     let entries = fs::read_dir(base)?.collect::<io::Result<Vec<_>>>()?;
     if entries.iter().any(|entry| entry.file_name() != LOCK_NAME) {

@@ -1,8 +1,8 @@
-//! Every disk that a crash could have left.
+//! Checks `MemberStore` against every disk image that a crash could leave.
 
 use super::*;
 
-/// What a start finds on a disk.
+/// The state that startup recovers from a disk.
 struct Found {
     sessions: Vec<Zxid>,
     epochs: Epochs,
@@ -13,12 +13,12 @@ fn start(disk: &MemDisk, is_one_disk: bool) -> Found {
     let (keeper, tree) = open_at(disk, is_one_disk);
     let found = sessions(&tree);
     assert_eq!(tree.last_zxid(), *found.last().expect("there is a state"));
-    // It also goes on from there.
+    // The recovered store must also accept new entries.
     append_synced(&keeper, [zxid(9, 1)]);
     Found { sessions: found, epochs: keeper.epochs(), generation: keeper.paths().generation }
 }
 
-/// Everything that is there is durable, and what comes is recorded.
+/// Returns a copy of `disk` on which all existing files are durable and all further operations are recorded.
 fn recorded(disk: &MemDisk) -> MemDisk {
     let recorded = MemDisk::default();
     block_on(async {
@@ -58,7 +58,7 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
             let at = format!("{} operations, {}", image.ops, image.choice);
             match found.generation {
                 0 => {
-                    assert!(image.noted < 2, "adopted, and lost: {at}");
+                    assert!(image.noted < 2, "the adopted state was lost: {at}");
                     assert!(found.sessions.iter().copied().eq(first(1..=3)), "{at}");
                     assert_eq!(found.epochs.current, Epoch::new(1), "{at}");
                     assert!(image.noted < 1 || found.epochs == epochs(2, 1), "{at}");
@@ -112,7 +112,7 @@ fn a_crash_leaves_the_log_whole_or_cut_and_no_snapshot_brings_back_what_was_cut_
     assert!(whole > 5 && cut > 5, "{whole} {cut}");
 }
 
-/// A crash while left-overs of another crash are removed.
+/// Covers a crash while startup removes the leftovers of an earlier crash.
 #[test]
 fn a_start_that_crashes_can_be_started_again() {
     let disk = new_disk();
