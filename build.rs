@@ -1,4 +1,5 @@
-//! Lets the runtime's rings be set up by `tuning::set_cooperative`'s neighbour, in place of liburing's own function.
+//! Makes the linker redirect liburing's ring setup to the wrapper in `tuning`, so that `tuning::set_cooperative` can
+//! add flags.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");

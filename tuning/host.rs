@@ -1,9 +1,13 @@
-//! What the host lacks for the server to run well, or at all, found before any executor starts.
+//! Checks that the host meets the server's requirements, before any executor starts.
 //!
-//! Flow       [`check`]: raise the limits that we may raise -> read the facts -> [`judge`] (pure) -> findings.
-//! Invariant  a finding says what is wrong in numbers, and gives the command that mends it. Once no finding
-//!            [stops](Severity::Stops) us, the runtime starts without a panic of its own.
-//! Absent     mending what needs privileges that we do not have; and tuning for speed, which is never a reason to stop.
+//! [`check`] raises the resource limits as far as permitted, reads the host's state, and passes it to the pure function
+//! [`evaluate`].
+//!
+//! Invariant: each finding states the problem with its values, and gives a command that fixes it. If no finding has
+//! severity [`Stops`](Severity::Stops), the runtime starts without panicking.
+//!
+//! Fixes that need more privileges are left to the operator. Performance tuning is in [`crate::knobs`], and never
+//! prevents a start.
 
 mod directory;
 
@@ -16,30 +20,31 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::sys;
 pub use directory::{Directory, DirectoryFault};
 
-/// Locked memory without which glommio 0.9 refuses to make an executor, bytes.
+/// The minimum locked memory, in bytes, that glommio 0.9 requires to create an executor.
 pub const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
-/// Oldest kernel with every io_uring operation that glommio uses.
+/// The oldest kernel that has every io_uring operation glommio uses.
 pub const KERNEL_MIN: (u32, u32) = (5, 8);
-/// From this kernel on rings are charged to the control group instead of the locked-memory limit.
+/// From this kernel version on, rings are charged to the cgroup instead of the locked-memory limit.
 const KERNEL_RINGS_UNCHARGED: (u32, u32) = (5, 12);
-/// How io_uring is allowed again. The profile is part of the packages and the container image; `tuning/package` has it too.
-const SECCOMP_MEND: &str = "with docker or podman run --security-opt seccomp=/usr/share/ringkeeper/seccomp.json, a file that the \
-     package brings (from an image: docker run --rm IMAGE cat /usr/share/ringkeeper/seccomp.json); in Kubernetes copy it to \
-     /var/lib/kubelet/seccomp/ringkeeper.json on each node, and set securityContext.seccompProfile to {type: Localhost, \
-     localhostProfile: ringkeeper.json}; in a systemd unit SystemCallFilter=@aio";
-/// Connections that a server without `maxCnxns` is expected to hold.
+/// How to allow io_uring under seccomp. The profile is in the packages, the container image and `tuning/package`.
+const SECCOMP_MEND: &str = "with docker or podman, use run --security-opt seccomp=/usr/share/ringkeeper/seccomp.json; the package installs \
+     this file (to extract it from an image: docker run --rm IMAGE cat /usr/share/ringkeeper/seccomp.json); in \
+     Kubernetes, copy it to /var/lib/kubelet/seccomp/ringkeeper.json on each node, and set \
+     securityContext.seccompProfile to {type: Localhost, localhostProfile: ringkeeper.json}; in a systemd unit, set \
+     SystemCallFilter=@aio";
+/// The number of connections to plan for if `maxCnxns` is not set.
 pub const CONNECTIONS_EXPECTED: u64 = 10_000;
-/// Descriptors of an executor (three rings, an event, its thread pool's), rounded up.
+/// File descriptors per executor, rounded up: three rings, an eventfd, and those of its thread pool.
 const DESCRIPTORS_PER_EXECUTOR: u64 = 16;
-/// Descriptors of the log, snapshots, listeners and standard streams, rounded up.
+/// File descriptors for the log, snapshots, listeners and standard streams, rounded up.
 const DESCRIPTORS_BASE: u64 = 64;
-/// Below this many connections a server is not worth starting.
+/// The server does not start if the descriptor limit allows fewer connections than this.
 const CONNECTIONS_MIN: u64 = 16;
 
-/// What the server is about to need.
+/// The resources that the server will need.
 #[derive(Clone, Debug)]
 pub struct Needs {
-    /// Executors of the plan.
+    /// The number of executors in the plan.
     pub executors: usize,
     /// `maxCnxns`, if it is set.
     pub connections_max: Option<u32>,
@@ -49,12 +54,12 @@ pub struct Needs {
     pub create_directories: bool,
 }
 
-/// Whether a finding lets the server start.
+/// Whether a finding prevents the server from starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// It cannot start.
+    /// The server cannot start.
     Stops,
-    /// It starts, and will reach a limit early.
+    /// The server starts, but will reach a limit early.
     Warns,
 }
 
@@ -63,22 +68,22 @@ pub enum Severity {
 pub enum Subject {
     /// The kernel's version.
     Kernel,
-    /// io_uring is not there or not allowed.
+    /// io_uring is unavailable or not permitted.
     IoUring,
     /// The limit on locked memory.
     LockedMemory,
-    /// The limit on descriptors.
+    /// The limit on file descriptors.
     Descriptors,
     /// A data directory.
     Directory,
 }
 
 impl Subject {
-    /// Everything that is looked at.
+    /// All subjects that are checked.
     pub const ALL: [Subject; 5] =
         [Subject::Kernel, Subject::IoUring, Subject::LockedMemory, Subject::Descriptors, Subject::Directory];
 
-    /// What an operator calls it.
+    /// Returns the name shown to operators.
     pub fn name(self) -> &'static str {
         match self {
             Subject::Kernel => "kernel",
@@ -90,52 +95,52 @@ impl Subject {
     }
 }
 
-/// One thing that the host lacks.
+/// A requirement that the host does not meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether we can start.
+    /// Whether the server can still start.
     pub severity: Severity,
-    /// What it is about.
+    /// What the finding is about.
     pub subject: Subject,
-    /// What is wrong, in one line.
+    /// The problem, in one line.
     pub wrong: String,
-    /// The command that mends it.
+    /// The command or steps that fix it.
     pub mend: String,
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; to mend it: {}", self.wrong, self.mend)
+        write!(f, "{}; to fix it: {}", self.wrong, self.mend)
     }
 }
 
-/// What the kernel says of itself and of us.
+/// The state of the kernel and of this process.
 #[derive(Clone, Debug)]
 pub struct HostFacts {
     /// `uname -r`.
     pub kernel: String,
-    /// What setting up a ring gave: `None` is success.
+    /// The error from setting up a test ring, or `None` if that worked.
     pub io_uring_error: Option<Errno>,
     /// The sysctl `kernel.io_uring_disabled`; kernels before 6.6 have none.
     pub io_uring_disabled: Option<u32>,
-    /// Whether a seccomp filter is on us.
+    /// Whether a seccomp filter applies to this process.
     pub seccomp: bool,
-    /// Locked memory allowed, bytes; `None` is unlimited.
+    /// The locked-memory limit in bytes. `None` means unlimited.
     pub memlock_bytes: Option<u64>,
-    /// Descriptors allowed; `None` is unlimited.
+    /// The file descriptor limit. `None` means unlimited.
     pub descriptors: Option<u64>,
-    /// Per directory of the needs: why it cannot be used, if so.
+    /// Each required directory, with its problem if it has one.
     pub directories: Vec<(Directory, Option<DirectoryFault>)>,
 }
 
-/// Raises our soft limits to what may be had, and reports what is still missing.
+/// Raises the resource limits as far as permitted, and returns the requirements that are still not met.
 pub fn check(needs: &Needs) -> Vec<Finding> {
     raise(Resource::Memlock, MEMLOCK_MIN_BYTES * needs.executors.max(1) as u64);
     raise(Resource::Nofile, descriptors_wanted(needs));
     judge(&HostFacts::read(needs), needs)
 }
 
-/// What is missing, given the facts.
+/// Returns the requirements that `facts` do not meet.
 pub fn judge(facts: &HostFacts, needs: &Needs) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(judge_kernel(facts));
@@ -146,8 +151,8 @@ pub fn judge(facts: &HostFacts, needs: &Needs) -> Vec<Finding> {
     findings
 }
 
-/// The soft limit to the hard one, which anyone may. If that is too little, both to `wanted`, which root may. A refusal
-/// is not an error here: `judge` looks at what was reached.
+/// Raises the soft limit to the hard limit. If that is below `wanted`, tries to raise both, which needs root. Failures
+/// are ignored, because [`evaluate`] checks the resulting limits.
 fn raise(resource: Resource, wanted: u64) {
     let now = getrlimit(resource);
     if now.current != now.maximum {
@@ -162,7 +167,7 @@ fn descriptors_reserved(needs: &Needs) -> u64 {
     DESCRIPTORS_BASE + DESCRIPTORS_PER_EXECUTOR * needs.executors as u64
 }
 
-/// Descriptors for every connection that is expected and the server itself.
+/// Returns the number of file descriptors needed for the server and all expected connections.
 pub fn descriptors_wanted(needs: &Needs) -> u64 {
     needs.connections_max.map_or(CONNECTIONS_EXPECTED, u64::from) + descriptors_reserved(needs)
 }
@@ -177,7 +182,8 @@ fn judge_kernel(facts: &HostFacts) -> Option<Finding> {
     })
 }
 
-/// Major and minor of a release like `6.1.0-13-amd64`; `None` for one that has no such form, which we then trust.
+/// Parses the major and minor version of a release such as `6.1.0-13-amd64`. A release that does not parse is assumed
+/// to be recent enough.
 fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut parts = release.split(|c: char| !c.is_ascii_digit());
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
@@ -191,9 +197,9 @@ fn judge_memlock(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
         severity: Severity::Stops,
         subject: Subject::LockedMemory,
         wrong: format!("locked memory is limited to {} KiB, {} KiB are needed", allowed / 1024, needed / 1024),
-        mend: "in a systemd unit LimitMEMLOCK=infinity; with docker or podman run --ulimit memlock=-1:-1; in Kubernetes \
-               LimitMEMLOCK=infinity in the unit of the node's containerd or cri-o; for this shell: sudo prlimit --pid $$ \
-               --memlock=unlimited:unlimited"
+        mend: "in a systemd unit, set LimitMEMLOCK=infinity; with docker or podman, use run --ulimit memlock=-1:-1; \
+             in Kubernetes, set LimitMEMLOCK=infinity in the unit of the node's containerd or cri-o; for this shell: \
+             sudo prlimit --pid $$ --memlock=unlimited:unlimited"
             .to_owned(),
     })
 }
@@ -202,7 +208,7 @@ fn judge_io_uring(facts: &HostFacts) -> Option<Finding> {
     let errno = facts.io_uring_error?;
     let (wrong, mend) = match (errno, facts.io_uring_disabled) {
         (Errno::PERM, Some(value @ 1..)) => (
-            format!("io_uring is switched off on this host (sysctl kernel.io_uring_disabled = {value})"),
+            format!("io_uring is disabled on this host (sysctl kernel.io_uring_disabled = {value})"),
             "sudo sysctl -w kernel.io_uring_disabled=0",
         ),
         (Errno::PERM | Errno::NOSYS | Errno::ACCESS, _) if facts.seccomp => {
@@ -210,16 +216,17 @@ fn judge_io_uring(facts: &HostFacts) -> Option<Finding> {
         }
         (Errno::NOSYS, _) => (
             "this kernel is built without io_uring".to_owned(),
-            "boot a kernel with CONFIG_IO_URING=y; what this one has: grep IO_URING /boot/config-$(uname -r)",
+            "boot a kernel with CONFIG_IO_URING=y; to check this one: grep IO_URING /boot/config-$(uname -r)",
         ),
         (Errno::NOMEM, _) => (
             "the kernel has no memory for an io_uring, or the limit on locked memory is reached".to_owned(),
             "sudo prlimit --pid $$ --memlock=unlimited:unlimited",
         ),
-        (Errno::MFILE | Errno::NFILE, _) => {
-            (format!("no descriptor is left for an io_uring ({errno})"), "sudo prlimit --pid $$ --nofile=65536:65536")
-        }
-        _ => (format!("io_uring cannot be set up ({errno})"), "see what refused it: sudo dmesg | tail"),
+        (Errno::MFILE | Errno::NFILE, _) => (
+            format!("no file descriptor is left for an io_uring ({errno})"),
+            "sudo prlimit --pid $$ --nofile=65536:65536",
+        ),
+        _ => (format!("io_uring cannot be set up ({errno})"), "check the kernel log: sudo dmesg | tail"),
     };
     Some(Finding { severity: Severity::Stops, subject: Subject::IoUring, wrong, mend: mend.to_owned() })
 }
@@ -239,11 +246,11 @@ fn judge_descriptors(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
         subject: Subject::Descriptors,
         wrong: format!(
             "open files are limited to {allowed}, enough for {connections} connections; {wanted} are needed for \
-             {expected}"
+                 {expected} connections"
         ),
         mend: format!(
-            "in a systemd unit LimitNOFILE={wanted}; with docker run --ulimit nofile={wanted}:{wanted}; for this shell: sudo \
-             prlimit --pid $$ --nofile={wanted}:{wanted}"
+            "in a systemd unit, set LimitNOFILE={wanted}; with docker, use run --ulimit \
+                 nofile={wanted}:{wanted}; for this shell: sudo prlimit --pid $$ --nofile={wanted}:{wanted}"
         ),
     })
 }
@@ -254,7 +261,7 @@ fn judge_directory((directory, fault): &(Directory, Option<DirectoryFault>)) -> 
 }
 
 impl HostFacts {
-    /// Asks the kernel.
+    /// Reads the current state from the kernel.
     pub fn read(needs: &Needs) -> HostFacts {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let seccomp = text("/proc/self/status");

@@ -1,10 +1,12 @@
-//! Whether this host is set up for short and lasting commits: one [`Knob`] for each thing that was looked at.
+//! Checks whether the host is configured for fast and durable commits.
 //!
-//! Flow       what the kernel says ([`Setup`]) + the plan -> [`judge`], which is pure -> knobs.
-//! Invariant  a knob that is wrong says what it does to commits and which command mends it; one that could not be read is
-//!            [unknown](Verdict::Unknown), never right.
-//! Absent     what keeps a server from starting, which is [`crate::host`]'s. The evidence stands in README.md beside this
-//!            file.
+//! The pure function [`evaluate`] takes the host's [`Setup`] and the plan, and returns one [`Knob`] per setting.
+//!
+//! Invariant: a wrong setting comes with its effect on commits and a fix. A setting that could not be read is
+//! [unknown](KnobStatus::Unknown), never right.
+//!
+//! Problems that prevent a start are checked in [`crate::host`]. The measurements behind these rules are in this
+//! crate's README.md.
 
 mod cpu;
 mod disk;
@@ -16,56 +18,56 @@ use crate::placement::Plan;
 use crate::setup::Setup;
 use crate::topology::Machine;
 
-/// One thing that an operator can set, or choose when buying.
+/// One checked property of the host: a setting, or a choice of hardware.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Knob {
-    /// Its name, one to three words.
+    /// A name of one to three words.
     pub name: &'static str,
-    /// What it is set to, and where.
+    /// The value found, and where.
     pub found: String,
-    /// What we think of that.
+    /// Whether that value suits the server.
     pub verdict: Verdict,
 }
 
-/// What we think of a knob.
+/// The result of checking a knob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// As it should be for this server.
+    /// The value suits this server.
     Right,
-    /// The kernel does not say, or not to us.
+    /// The value could not be determined.
     Unknown,
-    /// To be mended.
+    /// The value should be changed.
     Wrong(Fault),
 }
 
-/// Why a knob is wrong, and how it is mended.
+/// Why a knob is wrong, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What is at stake.
+    /// What the setting puts at risk.
     pub risk: Risk,
-    /// What the setting does to the server.
+    /// How the setting affects the server.
     pub why: String,
-    /// Which figure of this host is longer for it, if one is timed.
+    /// The measurement that the setting makes slower, if there is one.
     pub shows_in: Option<Figure>,
-    /// The command, or what to buy or choose instead.
+    /// The command that fixes it, or the alternative to choose.
     pub mend: String,
 }
 
 /// What a wrong knob endangers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
-    /// Writes that were acknowledged may be lost.
+    /// Acknowledged writes may be lost.
     Data,
-    /// Commits take longer, always or now and then.
+    /// Commits are slower, always or occasionally.
     Latency,
 }
 
-/// What [`crate::probe`] times.
+/// A latency that [`crate::probe`] measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Figure {
-    /// A small write and its sync.
+    /// A small write and its fsync.
     Sync,
-    /// How late a sleeping thread runs.
+    /// How late a sleeping thread wakes up.
     SleepLate,
     /// How long one thread takes to wake another.
     WakeUp,
@@ -97,7 +99,7 @@ impl Fault {
     }
 }
 
-/// Everything that was looked at, for a server with this plan that asks for an accept queue of so many connections.
+/// Checks all knobs for a server with this plan and a listen backlog of `accept_queue`.
 pub fn judge(setup: &Setup, machine: &Machine, plan: &Plan, accept_queue: u32) -> Vec<Knob> {
     let mut knobs = cpu::judge(setup, machine, plan);
     knobs.extend(setup.volumes.iter().flat_map(disk::judge));

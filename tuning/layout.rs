@@ -1,4 +1,4 @@
-//! The layout that the configuration asks for, and its text.
+//! The configured assignment of roles to CPUs, and its text syntax.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,18 +9,19 @@ use crate::topology::parse_cpu_list;
 /// The layout that the configuration asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Layout {
-    /// `auto`: one executor on fewer than four CPUs, dedicated cores from there on.
+    /// `auto`: one executor on fewer than four CPUs, and dedicated cores otherwise.
     #[default]
     Auto,
-    /// `single`: one executor holds every role, on whichever CPU.
+    /// `single`: one executor runs every role, on any CPU.
     Single,
-    /// `dedicated`: replica, link and log have a core each, the rest serve. Needs four CPUs.
+    /// `dedicated`: replica, link and log have a core each, and the other CPUs serve. Needs four CPUs.
     Dedicated,
-    /// `replica+log=2/link=3/serve=4-7`: exactly these. A group with serve alone gets an executor on each of its CPUs.
+    /// An explicit assignment, such as `replica+log=2/link=3/serve=4-7`. A group with only serve gets one executor per
+    /// CPU.
     Explicit(Vec<Group>),
 }
 
-/// Roles that share an executor, and its CPUs: one, or several for serve alone.
+/// Roles that share an executor, and their CPU. Only a group with just the serve role may have several CPUs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The roles, without repetition.
@@ -29,7 +30,7 @@ pub struct Group {
     pub cpus: Vec<usize>,
 }
 
-/// A layout's text is not understood.
+/// The text is not a valid layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LayoutParseError;
 
@@ -86,7 +87,7 @@ fn parse_role(text: &str) -> Result<Role, LayoutParseError> {
     Role::ALL.into_iter().find(|role| role.name() == text.trim()).ok_or(LayoutParseError)
 }
 
-/// Items with a separator between them.
+/// Joins items with a separator.
 pub(crate) fn joined<T: fmt::Display>(items: &[T], separator: &str) -> String {
     items.iter().map(T::to_string).collect::<Vec<_>>().join(separator)
 }

@@ -1,13 +1,14 @@
-//! Cores, placement and what the host offers. Knows no server.
+//! CPU placement and host checks. This crate does not depend on the server.
 //!
-//! - [`topology`]: the CPUs allowed to us, with their cores, caches and NUMA nodes.
-//! - [`placement`]: the pure function from (machine, wishes) to a plan: which executor holds which roles, and where.
-//! - [`layout`]: which roles the configuration wants together, as text.
-//! - [`host`]: what the host lacks for the server to run, and the command that mends it.
-//! - [`setup`]: how the host is set up, from /proc and /sys; [`knobs`]: what of that is wrong for a plan.
-//! - [`profile`]: files for systemd, sysctl and udev that set it up.
-//! - [`shell`] and [`systemd`]: paths as words of a command that is pasted, and as values of a unit.
-//! - [`probe`]: how long the host takes for a sync, a round trip and a wake-up.
+//! - [`topology`]: the CPUs available to the process, with their cores, caches and NUMA nodes.
+//! - [`placement`]: a pure function that assigns roles to executors, and executors to CPUs.
+//! - [`layout`]: the configuration syntax for that assignment.
+//! - [`host`]: checks the requirements for running the server, and suggests fixes.
+//! - [`setup`]: reads the host's settings from /proc and /sys.
+//! - [`knobs`]: finds the settings that are wrong for a plan.
+//! - [`profile`]: generates systemd, sysctl and udev files that configure the host.
+//! - [`shell`] and [`systemd`]: quote paths for shell commands and for unit files.
+//! - [`probe`]: measures the host's fsync, round-trip and wake-up latency.
 
 pub mod host;
 pub mod knobs;

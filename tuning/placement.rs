@@ -1,43 +1,44 @@
-//! Which executor holds which roles, on which CPU, and whether it polls before it sleeps. Pure.
+//! Decides which executor runs which roles, on which CPU, and whether it polls before sleeping.
 //!
-//! Flow       machine + wishes -> [`plan`] -> [`Plan`], which is printed at start and followed by the server.
-//! Invariant  replica, link and log live on exactly one executor each, serve on at least one; a server without peers has
-//!            no link. No two executors are pinned to one CPU, unless the layout names it twice: then neither polls.
-//! Absent     moving roles at run time. A plan holds until the process ends.
+//! [`plan`] is a pure function of the machine and the [`PlanOptions`]. The server prints the [`Plan`] at startup and
+//! keeps it until it exits.
 //!
-//! The measurements behind the rules stand in README.md beside this file: a hop between two sleeping cores costs 20 to
-//! 45 µs, between two that poll 4 µs, and none at all when both roles live on one executor.
+//! Invariant: replica, link and log each run on exactly one executor, and serve on at least one. A standalone server
+//! has no link. Two executors are pinned to the same CPU only if the layout names it twice, and then neither polls.
+//!
+//! The measurements behind these rules are in this crate's README.md. A message costs 20 to 45 µs between two sleeping
+//! cores, 4 µs between two polling cores, and nothing within one executor.
 
 use std::fmt;
 
 use crate::layout::{Group, Layout, joined};
 use crate::topology::{Cpu, Machine};
 
-/// From so many CPUs on, roles get cores of their own: three for replica, link and log, one at least to serve.
+/// The minimum number of CPUs for dedicated cores: three for replica, link and log, and at least one to serve.
 pub const DEDICATED_CPUS_MIN: usize = 4;
 
-/// How long an executor with a core of its own polls before it sleeps, µs. Long enough to bridge the gap between a
-/// write and its sync (about 100 µs on the disks measured), short enough to cost an idle server nothing.
+/// How long an executor with a dedicated core polls before it sleeps, in µs. This covers the gap between a write and
+/// its sync (about 100 µs on the disks measured), and costs an idle server almost nothing.
 pub const DEDICATED_SPIN_US: u32 = 100;
 
-/// A set of tasks that lives on one executor. What each must never wait for is the reason that they are apart.
+/// A set of tasks that runs on one executor. Roles are separate so that they do not wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Prepares writes, orders them, holds the tree and the sessions' expiry. Waits for no disk and no client.
+    /// Prepares and orders writes, holds the tree, and expires sessions. Never waits for a disk or a client.
     Replica,
-    /// The sockets to other members. Does not wait for the replica.
+    /// Owns the sockets to other members. Never waits for the replica.
     Link,
-    /// Append, sync, segments, snapshots, purge. Waits for nothing else.
+    /// Appends to the log, syncs it, and manages and purges its files. Waits only for the disk.
     Log,
-    /// Client sockets, frames, reads, watches, replies. Waits for no disk.
+    /// Owns the client sockets, and handles frames, reads, watches and replies. Never waits for a disk.
     Serve,
 }
 
 impl Role {
-    /// Every role, in the order in which plans name them.
+    /// All roles, in the order in which plans list them.
     pub const ALL: [Role; 4] = [Role::Replica, Role::Link, Role::Log, Role::Serve];
 
-    /// As layouts write it.
+    /// Returns the name used in layouts.
     pub fn name(self) -> &'static str {
         match self {
             Role::Replica => "replica",
@@ -54,41 +55,42 @@ impl fmt::Display for Role {
     }
 }
 
-/// What the configuration wants of the plan.
+/// The configuration that a plan must satisfy.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Wishes {
-    /// Whether there are other members to link to. Without, no executor is kept for it.
+    /// Whether the server is a member of an ensemble. If not, the plan has no link role.
     pub has_peers: bool,
     /// Which roles share an executor.
     pub layout: Layout,
-    /// How long every executor polls before it sleeps, µs. `None`: as the layout has it.
+    /// How long every executor polls before it sleeps, in µs. `None` uses the layout's default.
     pub spin_us: Option<u32>,
 }
 
 /// Where an executor's thread may run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pin {
-    /// Anywhere: the scheduler decides. Such an executor cannot spin (glommio polls only on a bound thread).
+    /// On any CPU, as the scheduler decides. Such an executor cannot poll, because glommio polls only on a bound
+    /// thread.
     Anywhere,
     /// On one CPU.
     To(usize),
-    /// On any of these: bound, and so able to spin, yet free to move.
+    /// On any of these CPUs. The thread is bound, so it can poll, but it is still free to move.
     Among(Vec<usize>),
 }
 
 /// One executor of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executor {
-    /// What lives on it, in the order of [`Role::ALL`].
+    /// Its roles, in the order of [`Role::ALL`].
     pub roles: Vec<Role>,
     /// Where its thread runs.
     pub pin: Pin,
-    /// How long it polls before it sleeps, µs; 0 is not at all.
+    /// How long it polls before it sleeps, in µs. 0 disables polling.
     pub spin_us: u32,
 }
 
 impl Executor {
-    /// Whether `role` lives here.
+    /// Whether this executor runs `role`.
     pub fn holds(&self, role: Role) -> bool {
         self.roles.contains(&role)
     }
@@ -97,9 +99,9 @@ impl Executor {
 /// Which executor holds which roles, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The executors; those of serve come last.
+    /// The executors. Those that only serve come last.
     pub executors: Vec<Executor>,
-    /// Why this plan and no other, for the line printed at start.
+    /// Why this plan was chosen, for the line printed at startup.
     pub reason: String,
 }
 
@@ -114,7 +116,7 @@ impl Plan {
         self.executors.iter().enumerate().filter(move |(_, executor)| executor.holds(role)).map(|(index, _)| index)
     }
 
-    /// CPUs on which an executor polls before it sleeps, ascending; one stands twice if two do.
+    /// Returns the CPUs on which a pinned executor polls, in ascending order, with one entry per executor.
     pub fn polling_cpus(&self) -> Vec<usize> {
         let polling = self.executors.iter().filter(|executor| executor.spin_us > 0);
         let mut cpus: Vec<usize> = polling.filter_map(Executor::own_cpu).collect();
@@ -122,7 +124,8 @@ impl Plan {
         cpus
     }
 
-    /// CPUs that executors may run on, in the plan's order: all of the machine's for one that is bound to none.
+    /// Returns the CPUs that the executors may run on, in plan order. An unbound executor contributes all of the
+    /// machine's.
     pub(crate) fn cpus(&self, machine: &Machine) -> Vec<usize> {
         let all = || machine.cpus().iter().map(|cpu| cpu.id).collect();
         let cpus = self.executors.iter().flat_map(|executor| match &executor.pin {
@@ -137,15 +140,15 @@ impl Plan {
         for role in [Role::Replica, Role::Log] {
             assert_eq!(self.holders(role).count(), 1, "{role} lives on exactly one executor");
         }
-        assert_eq!(self.holders(Role::Link).count(), usize::from(has_peers), "a link only to peers");
-        assert!(self.executors.iter().all(|executor| !executor.roles.is_empty()), "an executor has something to do");
-        assert!(self.holders(Role::Serve).count() >= 1, "somebody serves");
+        assert_eq!(self.holders(Role::Link).count(), usize::from(has_peers), "only an ensemble member has a link");
+        assert!(self.executors.iter().all(|executor| !executor.roles.is_empty()), "every executor has a role");
+        assert!(self.holders(Role::Serve).count() >= 1, "at least one executor serves");
         let mut pinned = self.executors.iter().filter_map(Executor::own_cpu);
-        assert!(pinned.all(|cpu| machine.cpu(cpu).is_some()), "pinned to a CPU that is not ours");
+        assert!(pinned.all(|cpu| machine.cpu(cpu).is_some()), "pinned to a CPU that is not allowed");
         assert!(self.polling_cpus().windows(2).all(|pair| pair[0] != pair[1]), "two executors poll on one CPU");
     }
 
-    /// Executors that share a CPU do not poll: each would take the other's time.
+    /// Disables polling for executors that share a CPU, because they would take each other's time.
     fn calm_shared_cpus(&mut self) {
         let cpus: Vec<usize> = self.executors.iter().filter_map(Executor::own_cpu).collect();
         for executor in &mut self.executors {
@@ -157,7 +160,7 @@ impl Plan {
 }
 
 impl Executor {
-    /// The one CPU that it is pinned to, if it is.
+    /// Returns the CPU to which the executor is pinned, if any.
     pub(crate) fn own_cpu(&self) -> Option<usize> {
         match self.pin {
             Pin::To(cpu) => Some(cpu),
@@ -166,34 +169,34 @@ impl Executor {
     }
 }
 
-/// The layout asked for cannot be had on this machine.
+/// Why the requested layout is not possible on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PlanError {
-    /// `dedicated` on too small a machine.
+    /// `dedicated` was requested on a machine with too few CPUs.
     TooFewCpus {
-        /// What was asked for.
+        /// The requested layout.
         layout: Layout,
-        /// CPUs that it needs.
+        /// The number of CPUs it needs.
         needed: usize,
-        /// CPUs that we can keep busy.
+        /// The number of usable CPUs.
         usable: usize,
     },
-    /// An explicit layout names a CPU that we may not run on.
+    /// An explicit layout names a CPU that the process may not use.
     CpuNotAllowed {
         /// The CPU.
         cpu: usize,
     },
-    /// An explicit layout leaves a role out, or places one twice that must be one.
+    /// An explicit layout omits a role, or repeats one that must be unique.
     RoleCount {
         /// The role.
         role: Role,
-        /// How often it was placed.
+        /// How many times it was placed.
         found: usize,
     },
     /// A group with replica, link or log has more than one CPU.
     GroupTooWide {
-        /// How many.
+        /// The number of CPUs in the group.
         cpus: usize,
     },
 }
@@ -204,12 +207,18 @@ impl fmt::Display for PlanError {
             PlanError::TooFewCpus { layout, needed, usable } => {
                 write!(f, "layout {layout} needs {needed} CPUs, {usable} can be used here; use auto")
             }
-            PlanError::CpuNotAllowed { cpu } => write!(f, "CPU {cpu} does not exist or is not allowed to this process"),
+            PlanError::CpuNotAllowed { cpu } => {
+                write!(f, "CPU {cpu} does not exist or is not available to this process")
+            }
             PlanError::RoleCount { role, found } => {
                 write!(f, "{role} must be placed exactly once, found {found} times")
             }
             PlanError::GroupTooWide { cpus } => {
-                write!(f, "only serve alone may have several CPUs, a group with another role has {cpus}")
+                write!(
+                    f,
+                    "only a group with just the serve role may have several CPUs, but a group with another role has \
+                     {cpus}"
+                )
             }
         }
     }
@@ -217,10 +226,10 @@ impl fmt::Display for PlanError {
 
 impl std::error::Error for PlanError {}
 
-/// The plan for this machine and these wishes.
+/// Computes the plan for a machine and a configuration.
 ///
 /// # Errors
-/// When the wishes cannot be had here; `auto` and `single` always can.
+/// The layout is not possible on this machine. `auto` and `single` always are.
 pub fn plan(machine: &Machine, wishes: &Wishes) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
     let limit = if machine.limited_by_quota() { "allowed by the control group's quota" } else { "allowed" };
@@ -228,7 +237,7 @@ pub fn plan(machine: &Machine, wishes: &Wishes) -> Result<Plan, PlanError> {
     let as_configured = format!("as configured; {counted}");
     let layout = &wishes.layout;
     let mut plan = match layout {
-        // Members of one ensemble may share a host, and must not all be bound to the same CPU. A quota is no CPU of our own.
+        // Do not pin: several members may share a host and would pick the same CPU, and a quota does not reserve a CPU.
         Layout::Auto if usable < DEDICATED_CPUS_MIN && (wishes.has_peers || machine.limited_by_quota()) => {
             single(machine, wishes, counted)
         }
@@ -249,13 +258,13 @@ pub fn plan(machine: &Machine, wishes: &Wishes) -> Result<Plan, PlanError> {
     Ok(plan)
 }
 
-/// The roles that there are.
+/// Returns the roles that the server needs.
 fn roles(wishes: &Wishes) -> Vec<Role> {
     Role::ALL.into_iter().filter(|&role| role != Role::Link || wishes.has_peers).collect()
 }
 
-/// One executor. It stays unpinned, as it may share its few CPUs with others like it. It sleeps at once when idle, as a core that
-/// spins here is one that clients on the same host miss.
+/// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
+/// is idle, because polling would take a core from clients on the same host.
 fn single(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
     let pin = match wishes.spin_us {
         None | Some(0) => Pin::Anywhere,
@@ -264,19 +273,21 @@ fn single(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
     Plan { executors: vec![Executor { roles: roles(wishes), pin, spin_us: 0 }], reason }
 }
 
-/// One executor on a CPU of its own, away from the kernel's favourite: whoever has the other leaves it alone, a client on this host
-/// for example, which the scheduler would otherwise put beside it.
+/// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
+/// local client, on the remaining CPUs.
 fn bound(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
     Plan { executors: vec![pinned(roles(wishes), by_nearness(machine)[0].id, 0)], reason }
 }
 
-/// Replica, link and log on cores that share a cache if any cache has three, since they talk to each other most.
+/// Plans dedicated cores for replica, link and log. They share a cache if one spans enough cores, since they exchange
+/// the most messages.
 fn dedicated(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
     let cores = by_nearness(machine);
     let roles: Vec<Role> = roles(wishes).into_iter().filter(|&role| role != Role::Serve).collect();
     let own: Vec<Cpu> = cores.iter().take(roles.len()).copied().collect();
     let others = machine.cpus().iter().filter(|cpu| !own.iter().any(|taken| taken.id == cpu.id));
-    // A hyperthread beside a polling core would take half of it. On a machine with few cores there is no choice.
+    // Keep the sibling hyperthreads of polling cores idle, or they would take half of the core. With few cores there is
+    // no choice.
     let away: Vec<Cpu> =
         others.clone().filter(|cpu| !own.iter().any(|taken| taken.core == cpu.core)).copied().collect();
     let serve = if away.is_empty() { others.copied().collect() } else { away };
@@ -287,8 +298,8 @@ fn dedicated(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
     Plan { executors, reason }
 }
 
-/// CPUs in the order in which dedicated roles take them: first threads of cores before second ones; the biggest cache
-/// group first; CPU 0 last within its group, as interrupts and the kernel's own threads favour it.
+/// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
+/// cache groups come first. CPU 0 is last in its group, because interrupts and kernel threads favour it.
 fn by_nearness(machine: &Machine) -> Vec<Cpu> {
     let first_threads = |cache: usize| -> usize {
         machine.cpus().iter().filter(|cpu| cpu.cache == cache && is_first_thread(machine, cpu)).count()
@@ -302,7 +313,7 @@ fn by_nearness(machine: &Machine) -> Vec<Cpu> {
     cpus
 }
 
-/// Whether this is the lowest CPU of its core among those that we may use.
+/// Whether `cpu` is the lowest-numbered allowed CPU of its core.
 fn is_first_thread(machine: &Machine, cpu: &Cpu) -> bool {
     machine.cpus().iter().find(|other| other.core == cpu.core).is_some_and(|first| first.id == cpu.id)
 }

@@ -1,7 +1,7 @@
-//! How long this host takes for what every write waits for: a disk's sync, a round trip, a thread's waking up.
+//! Measures the host latencies that every write depends on: fsync, a network round trip, and thread wake-up.
 //!
-//! Invariant  plain system calls on threads of the probe's own, so that the figures are the host's and not a runtime's: the
-//!            floor under whatever a server on this host can do.
+//! The probes use plain system calls on their own threads, without a runtime. The results are therefore a lower bound
+//! for any server on this host.
 
 use std::io::{self, Read, Write};
 use std::iter;
@@ -12,45 +12,47 @@ use std::sync::{Barrier, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Syncs that are timed.
+/// The number of syncs measured.
 const SYNCS: usize = 300;
-/// What is written before each, bytes: a small transaction.
+/// The bytes written before each sync: the size of a small transaction.
 pub const SYNC_BYTES: usize = 512;
-/// Round trips that are timed.
+/// The number of round trips measured.
 const ROUND_TRIPS: usize = 2_000;
-/// Of those that rest in between, at least so many are timed, and more if they take no longer than this.
+/// A probe with pauses takes at least `PACED_MIN` samples, and more if they fit in `PACED_TIME`.
 const PACED_MIN: usize = 50;
 const PACED_TIME: Duration = Duration::from_secs(1);
-/// Nothing gets slower by a longer rest.
+/// The longest pause between samples. A longer one does not change the results.
 const REST_MAX: Duration = Duration::from_millis(20);
-/// What goes each way, bytes: a small request.
+/// The bytes sent in each direction: the size of a small request.
 const MESSAGE_BYTES: usize = 100;
-/// Times that all sockets are written to. What is written stays in their buffers.
+/// How many times each socket is written to. The data stays in the socket buffers.
 const FAN_OUTS: usize = 10;
-/// Sleeps that are timed, and threads that are woken.
+/// The number of sleeps and thread wake-ups measured.
 const WAKE_UPS: usize = 500;
-/// How long each sleep is meant to be: long enough for the other thread to be asleep again.
+/// The length of each sleep. Long enough for the other thread to go back to sleep.
 const SLEEP: Duration = Duration::from_micros(500);
-/// Readings of the clock that are timed together.
+/// The number of clock reads that are averaged.
 const CLOCK_READINGS: u32 = 100_000;
 
-/// How long the machine is kept busy to see whether it stands still.
+/// How long the machine is kept busy to detect stalls.
 const BUSY: Duration = Duration::from_secs(1);
-/// From here on a thread that only reads the clock was kept from it by the host, and not by an interrupt.
+/// A gap this long between two clock reads is a stall by the hypervisor, not an interrupt.
 const STILL_MIN: Duration = Duration::from_millis(5);
 
-/// Of something that was timed many times.
+/// The percentiles of a series of measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Times {
-    /// Half of them took so long at most.
+    /// The median.
     pub p50: Duration,
-    /// 99 of 100.
+    /// The 99th percentile.
     pub p99: Duration,
 }
 
 impl Times {
+    /// Computes the percentiles of `times`.
+    ///
     /// # Panics
-    /// If there are none.
+    /// If `times` is empty.
     pub fn of(mut times: Vec<Duration>) -> Times {
         times.sort_unstable();
         let last = times.len().checked_sub(1).expect("something was timed");
@@ -58,18 +60,19 @@ impl Times {
     }
 }
 
-/// How often something is timed with a rest before each time.
+/// Returns the number of samples to take with a pause of `rest` before each, at most `count`.
 fn paced(count: usize, rest: Duration) -> usize {
     let in_time = PACED_TIME.as_nanos().checked_div(rest.as_nanos()).map_or(count, |times| times as usize);
     in_time.max(PACED_MIN).min(count)
 }
 
-/// Writing a little over what is there and syncing it, in so many files below `directory` at the same moment: what a log
-/// waits for, or the logs of so many members on one disk. A disk that has rested takes longer, as has a CPU: `rest` is the time
-/// from one sync to the next.
+/// Measures a small overwrite followed by a sync, as the log does it.
+///
+/// `files` files in `directory` are synced at the same time, to model several members on one disk. `rest` is the
+/// interval between syncs, which matters because an idle disk or CPU responds more slowly.
 ///
 /// # Errors
-/// The kernel's.
+/// A file cannot be created, written or synced.
 pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Times> {
     let (together, rest) = (Barrier::new(files), rest.min(REST_MAX));
     thread::scope(|scope| {
@@ -91,7 +94,7 @@ fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<
     let mut times = Vec::new();
     for sync in 0..syncs {
         sleep(rest.saturating_sub(times.last().copied().unwrap_or_default()));
-        // Who has failed still comes, or the others would wait for ever.
+        // A thread that has failed must still reach the barrier, or the others would wait forever.
         together.wait();
         let begin = Instant::now();
         file = file.and_then(|file| {
@@ -104,18 +107,18 @@ fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<
     file.map(|_| Times::of(times))
 }
 
-/// `thread::sleep` makes a system call for no time, too.
+/// Sleeps unless `time` is zero, for which `thread::sleep` would still make a system call.
 fn sleep(time: Duration) {
     if !time.is_zero() {
         thread::sleep(time);
     }
 }
 
-/// A small message over loopback and back, between two threads that sleep while they wait. `rest` is the time from one to the
-/// next.
+/// Measures a small round trip over loopback, between two threads that block while they wait. `rest` is the pause
+/// between round trips.
 ///
 /// # Errors
-/// The kernel's.
+/// A socket operation fails.
 pub fn round_trip(rest: Duration) -> io::Result<Times> {
     let rest = rest.min(REST_MAX);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -123,7 +126,7 @@ pub fn round_trip(rest: Duration) -> io::Result<Times> {
     let (mut far, _) = listener.accept()?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
-    // Ends when `near` does.
+    // The thread ends when `near` is closed.
     let echo = thread::spawn(move || {
         let mut message = [0; MESSAGE_BYTES];
         while far.read_exact(&mut message).and_then(|()| far.write_all(&message)).is_ok() {}
@@ -142,11 +145,13 @@ pub fn round_trip(rest: Duration) -> io::Result<Times> {
     times.map(Times::of)
 }
 
-/// A small message to each of so many connected sockets, one after the other: what it takes at least to tell as many clients of
-/// something. Over loopback the kernel receives in the same breath. Each needs two descriptors.
+/// Measures sending a small message to each of `sockets` connections in turn, which is a lower bound for notifying that
+/// many clients.
+///
+/// Over loopback, the time includes the kernel's receive path. Each connection needs two file descriptors.
 ///
 /// # Errors
-/// The kernel's.
+/// A socket operation fails.
 pub fn fan_out(sockets: usize) -> io::Result<Times> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let connect = |_| {
@@ -164,16 +169,16 @@ pub fn fan_out(sockets: usize) -> io::Result<Times> {
     times.collect::<io::Result<Vec<_>>>().map(Times::of)
 }
 
-/// How late threads run that have something to do.
+/// The scheduling latencies of threads that become runnable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WakeUps {
-    /// From the moment at which a sleep should end until it does. Linux may add up to 50 µs on purpose (the timer slack).
+    /// How much longer than requested a sleep takes. Linux may deliberately add up to 50 µs of timer slack.
     pub sleep_late: Times,
-    /// From one thread's word until the other, which slept, runs.
+    /// The time from sending a message until the sleeping receiver runs.
     pub thread: Times,
 }
 
-/// Sleeps, and then wakes another thread, over and over.
+/// Measures wake-up latencies by repeatedly sleeping and then waking another thread.
 pub fn wake_ups() -> WakeUps {
     let (sender, receiver) = mpsc::channel::<Instant>();
     let other = thread::spawn(move || receiver.iter().map(|sent| sent.elapsed()).collect());
@@ -181,7 +186,7 @@ pub fn wake_ups() -> WakeUps {
         let begin = Instant::now();
         thread::sleep(SLEEP);
         let late = begin.elapsed().saturating_sub(SLEEP);
-        sender.send(Instant::now()).expect("it listens until we are gone");
+        sender.send(Instant::now()).expect("the receiver runs until the sender is dropped");
         late
     });
     let sleep_late = Times::of(late.collect());
@@ -189,17 +194,19 @@ pub fn wake_ups() -> WakeUps {
     WakeUps { sleep_late, thread: Times::of(other.join().expect("it does not panic")) }
 }
 
-/// How long everything stands still in a second in which all CPUs and the disk below `directory` are busy. A host may give a virtual
-/// machine so much CPU time in each period, its disk's share included, and stop it until the next when that is spent: no thread
-/// of the machine sees more of it than a clock that has jumped.
+/// Measures how long the whole machine is paused during one second in which all CPUs and the disk of `directory` are
+/// busy.
+///
+/// A hypervisor may give a virtual machine a CPU budget per period, including the time for its disk I/O, and pause it
+/// when that is used up. The machine's threads see this only as a jump of the clock.
 ///
 /// # Errors
-/// The kernel's.
+/// A file cannot be created, written or synced.
 pub fn standstill(directory: &Path) -> io::Result<Duration> {
     let file = tempfile::tempfile_in(directory)?;
     let begin = Instant::now();
     let is_over = || begin.elapsed() >= BUSY;
-    // One CPU is the disk's: more threads than CPUs would keep each other from running.
+    // Leave one CPU for the disk writer. With more threads than CPUs, they would stall each other.
     let watching = thread::available_parallelism()?.get().saturating_sub(1).max(1);
     thread::scope(|scope| {
         let watch = || still(iter::from_fn(|| (!is_over()).then(Instant::now)));
@@ -208,20 +215,20 @@ pub fn standstill(directory: &Path) -> io::Result<Duration> {
             file.write_all_at(&[1; SYNC_BYTES], 0)?;
             file.sync_data()?;
         }
-        // What all of them have seen; one alone may have met another process.
+        // Take the minimum, because a single thread may just have been preempted by another process.
         let seen = watchers.into_iter().map(|watcher| watcher.join().expect("it does not panic"));
         Ok(seen.min().unwrap_or_default())
     })
 }
 
-/// The sum of the long gaps between readings of a clock.
+/// Returns the sum of the long gaps between clock readings.
 fn still(readings: impl Iterator<Item = Instant>) -> Duration {
     let mut last = None;
     let gaps = readings.map(|now| now.duration_since(last.replace(now).unwrap_or(now)));
     gaps.filter(|gap| *gap >= STILL_MIN).sum()
 }
 
-/// What reading the clock takes, on average.
+/// Measures the average time to read the clock.
 pub fn clock() -> Duration {
     let begin = Instant::now();
     let last = (0..CLOCK_READINGS).fold(begin, |_, _| Instant::now());

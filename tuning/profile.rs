@@ -1,9 +1,11 @@
-//! Files that set a host up for the server, made from the texts in `profiles/` with this host's values.
+//! Generates files that configure a host for the server, from the templates in `profiles/`.
 //!
-//! Flow       a [`Service`] + how the host is set up -> [`files`], which is pure -> texts that an operator installs.
-//! Invariant  no value that the host has already is lowered. Names are as [`crate::systemd`] reads them; the caller has asked it
-//!            whether they fit.
-//! Absent     writing them anywhere, and what they cannot hold: the kernel's command line, mount options, interrupts.
+//! The pure function [`files`] takes a [`Service`] and the host's current setup. The operator installs the results.
+//!
+//! Invariant: no existing limit of the host is lowered. Paths are quoted by [`crate::systemd`], and the caller must
+//! have checked them with [`systemd::fits`].
+//!
+//! The files do not cover the kernel command line, mount options or interrupts.
 
 use std::path::{Path, PathBuf};
 
@@ -13,42 +15,42 @@ use crate::setup::{Disk, Setup};
 use crate::systemd;
 use crate::topology::Machine;
 
-/// The server that the host is set up for.
+/// The server for which the host is configured.
 #[derive(Clone, Debug)]
 pub struct Service {
-    /// The program, absolute.
+    /// The absolute path of the program.
     pub program: PathBuf,
     /// Its arguments.
     pub arguments: Vec<String>,
-    /// Where it is started.
+    /// The working directory.
     pub folder: PathBuf,
-    /// Where its data is.
+    /// The data directories.
     pub directories: Vec<PathBuf>,
-    /// Its zoo.cfg, beside which it writes what `reconfig` has changed.
+    /// The path of zoo.cfg. The server writes the results of `reconfig` next to it.
     pub configuration: Option<PathBuf>,
-    /// Descriptors that it wants.
+    /// The number of file descriptors it needs.
     pub descriptors: u64,
-    /// Connections that its listener lets wait.
+    /// Its listen backlog.
     pub accept_queue: u32,
 }
 
 /// A file to be installed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// Its name, the same here and there.
+    /// The file name.
     pub name: &'static str,
-    /// The folder that it belongs in.
+    /// The directory to install it in.
     pub folder: &'static str,
-    /// What it says.
+    /// The contents.
     pub text: String,
-    /// The command with which the host takes it to heart, once it is there.
+    /// The command that activates the installed file.
     pub activation: &'static str,
 }
 
-/// Descriptors for a host that nobody has looked at: what systemd allows at most by itself.
+/// The descriptor limit for an unknown host: systemd's default hard limit.
 const DESCRIPTORS_ANYWHERE: u64 = 524_288;
 
-/// Sysctl settings, udev rules and a systemd unit, in the order in which they are installed.
+/// Returns the sysctl settings, udev rules and systemd unit, in installation order.
 pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [File; 3] {
     let mut cpus: Vec<usize> = machine.cpus().iter().map(|cpu| cpu.id).collect();
     cpus.extend(setup.isolated.iter().flatten());
@@ -76,8 +78,8 @@ pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [File; 3] {
     ]
 }
 
-/// What a package installs for a server on any host: sysctl settings that give way to the host's own, as their name comes first, and
-/// a systemd unit.
+/// Returns the host-independent files that a package installs: sysctl settings and a systemd unit. The sysctl file's
+/// name sorts early, so the host's own settings override it.
 pub fn packaged(accept_queue: u32) -> [File; 2] {
     let zoo_cfg = "/etc/ringkeeper/zoo.cfg";
     let service = Service {
@@ -135,14 +137,16 @@ fn unit(service: &Service, affinity: &str) -> String {
 }
 
 fn affinity(cpus: &[usize]) -> String {
-    format!("# Isolated CPUs are given to nobody who does not ask for them.\nCPUAffinity={}\n", joined(cpus, " "))
+    format!("# A service runs on isolated CPUs only if they are listed here.\nCPUAffinity={}\n", joined(cpus, " "))
 }
 
+/// Replaces the placeholders in `template`.
+///
 /// # Panics
-/// When a template has a place that nobody fills.
+/// If a placeholder has no value.
 fn filled(template: &str, values: &[(&str, String)]) -> String {
     for place in template.split_whitespace().filter(|word| word.ends_with('@')) {
-        assert!(values.iter().any(|(name, _)| place.ends_with(name)), "nobody fills {place}");
+        assert!(values.iter().any(|(name, _)| place.ends_with(name)), "no value for {place}");
     }
     values.iter().fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
 }
@@ -151,7 +155,11 @@ fn disk_rules(setup: &Setup) -> String {
     let mut rules: Vec<String> = setup.volumes.iter().flat_map(|volume| &volume.disks).filter_map(disk_rule).collect();
     rules.sort();
     rules.dedup();
-    if rules.is_empty() { "# None was found on this host.".to_owned() } else { rules.join("\n") }
+    if rules.is_empty() {
+        "# No disk with an I/O scheduler was found on this host.".to_owned()
+    } else {
+        rules.join("\n")
+    }
 }
 
 fn disk_rule(disk: &Disk) -> Option<String> {

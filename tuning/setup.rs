@@ -1,8 +1,10 @@
-//! How this host is set up, as far as commits feel it: read from /proc and /sys here and nowhere else.
+//! Reads the host settings that affect commits from /proc and /sys.
 //!
-//! Flow       the kernel's texts -> parsers, which are pure -> [`Setup`], which [`crate::knobs::judge`] judges.
-//! Invariant  what cannot be read is `None`, never a value that looks right. Nothing is written.
-//! Absent     CPUs, caches and nodes, which are [`crate::topology`]'s; limits of the process, which are [`crate::host`]'s.
+//! Pure parsers turn the kernel's files into a [`Setup`], which [`crate::knobs::evaluate`] checks. Nothing is written.
+//!
+//! Invariant: a setting that cannot be read is `None`, never a plausible default.
+//!
+//! CPUs, caches and NUMA nodes are read in [`crate::topology`], and process limits in [`crate::host`].
 
 mod interrupt;
 mod volume;
@@ -15,52 +17,53 @@ pub use volume::{Disk, Mount, Volume};
 
 use crate::topology::parse_cpu_list;
 
-/// What the kernel says.
+/// The host's settings, as reported by the kernel.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
-    /// CPUs that run, whether we may use them or not.
+    /// All online CPUs, including those this process may not use.
     pub online: Vec<usize>,
-    /// CPUs that the scheduler keeps free of tasks that were not bound to them (`isolcpus`).
+    /// The CPUs that run only tasks explicitly bound to them (`isolcpus`).
     pub isolated: Option<Vec<usize>>,
-    /// Per CPU that has one: its frequency governor. A virtual machine usually has none.
+    /// The frequency governor of each CPU that has one. A virtual machine usually has none.
     pub governors: Vec<(usize, String)>,
-    /// Of a virtual machine whose idle CPUs can wait a moment before the host takes them: how long they do, ns.
+    /// How long an idle virtual CPU polls before it halts, in ns. `None` unless the haltpoll governor is in use.
     pub halt_poll_ns: Option<u32>,
-    /// Of the CPUs' busy time since the boot: what the host of a virtual machine kept for others, per mille.
+    /// The share of busy CPU time that the hypervisor has stolen since boot, per mille.
     pub stolen_permille: Option<u32>,
-    /// Whether this is a virtual machine, where the processor says so.
+    /// Whether this is a virtual machine, if the processor reports that.
     pub is_virtual: Option<bool>,
-    /// Interrupts that have arrived since the boot.
+    /// The device interrupts that have been active since boot.
     pub interrupts: Option<Vec<Interrupt>>,
     /// Transparent huge pages: `always`, `madvise` or `never`.
     pub huge_pages: Option<Choice>,
-    /// Whether this process has switched them off for itself, as the server does.
+    /// Whether this process has disabled huge pages for itself, as the server does.
     pub huge_pages_declined: bool,
-    /// Files and devices that memory is swapped to.
+    /// The swap files and devices.
     pub swaps: Option<Vec<String>>,
-    /// The clock that the kernel reads.
+    /// The kernel's clock source.
     pub clock: Option<Choice>,
-    /// `net.core.somaxconn`: most connections that wait to be accepted, whatever the listener asks for.
+    /// `net.core.somaxconn`: the upper limit on any listen backlog.
     pub accept_queue_max: Option<u32>,
-    /// `net.ipv4.tcp_max_syn_backlog`: handshakes under way, where cookies do not replace the queue.
+    /// `net.ipv4.tcp_max_syn_backlog`: the limit on TCP handshakes in progress, if SYN cookies are off.
     pub syn_queue_max: Option<u32>,
     /// `net.ipv4.tcp_syncookies`: 0 is off.
     pub syn_cookies: Option<u32>,
-    /// Where the data is, one per file system.
+    /// The volumes that hold the data, one per file system.
     pub volumes: Vec<Volume>,
 }
 
-/// What was chosen among what is on offer.
+/// A kernel setting with a list of possible values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// In force.
+    /// The current value.
     pub chosen: String,
-    /// Possible, the chosen one among them.
+    /// All possible values, including the current one.
     pub offered: Vec<String>,
 }
 
 impl Choice {
-    /// From the kernel's form, `none [mq-deadline] kyber`. A single word without brackets is chosen too.
+    /// Parses the kernel's format, such as `none [mq-deadline] kyber`. A single word without brackets is also the
+    /// current value.
     fn parse(text: &str) -> Option<Choice> {
         let bare = |word: &str| word.trim_matches(['[', ']']).to_owned();
         let chosen = text.split_whitespace().find(|word| word.starts_with('[')).or(Some(text.trim()))?;
@@ -70,8 +73,8 @@ impl Choice {
 }
 
 impl Setup {
-    /// Asks the kernel, about the file systems of `directories` too; one that does not exist yet is looked for where it
-    /// will be.
+    /// Reads the host's settings, including the file systems of `directories`. For a directory that does not exist yet,
+    /// its nearest existing parent is used.
     pub fn read(directories: &[PathBuf]) -> Setup {
         let cpus = Path::new("/sys/devices/system/cpu");
         let clocks = Path::new("/sys/devices/system/clocksource/clocksource0");
@@ -103,7 +106,7 @@ impl Setup {
     }
 }
 
-/// A file without the blanks around it; `None` if it cannot be read.
+/// Returns a file's trimmed contents, or `None` if it cannot be read.
 fn text(path: impl AsRef<Path>) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
@@ -116,7 +119,8 @@ fn read_cpus(path: &Path) -> Option<Vec<usize>> {
     text(path).map(|list| parse_cpu_list(&list))
 }
 
-/// From the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq, steal, and guests' time, which user has too.
+/// Computes the stolen share from the first line of /proc/stat. Its fields are user, nice, system, idle, iowait, irq,
+/// softirq, steal, and guest time, which is already included in user.
 fn parse_stolen(text: &str) -> Option<u32> {
     let ticks: Vec<u64> = text.strip_prefix("cpu ")?.lines().next()?.split_whitespace().flat_map(str::parse).collect();
     let [user, nice, system, _, _, irq, softirq, stolen, ..] = ticks[..] else { return None };
@@ -124,18 +128,19 @@ fn parse_stolen(text: &str) -> Option<u32> {
     u32::try_from(1_000 * stolen / busy.max(1)).ok()
 }
 
-/// Whether /proc/cpuinfo names a hypervisor among the flags; only x86 has both.
+/// Whether /proc/cpuinfo has the `hypervisor` flag. Returns `None` if it has no `flags` line, which only x86 has.
 fn runs_under_hypervisor(info: &str) -> Option<bool> {
     let flags = info.lines().find(|line| line.starts_with("flags"))?;
     Some(flags.split_whitespace().any(|flag| flag == "hypervisor"))
 }
 
-/// The names in /proc/swaps, whose first line is a heading.
+/// Returns the names in /proc/swaps, skipping the header line.
 fn parse_swaps(text: &str) -> Vec<String> {
     text.lines().skip(1).filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }
 
-/// Whether /proc/self/status says that the process gets no huge pages. Kernels before 5.0 do not say.
+/// Whether /proc/self/status reports that huge pages are disabled for the process. Kernels before 5.0 do not report
+/// this.
 fn declines_huge_pages(status: &str) -> bool {
     status.lines().filter_map(|line| line.strip_prefix("THP_enabled:")).any(|value| value.trim() == "0")
 }

@@ -1,18 +1,17 @@
-//! Words of a command line that somebody will paste into a shell, whatever a path is called.
+//! Quotes paths for commands that an operator will paste into a shell.
 //!
-//! Invariant  a word stands for the path and for nothing else: no shell takes a part of it for its own, and no command takes
-//!            it for an option.
+//! Invariant: the shell interprets no part of a quoted path, and no command mistakes it for an option.
 
 use std::borrow::Cow;
 use std::path::Path;
 
 use shlex::Quoter;
 
-/// `path` as one word, in quotes if it needs any.
+/// Returns `path` as one shell word, quoted if necessary.
 pub fn quoted(path: impl AsRef<Path>) -> String {
     let path = path.as_ref().to_string_lossy();
     let path = if path.starts_with('-') { Cow::Owned(format!("./{path}")) } else { path };
-    // No path has a zero byte; were there one, the kernel would refuse the word and not the shell.
+    // A valid path has no NUL byte. If there is one, let the kernel reject it.
     Quoter::new().allow_nul(true).quote(&path).expect("only a zero byte is refused").into_owned()
 }
 
@@ -37,7 +36,7 @@ mod tests {
         }
     }
 
-    /// Quotes around a leading dash were no help: the command took `'-rf'` for its options all the same.
+    /// Regression test: quoting does not protect a leading dash, so the command still parsed `'-rf'` as options.
     #[test]
     fn a_shell_reads_the_path_that_was_meant() {
         let names =

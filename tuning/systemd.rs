@@ -1,4 +1,4 @@
-//! Values of a unit file, whatever a path is called.
+//! Escapes paths and arguments for systemd unit files. The rules depend on the setting:
 //!
 //! ```text
 //!                      lists of paths   program of ExecStart=   its arguments   WorkingDirectory=
@@ -6,29 +6,31 @@
 //! %% for a per cent    yes              yes                     yes             yes
 //! $$ for a dollar      no               no                      yes             no
 //! ```
-//! Absent     line breaks: only some values have a way to write them, so no path with one is taken ([`fits`]).
+//!
+//! Paths with line breaks are not supported, because only some settings can escape them. See [`fits`].
 
 use std::path::Path;
 
-/// What starts a program whose name systemd refuses: a shell, which takes it as an argument.
+/// A shell wrapper for programs whose path systemd rejects. The shell receives the path as an argument.
 const SHELL: &str = r#"/bin/sh -c "exec \"$$0\" \"$$@\"""#;
 
-/// Whether a unit file can name `text`.
+/// Whether `text` can be written in a unit file.
 pub fn fits(text: &str) -> bool {
     !text.contains(['\n', '\r', '\0'])
 }
 
-/// A path in a list, such as `RequiresMountsFor=` or `ReadWritePaths=`.
+/// Escapes a path for a list, such as `RequiresMountsFor=` or `ReadWritePaths=`.
 pub fn path(path: &Path) -> String {
     word(&path.to_string_lossy())
 }
 
-/// The same, for one that need not exist: whoever starts then says so better than systemd.
+/// Like [`path`], for a path that need not exist. The server reports a missing directory more clearly than systemd
+/// does.
 pub fn optional_path(path: &Path) -> String {
     word(&format!("-{}", path.to_string_lossy()))
 }
 
-/// The value of `ExecStart=`. `program` is absolute.
+/// Returns the value of `ExecStart=`. `program` must be absolute.
 pub fn command(program: &Path, arguments: &[String]) -> String {
     let name = program.to_string_lossy();
     let is_refused = name.contains(|letter: char| letter.is_control() || "'\"\\".contains(letter));
@@ -41,8 +43,8 @@ fn argument(text: &str) -> String {
     word(&text.replace('$', "$$"))
 }
 
-/// The path of `WorkingDirectory=`, which is the rest of the line but for the blanks around it. So it ends with a slash: a
-/// blank at its own end counts then, and a backslash does not take the next line in.
+/// Escapes a path for `WorkingDirectory=`, which takes the trimmed rest of the line. A slash is appended after trailing
+/// whitespace, which would be trimmed, and after a trailing backslash, which would continue the line.
 pub fn folder(path: &Path) -> String {
     let escaped = path.to_string_lossy().replace('%', "%%");
     if escaped.ends_with(|last: char| last == '\\' || last.is_whitespace()) { format!("{escaped}/") } else { escaped }
@@ -73,7 +75,7 @@ mod tests {
         assert!(!fits("/a\nExecStartPre=/bin/true") && fits("/a b"));
     }
 
-    /// systemd takes no dollar for a variable in the program's name, and no quotes in it.
+    /// In the program's path, systemd does not expand variables and does not allow quotes.
     #[test]
     fn a_program_is_started_whatever_it_is_called() {
         let arguments = ["-Da=$b".to_owned()];

@@ -1,26 +1,28 @@
-//! The machine as placement sees it: the CPUs that we may run on and what they share.
+//! The CPU topology used for placement: the allowed CPUs, and the cores, caches and NUMA nodes they share.
 //!
-//! Flow       the kernel's texts ([`Facts::read`]) -> [`Machine::from_facts`], which is pure and cannot fail.
-//! Invariant  a machine has at least one CPU; its CPUs ascend by id and none stands twice.
-//! Absent     distances between NUMA nodes: same node or not is all that a placement of four roles can use.
+//! [`TopologyFiles::read`] reads the kernel's files. [`Machine::from_facts`] parses them, is pure, and cannot fail.
+//!
+//! Invariant: a machine has at least one CPU, and its CPUs are unique and sorted by id.
+//!
+//! NUMA distances are not read. To place four roles, it only matters whether two CPUs are on the same node.
 
 use std::fs;
 use std::path::Path;
 
-/// What the kernel says about our CPUs, as text; a missing file is an empty text.
+/// The unparsed contents of the kernel's topology files. A missing file is an empty string.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// CPUs that this process may run on, from sched_getaffinity.
     pub allowed: Vec<usize>,
-    /// Per allowed CPU, in the order of `allowed`.
+    /// One entry per allowed CPU, in the order of `allowed`.
     pub cpus: Vec<CpuFacts>,
-    /// Per NUMA node: its id and the text of its `cpulist`.
+    /// Each NUMA node's id and the contents of its `cpulist`.
     pub nodes: Vec<(usize, String)>,
-    /// `cpu.max` of our control group: quota and period in µs, `max` or -1 being no quota.
+    /// The cgroup's `cpu.max`: quota and period in µs. A quota of `max` or -1 means unlimited.
     pub cpu_max: String,
 }
 
-/// Texts about one CPU.
+/// The unparsed topology files of one CPU.
 #[derive(Clone, Debug, Default)]
 pub struct CpuFacts {
     /// `topology/thread_siblings_list`: the CPUs of the same physical core.
@@ -29,20 +31,20 @@ pub struct CpuFacts {
     pub last_cache: String,
 }
 
-/// One CPU that we may run on.
+/// A CPU that this process may run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cpu {
-    /// The kernel's number.
+    /// The kernel's CPU number.
     pub id: usize,
-    /// The physical core, named by its lowest CPU.
+    /// The physical core, identified by its lowest CPU.
     pub core: usize,
-    /// The last-level cache, named by its lowest CPU.
+    /// The last-level cache, identified by its lowest CPU.
     pub cache: usize,
     /// The NUMA node.
     pub node: usize,
 }
 
-/// The CPUs that we may run on, and how many of them the control group lets us keep busy.
+/// The CPUs that this process may run on, and its cgroup's CPU quota.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Machine {
     cpus: Vec<Cpu>,
@@ -50,13 +52,13 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine that we run on.
+    /// Reads the topology of the current machine.
     pub fn read() -> Machine {
         Machine::from_facts(&Facts::read())
     }
 
-    /// From the kernel's texts. What is missing or unreadable becomes the plainest machine: each CPU its own core, one
-    /// cache, one node, no quota.
+    /// Parses the kernel's files. Missing or invalid data falls back to the simplest topology: one core per CPU, one
+    /// cache, one node and no quota.
     pub fn from_facts(facts: &Facts) -> Machine {
         let mut allowed = facts.allowed.clone();
         if allowed.is_empty() {
@@ -75,10 +77,10 @@ impl Machine {
         Machine::new(cpus.collect(), parse_quota(&facts.cpu_max))
     }
 
-    /// A machine of these CPUs. `quota_cpus` is how many the control group lets us keep busy, if it limits us.
+    /// Creates a machine with these CPUs. `quota_cpus` is the cgroup's quota in whole CPUs, if it has one.
     ///
     /// # Panics
-    /// Without a CPU: a process that runs has one.
+    /// If `cpus` is empty.
     pub fn new(mut cpus: Vec<Cpu>, quota_cpus: Option<usize>) -> Machine {
         assert!(!cpus.is_empty(), "a machine without a CPU");
         cpus.sort_by_key(|cpu| cpu.id);
@@ -86,38 +88,38 @@ impl Machine {
         Machine { cpus, quota_cpus }
     }
 
-    /// A machine of `count` CPUs, each its own core, with one cache and one node.
+    /// Creates a machine with `count` single-threaded cores, one cache and one node.
     pub fn uniform(count: usize) -> Machine {
         Machine::new((0..count).map(|id| Cpu { id, core: id, cache: 0, node: 0 }).collect(), None)
     }
 
-    /// The CPUs that we may run on, ascending.
+    /// Returns the allowed CPUs in ascending order.
     pub fn cpus(&self) -> &[Cpu] {
         &self.cpus
     }
 
-    /// How many CPUs we can keep busy at once: those allowed, or the control group's quota if that is less.
+    /// Returns how many CPUs can be busy at once: the number allowed, or the cgroup's quota if that is lower.
     ///
-    /// A quota is spent by spinning as by work, and a spent quota stops every thread until the next period (100 ms),
-    /// so a layout for more CPUs than the quota would stall.
+    /// Polling uses up the quota just as work does. An exhausted quota pauses every thread until the next period (100
+    /// ms), so a layout for more CPUs than the quota would stall.
     pub fn usable_cpus(&self) -> usize {
         let usable = self.quota_cpus.map_or(self.cpus.len(), |quota| quota.min(self.cpus.len()));
         usable.max(1)
     }
 
-    /// Whether the control group's quota, not the number of CPUs, is what limits us.
+    /// Whether the cgroup's quota is lower than the number of allowed CPUs.
     pub fn limited_by_quota(&self) -> bool {
         self.usable_cpus() < self.cpus.len()
     }
 
-    /// The CPU `id`, if we may run on it.
+    /// Returns CPU `id`, if this process may run on it.
     pub fn cpu(&self, id: usize) -> Option<Cpu> {
         self.cpus.iter().find(|cpu| cpu.id == id).copied()
     }
 }
 
 impl Facts {
-    /// Asks the kernel. What it does not tell is left empty.
+    /// Reads the kernel's files. Those that are missing are left empty.
     pub fn read() -> Facts {
         let allowed = allowed_cpus();
         let cpus = allowed.iter().map(|&id| CpuFacts::read(id)).collect();
@@ -153,8 +155,10 @@ fn read_nodes() -> Vec<(usize, String)> {
     nodes
 }
 
-/// `cpu.max` of our group, or what the older hierarchy has in its place. A group's own file is enough in practice:
-/// container managers set the quota on the container's group, which is the root that the container sees.
+/// Reads the cgroup's `cpu.max`, or its cgroup v1 equivalent.
+///
+/// Parent groups are not checked. Container runtimes set the quota on the container's own group, which the container
+/// sees as the root.
 fn read_cpu_max() -> String {
     let groups = read_text(Path::new("/proc/self/cgroup"));
     let read = |root: &str, group: &str, file: &str| {
@@ -172,7 +176,8 @@ fn read_cpu_max() -> String {
     }
 }
 
-/// Our group under `controller`, as /proc/self/cgroup has it; the unified hierarchy names none.
+/// Returns this process's group for `controller` from /proc/self/cgroup. The unified hierarchy has an empty controller
+/// name.
 fn our_group<'a>(groups: &'a str, controller: &str) -> Option<&'a str> {
     groups.lines().find_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
@@ -184,8 +189,7 @@ fn read_text(path: &Path) -> String {
     fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
 }
 
-/// The kernel's list format, `0-3,8`. Parts that are no numbers or ranges are skipped, as are numbers past what a CPU
-/// set can name.
+/// Parses the kernel's CPU list format, such as `0-3,8`. Skips invalid parts, and numbers too large for a CPU set.
 pub(crate) fn parse_cpu_list(text: &str) -> Vec<usize> {
     let mut cpus = Vec::new();
     for part in text.trim().split(',') {
@@ -200,7 +204,7 @@ pub(crate) fn parse_cpu_list(text: &str) -> Vec<usize> {
     cpus
 }
 
-/// Whole CPUs of a `cpu.max` text, rounded down but at least one; `None` when there is no limit.
+/// Parses `cpu.max` into whole CPUs, rounded down but at least one. Returns `None` if there is no limit.
 fn parse_quota(text: &str) -> Option<usize> {
     let mut words = text.split_whitespace();
     let quota_us: usize = words.next()?.parse().ok()?;
@@ -231,7 +235,7 @@ mod tests {
         assert_eq!(parse_quota("400000 100000"), Some(4));
         assert_eq!(parse_quota("400000 0"), None);
         assert_eq!(parse_quota(""), None);
-        assert_eq!(parse_quota("-1 100000"), None, "the older hierarchy's word for none");
+        assert_eq!(parse_quota("-1 100000"), None, "cgroup v1 writes -1 for no limit");
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! The election port: wire integers <-> who introduces itself, and what the election counts.
+//! Converts the initial message and the notifications of the election port to and from their wire form.
 //!
-//! Absent     the configuration's text, which the election reads itself when it needs to.
+//! The configuration text in a notification is not parsed here. The election parses it when it needs to.
 
 use ids::Sid;
 use proto::election as wire;
@@ -9,24 +9,26 @@ use zab::origin::{EnsembleId, Holds};
 use zab::switchboard::DialAddress;
 use zab::vote::{Notification, PeerState, Vote};
 
-/// The capability bit of a server that has data. That the field is there says that we are one of us.
+/// The capability bit of a server that has data. Only Ringkeeper sends the capabilities field at all.
 const HAS_DATA: i32 = 1;
 
-/// The number with which an observer introduces itself that has none. We would have to make one up for it, as Java does.
+/// The id sent by an observer that has no server id. Java assigns such an observer an id, but we reject it.
 const NO_NUMBER: i64 = i64::MAX;
 
-/// Who introduces itself, and where it listens; `None` when it has no number that a server may have.
+/// Returns the sender's id and election addresses, or `None` if the id is not a valid server id.
 pub fn to_introduction(wire: wire::InitialMessage) -> Option<(Sid, Vec<DialAddress>)> {
     let sid = u64::try_from(wire.sid).ok().filter(|_| wire.sid != NO_NUMBER).map(Sid::new)?;
     let address = |wire: wire::ElectionAddress| DialAddress { host: wire.host, port: wire.port };
     Some((sid, wire.addresses.into_iter().map(address).collect()))
 }
 
-/// Appends the initial message of `me`, which is `member` in the configuration. Members with several addresses say so in the
-/// message's version: Java has such members only with `multiAddress.enabled`, and then understands it.
+/// Appends the initial message of server `me`, whose entry in the configuration is `member`.
+///
+/// A member with several addresses uses a different message version. Java allows such members only with
+/// `multiAddress.enabled`, and then understands that version.
 ///
 /// # Panics
-/// When the member has no address, which no configuration allows.
+/// If the member has no address, which no valid configuration allows.
 pub fn encode_introduction(me: Sid, member: &MemberSpec, out: &mut Vec<u8>) {
     let has_many = member.addresses.len() > 1;
     let addresses = member.addresses.iter();
@@ -35,7 +37,7 @@ pub fn encode_introduction(me: Sid, member: &MemberSpec, out: &mut Vec<u8>) {
     wire::encode_initial(&wire::InitialMessage { sid, addresses: addresses.collect() }, has_many, out);
 }
 
-/// What a notification says; `None` when its sender is in a state that there is not, which Java passes over.
+/// Converts a received notification. Returns `None` if the sender's state is unknown; Java ignores those too.
 pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
     Some(Notification {
         state: PeerState::from_wire(wire.state)?,
@@ -52,7 +54,7 @@ pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
     })
 }
 
-/// Appends a notification with the length before it.
+/// Appends a notification with its length prefix.
 pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
     let Notification { state, vote, round, version, ref config, is_ringkeeper, holds } = *notification;
     let (capabilities, ensemble) = match holds {

@@ -1,16 +1,17 @@
-//! ZooKeeper's own files: snapshots and logs.
+//! Reads and writes ZooKeeper's snapshot and transaction log files.
 //!
 //! ```text
 //! snapshot   "ZKSN", version i32 = 2, dbid i64 = -1;  the body, as in `snapshot`;  seal
-//!            zxid i64, digest version i32 = 2, digest i64, seal      from 3.6 on: the tree's digest at that zxid
-//!            zxid i64, seal                                          from 3.9 on
-//! seal       Adler-32 of everything before it i64, path "/"
+//!            zxid i64, digest version i32 = 2, digest i64, seal      since 3.6: the tree's digest at that zxid
+//!            zxid i64, seal                                          since 3.9
+//! seal       Adler-32 of all preceding bytes i64, path "/"
 //! log        "ZKLG", version i32 = 2, dbid i64;  any number of entries, as in `txn`;  zeros
 //! entry      Adler-32 of its bytes i64, length i32, its bytes, "B"
 //! ```
 //!
-//! Invariant  memory is bounded by what a file really holds, whatever its lengths claim.
-//! Absent     names, directories, and which files belong together (`log::recovery::import`).
+//! Invariant: memory use is bounded by the file's actual size, whatever its length fields claim.
+//!
+//! File names, directories and the choice of files are handled by `log::recovery::import`.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -27,41 +28,41 @@ const LOG_MAGIC: &[u8; 4] = b"ZKLG";
 const VERSION: i32 = 2;
 const SNAPSHOT_DBID: i64 = -1;
 const LOG_DBID: i64 = 0;
-/// Magic, version and number of a database.
+/// Length of a file header: magic, version and database id.
 pub const HEADER_LEN: usize = 16;
 const SEAL_LEN: usize = 13;
 const SEAL_PATH: &str = "/";
-/// The digest's section, without its seal, and the one that follows it.
+/// Lengths of the digest section and of the last-zxid section, each without its seal.
 const DIGEST_LEN: usize = 20;
 const LAST_LEN: usize = 8;
 /// Length of the section with the last zxid, including its seal.
 pub const LAST_ZXID_SECTION_LEN: usize = LAST_LEN + SEAL_LEN;
 const DIGEST_VERSION: i32 = 2;
 const ENTRY_END: u8 = b'B';
-/// A longer entry is damage: ZooKeeper takes none of this length.
+/// A longer entry indicates corruption, because ZooKeeper accepts none this long.
 const ENTRY_LEN_MAX: usize = 128 << 20;
 const CHUNK_LEN: usize = 64 << 10;
 
-/// What is wrong with a file.
+/// Why a ZooKeeper file could not be read or written.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum FileError {
-    /// It cannot be read or written.
+    /// An I/O error.
     Io(io::Error),
-    /// It begins like no such file.
+    /// The file does not start with the expected magic number.
     Foreign,
-    /// It ends too early.
+    /// The file is truncated.
     Cut,
-    /// Its bytes are not those that were written.
+    /// A checksum does not match.
     Checksum {
-        /// Where the part begins.
+        /// Where the affected part starts.
         offset_bytes: u64,
     },
-    /// Its body cannot be read.
+    /// The snapshot body cannot be decoded.
     Body(SnapshotError),
-    /// What stands behind the body, or is no entry.
+    /// The data after the snapshot body, or a log entry, cannot be decoded.
     Damaged(DecodeError),
-    /// Its items make no tree.
+    /// The snapshot's items do not form a valid tree.
     Tree(tree::loader::LoadError),
 }
 
@@ -69,9 +70,9 @@ impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FileError::Io(error) => error.fmt(f),
-            FileError::Foreign => f.write_str("it does not begin as ZooKeeper's files do"),
-            FileError::Cut => f.write_str("it ends too early"),
-            FileError::Checksum { offset_bytes } => write!(f, "the checksum at byte {offset_bytes} is wrong"),
+            FileError::Foreign => f.write_str("the file does not start with a ZooKeeper file header"),
+            FileError::Cut => f.write_str("the file is truncated"),
+            FileError::Checksum { offset_bytes } => write!(f, "checksum mismatch at byte {offset_bytes}"),
             FileError::Body(error) => error.fmt(f),
             FileError::Damaged(error) => error.fmt(f),
             FileError::Tree(error) => error.fmt(f),
@@ -93,17 +94,17 @@ impl From<DecodeError> for FileError {
     }
 }
 
-/// A tree's digest at some time.
+/// A tree's digest at a given zxid, as recorded in a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Noted {
-    /// Behind this transaction.
+    /// The last transaction that the digest includes.
     pub zxid: Zxid,
     /// The digest.
     pub digest: u64,
 }
 
 impl Noted {
-    /// A tree without digests has 0 for one.
+    /// Returns `None` if `digest` is 0, which means that digests are disabled.
     pub fn of(zxid: Zxid, digest: u64) -> Option<Noted> {
         (digest != 0).then_some(Noted { zxid, digest })
     }
@@ -123,10 +124,10 @@ fn read_header(source: &mut impl Read, magic: &[u8; 4]) -> Result<[u8; HEADER_LE
     if header.starts_with(magic) { Ok(header) } else { Err(FileError::Foreign) }
 }
 
-/// Reads a snapshot that is not compressed, and gives its items away. Says which digest was noted.
+/// Reads an uncompressed snapshot and passes each item to `take`. Returns the recorded digest, if there is one.
 ///
 /// # Errors
-/// When it is damaged, or somebody refuses an item.
+/// The snapshot is corrupt, or `take` returns an error.
 pub fn read_snapshot(
     mut source: impl Read,
     mut take: impl FnMut(Item<'_>) -> Result<(), FileError>,
@@ -142,7 +143,7 @@ pub fn read_snapshot(
         while let Some(item) = decoder.next_item().map_err(FileError::Body)? {
             take(item)?;
         }
-        // What follows the body came with the last chunk.
+        // The last chunk also contains the first bytes after the body.
         let rest = if decoder.is_done() { decoder.rest() } else { &[] };
         sum.write(&chunk[..len - rest.len()]);
         if decoder.is_done() {
@@ -154,7 +155,7 @@ pub fn read_snapshot(
     let mut reader = Reader::new(&tail);
     check_seal(&mut reader, &mut sum, at)?;
     let rest = reader.rest();
-    // 3.9 can leave the digest out and write what follows it.
+    // ZooKeeper 3.9 may omit the digest section and still write the last-zxid section.
     if rest.len() < DIGEST_LEN + SEAL_LEN || rest.len() == LAST_LEN + SEAL_LEN {
         return Ok(None);
     }
@@ -175,46 +176,46 @@ fn check_seal(reader: &mut Reader<'_>, sum: &mut Adler32, offset_bytes: u64) -> 
     Ok(())
 }
 
-/// Writes a snapshot: the body first, then [`finish`](SnapshotFile::finish).
+/// A snapshot file being written. Write the body, then call [`finish`](SnapshotFile::finish).
 pub struct SnapshotFile<W> {
     target: W,
     sum: Adler32,
 }
 
 impl<W: Write> SnapshotFile<W> {
-    /// Begins one.
+    /// Writes the file header.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// The write fails.
     pub fn begin(target: W) -> io::Result<SnapshotFile<W>> {
         let mut file = SnapshotFile { target, sum: Adler32::new() };
         file.write(&header(SNAPSHOT_MAGIC, SNAPSHOT_DBID))?;
         Ok(file)
     }
 
-    /// Adds bytes of the body.
+    /// Appends part of the body.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// The write fails.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.sum.write(bytes);
         self.target.write_all(bytes)
     }
 
-    /// Seals it, with the tree's digest if there is one.
+    /// Writes the checksum, and the tree's digest if there is one.
     ///
     /// # Errors
-    /// When that cannot be written.
+    /// The write fails.
     pub fn finish(mut self, noted: Option<Noted>) -> io::Result<W> {
         self.end_body(noted)?;
         Ok(self.target)
     }
 
-    /// Like [`finish`](SnapshotFile::finish), and appends the last zxid as ZooKeeper 3.9 does. Its `restore` command has no file
-    /// name to take the zxid from.
+    /// Like [`finish`](SnapshotFile::finish), and appends the last zxid as ZooKeeper 3.9 does. Its `restore` command
+    /// has no file name to take the zxid from.
     ///
     /// # Errors
-    /// When that cannot be written.
+    /// The write fails.
     pub fn finish_with_zxid(mut self, noted: Option<Noted>, last: Zxid) -> io::Result<W> {
         self.end_body(noted)?;
         self.write(&last.to_wire().to_be_bytes())?;
@@ -234,7 +235,7 @@ impl<W: Write> SnapshotFile<W> {
         self.seal()
     }
 
-    /// Where it is written to.
+    /// Returns the underlying writer.
     pub fn target(&mut self) -> &mut W {
         &mut self.target
     }
@@ -248,18 +249,18 @@ impl<W: Write> SnapshotFile<W> {
     }
 }
 
-/// How long a snapshot with such a body is.
+/// Returns the length of a snapshot file whose body has `body_len` bytes.
 pub fn snapshot_file_len(body_len: u64, has_digest: bool) -> u64 {
     let digest_len = if has_digest { DIGEST_LEN + SEAL_LEN } else { 0 };
     (HEADER_LEN + SEAL_LEN + digest_len) as u64 + body_len
 }
 
-/// What a log begins with.
+/// Returns the header of a log file.
 pub fn log_header() -> [u8; HEADER_LEN] {
     header(LOG_MAGIC, LOG_DBID)
 }
 
-/// Appends an entry of a log.
+/// Appends a log entry with its checksum, length and end marker.
 pub fn push_log_entry(entry: &[u8], out: &mut Vec<u8>) {
     let mut sum = Adler32::new();
     sum.write(entry);
@@ -269,35 +270,35 @@ pub fn push_log_entry(entry: &[u8], out: &mut Vec<u8>) {
     out.push(ENTRY_END);
 }
 
-/// A log that is read entry by entry.
+/// Reads a ZooKeeper log file entry by entry.
 pub struct LogFile<R> {
     source: R,
     entry: Vec<u8>,
     offset_bytes: u64,
-    /// The last entry was not written to its end.
+    /// Whether the last entry was only partly written.
     pub is_torn: bool,
 }
 
 impl<R: Read> LogFile<R> {
-    /// Begins to read. `source` had better be buffered.
+    /// Reads the file header. `source` should be buffered.
     ///
     /// # Errors
-    /// When it is no log.
+    /// The file is not a ZooKeeper log.
     pub fn open(mut source: R) -> Result<LogFile<R>, FileError> {
         read_header(&mut source, LOG_MAGIC)?;
         Ok(LogFile { source, entry: Vec::new(), offset_bytes: HEADER_LEN as u64, is_torn: false })
     }
 
-    /// Where the last entry that was read ends.
+    /// Returns the offset at which the last entry read ends.
     pub fn end(&self) -> u64 {
         self.offset_bytes
     }
 
-    /// The next entry. `None` at the end, and where ZooKeeper takes the log to end: before zeros, and before an entry that was not
-    /// written to its end.
+    /// Returns the next entry, or `None` at the end of the log. As in ZooKeeper, zeros or a partly written entry also
+    /// end the log.
     ///
     /// # Errors
-    /// When an entry that was is damaged.
+    /// A completely written entry is corrupt.
     pub fn next_entry(&mut self) -> Result<Option<&[u8]>, FileError> {
         let mut head = Vec::with_capacity(12);
         self.source.by_ref().take(12).read_to_end(&mut head)?;
@@ -328,10 +329,10 @@ impl<R: Read> LogFile<R> {
     }
 }
 
-/// Reads `bytes` as both. What is read as a snapshot has a seal, so that any other byte makes it another file.
+/// Fuzz target: reads `bytes` as a snapshot and as a log. Changing a byte of a valid snapshot must break its checksum.
 ///
 /// # Panics
-/// When something that cannot be read makes it panic, which is a bug.
+/// If a check fails or invalid input causes a panic. Either is a bug.
 pub fn fuzz_java_file(bytes: &[u8]) {
     let read = |bytes: &[u8]| read_snapshot(bytes, |_| Ok(())).is_ok();
     if read(bytes) {
@@ -374,7 +375,7 @@ mod tests {
         }
     }
 
-    /// As 3.4 and 3.5 write it.
+    /// ZooKeeper 3.4 and 3.5 write snapshots this way.
     #[test]
     fn a_snapshot_may_end_with_its_first_seal() {
         for (file, behind) in testdata::snapshots().iter().zip([33, 54]) {

@@ -1,8 +1,10 @@
-//! Between ZooKeeper's bytes and our types: requests on their way in, transactions, snapshots and what members say to each
-//! other in both directions, the parts of replies that carry tree types.
+//! Conversion between ZooKeeper's binary formats and our types.
 //!
-//! Invariant  bytes come from clients, from a log or from another server: what is not understood is a `DecodeError`,
-//!            never a panic. Encoding cannot fail.
+//! Client requests are decoded, and the parts of replies that hold tree types are encoded. Transactions, snapshots and
+//! packets between members are converted in both directions.
+//!
+//! Invariant: the input comes from clients, logs or other servers, so invalid bytes give a `DecodeError` and never a
+//! panic. Encoding cannot fail.
 
 pub mod election;
 pub mod java_dir;

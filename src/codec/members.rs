@@ -1,19 +1,20 @@
-//! The configuration in a transaction, for the protocol: the only thing about transactions that it has to know.
+//! Extracts the ensemble configuration from a reconfig transaction. This is all that Zab needs to know about
+//! transactions.
 
 use tree::txn::TxnOp;
 use zab::config::EnsembleConfig;
 
 use crate::txn;
 
-/// Where a transaction's type stands in its entry, behind session, cxid, zxid and time.
+/// Offset of the type in an encoded transaction, after session, cxid, zxid and time.
 const TYPE_AT: usize = 28;
 
-/// The type of those that carry a configuration.
+/// The transaction type that carries a configuration.
 const RECONFIG: i32 = 16;
 
-/// The configuration that an entry carries, if it carries one.
+/// Returns the configuration in `entry`, if it is a reconfig transaction.
 pub fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
-    // Asked of every proposal, and almost never so.
+    // This runs for every proposal and almost none is a reconfig, so check the type before decoding.
     if entry.get(TYPE_AT..)?.first_chunk() != Some(&RECONFIG.to_be_bytes()) {
         return None;
     }
@@ -30,7 +31,7 @@ mod tests {
     fn the_captured_reconfiguration_carries_its_members_and_nothing_else_does() {
         let (_, packet) =
             testdata::from_leader().into_iter().find(|(name, _)| *name == "q15_PROPOSAL_reconfig").unwrap();
-        // Type, zxid, and the length of the data stand before the entry.
+        // Skip the packet's type, zxid and data length.
         let entry = &packet[16..];
         let config = read_config(entry).unwrap();
         assert_eq!(

@@ -1,10 +1,14 @@
-//! What members say to each other: raw packets of the quorum port as zab's packets, and what rides along for sessions.
+//! Converts raw packets of the quorum port to and from [`PeerPacket`]: Zab's packets, plus those about sessions and
+//! requests.
 //!
-//! Flow       `net::quorum::Decoder` -> `from_raw` -> [`PeerPacket`];  [`PeerPacket`] -> `encode`, or `encode_around` when
-//!            a large payload is to be sent from where it lies.
-//! Invariant  what a packet must carry, it carries: behind this file no data is null, cut, or another packet's. A peer
-//!            that sends anything else is cut off, with the error as the reason in the log.
-//! Absent     whether the packet may come now. What is in a transaction, but for its zxid, which must be the packet's.
+//! [`from_raw`] converts the output of `net::quorum::Decoder`. [`encode`] writes a packet, and [`encode_around`] does
+//! so without copying a large payload.
+//!
+//! Invariant: a decoded packet has all its required data, so later code never sees null, truncated or mismatched data.
+//! A peer that sends an invalid packet is disconnected, and the error is logged as the reason.
+//!
+//! This module does not check whether a packet is allowed in the current protocol state. Of a transaction it checks
+//! only that its zxid matches the packet's.
 
 use std::fmt;
 
@@ -17,19 +21,19 @@ use tree::acl::Identity;
 use zab::message::{Hello, Packet};
 use zab::origin::{EnsembleId, Origin};
 
-/// The zxid of packets that are about no transaction.
+/// The zxid of packets that do not refer to a transaction.
 const NO_ZXID: i64 = -1;
 
-/// The current epoch in an ACKEPOCH that does not count.
+/// The current epoch in an ACKEPOCH that must not count towards the quorum.
 const NO_EPOCH: i32 = -1;
 
-/// Where a transaction's zxid stands in its entry, behind session and cxid.
+/// Offset of the zxid in an encoded transaction, after session and cxid.
 const ENTRY_ZXID_AT: usize = 12;
 
-/// A transaction's header.
+/// Length of a transaction's header.
 const ENTRY_LEN_MIN: usize = 32;
 
-/// Who sent a packet.
+/// Which side of the connection sent a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
     /// A follower or observer, to its leader.
@@ -38,107 +42,108 @@ pub enum Direction {
     FromLeader,
 }
 
-/// A client's request on its way from the learner that has the client to the leader.
+/// A client request that a learner forwards to the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardedRequest {
-    /// Whose.
+    /// The client's session.
     pub session: SessionId,
-    /// The client's number for it; with the session, all that the answer is known by.
+    /// The client's request number. The learner matches the result by session and cxid only.
     pub cxid: Xid,
-    /// What it asks for, any number.
+    /// The operation code, not yet validated.
     pub opcode: i32,
-    /// Its record, as the client sent it.
+    /// The request body as the client sent it.
     pub body: Bytes,
-    /// Who the client is. `None` from ZooKeeper for sessions that begin and end; nothing that looks at an ACL has none.
+    /// The client's identities. ZooKeeper sends `None` for creating and closing sessions, but never for a request that
+    /// is checked against an ACL.
     pub identities: Option<Vec<Identity>>,
 }
 
 /// A packet of the quorum port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerPacket {
-    /// One that agreement is made of. Never a [`Packet::Pong`] when it was received.
+    /// A packet of the Zab protocol. A received one is never a [`Packet::Pong`].
     Zab(Packet),
-    /// A learner's answer to PING.
+    /// A learner's reply to PING.
     Pong {
-        /// As in the question.
+        /// The zxid from the PING.
         last: Zxid,
-        /// Sessions that their clients were heard of in since the last answer, and timeouts in ms.
+        /// The sessions that were active since the last reply, with their timeouts in ms.
         touched: Vec<(SessionId, i32)>,
     },
     /// A client's write or sync.
     Request(ForwardedRequest),
-    /// A learner asks whether a session that came to it lives.
+    /// A learner asks whether a session that a client wants to resume is still valid.
     Revalidate {
-        /// Which.
+        /// The session.
         session: SessionId,
-        /// Its timeout from now on.
+        /// The session's new timeout.
         timeout_ms: i32,
     },
-    /// The leader's answer. Valid, it also makes the learner the session's owner.
+    /// The leader's reply to `Revalidate`. If the session is valid, the learner now owns it.
     Revalidated {
-        /// Which.
+        /// The session.
         session: SessionId,
-        /// Whether it lives.
+        /// Whether the session is still valid.
         is_valid: bool,
     },
-    /// The learner's oldest forwarded sync is through.
+    /// The learner's oldest forwarded sync has completed.
     Sync,
-    /// Of a leader of our make to a learner of our make: a client's session is used from elsewhere now.
+    /// The leader reports that a session has moved to another member. Sent only between Ringkeeper members.
     Dismiss {
-        /// Which.
+        /// The session.
         session: SessionId,
     },
 }
 
-/// Why a packet is none. Each line names the packet, so that the log says what the peer did.
+/// Why a packet is invalid. Each message names the packet, so that the log shows what the peer sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum PacketError {
-    /// A type that nobody knows.
+    /// The packet type is unknown.
     Unknown(i32),
-    /// A type that only the other side sends.
+    /// Only the other side of the connection may send this type.
     Misdirected(&'static str),
-    /// Null data where something is needed.
+    /// Required data is null.
     NoData(&'static str),
-    /// Data that is cut or otherwise not this packet's.
+    /// The data is truncated or malformed.
     Data {
-        /// The packet.
+        /// The packet's name.
         name: &'static str,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// A member that speaks the protocol before 3.4, or none.
+    /// The peer uses a protocol version older than ZooKeeper 3.4's, or sent none.
     Protocol {
-        /// The packet.
+        /// The packet's name.
         name: &'static str,
-        /// What it says.
+        /// The version in the packet.
         version: i32,
     },
-    /// A transaction under another's zxid.
+    /// The transaction's zxid differs from the packet's.
     OtherZxid {
-        /// The packet.
+        /// The packet's name.
         name: &'static str,
-        /// What the packet says.
+        /// The zxid in the packet.
         packet: Zxid,
-        /// What the transaction says.
+        /// The zxid in the transaction.
         entry: Zxid,
     },
-    /// A configuration that is no text.
+    /// The configuration is not valid UTF-8.
     NotText(&'static str),
 }
 
 impl fmt::Display for PacketError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PacketError::Unknown(kind) => write!(f, "a packet of type {kind}, which is unknown"),
+            PacketError::Unknown(kind) => write!(f, "a packet of unknown type {kind}"),
             PacketError::Misdirected(name) => write!(f, "{name} from the wrong side of the connection"),
             PacketError::NoData(name) => write!(f, "{name} without data"),
-            PacketError::Data { name, .. } => write!(f, "{name} with data that is not its own"),
+            PacketError::Data { name, .. } => write!(f, "{name} with malformed data"),
             PacketError::Protocol { name, version } => {
-                write!(f, "{name} with protocol version {version:#x}; {PROTOCOL_VERSION:#x} is the least")
+                write!(f, "{name} with protocol version {version:#x}; the minimum is {PROTOCOL_VERSION:#x}")
             }
             PacketError::OtherZxid { name, packet, entry } => {
-                write!(f, "{name} of {packet} with the transaction {entry}")
+                write!(f, "{name} for zxid {packet} that contains transaction {entry}")
             }
             PacketError::NotText(name) => write!(f, "{name} with a configuration that is not UTF-8"),
         }
@@ -154,10 +159,10 @@ impl std::error::Error for PacketError {
     }
 }
 
-/// Understands a packet.
+/// Validates and converts a raw packet.
 ///
 /// # Errors
-/// When it makes no sense from this side. The connection is of no use then.
+/// The packet is invalid, or may not come from this side. The connection must then be closed.
 pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, PacketError> {
     let name = kind::name(raw.kind).ok_or(PacketError::Unknown(raw.kind))?;
     let parts = Parts { name, zxid: Zxid::from_wire(raw.zxid), data: raw.data };
@@ -168,7 +173,7 @@ pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, Pack
     packet?.ok_or(PacketError::Misdirected(name))
 }
 
-/// What all packets have.
+/// The fields that all packets have.
 struct Parts {
     name: &'static str,
     zxid: Zxid,
@@ -176,7 +181,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// The data, taken apart.
+    /// Decodes the packet's data, which must not be null.
     fn read<T>(&self, decode: impl FnOnce(&Bytes) -> Result<T, DecodeError>) -> Result<T, PacketError> {
         let data = self.data.as_ref().ok_or(PacketError::NoData(self.name))?;
         decode(data).map_err(|source| PacketError::Data { name: self.name, source })
@@ -189,7 +194,8 @@ impl Parts {
         Ok(())
     }
 
-    /// A transaction's entry, which is all of the data or what follows a designated leader.
+    /// Checks the length and zxid of an encoded transaction. It is the whole data, or the part after the designated
+    /// leader.
     fn entry(&self, entry: Bytes) -> Result<Bytes, PacketError> {
         if entry.len() < ENTRY_LEN_MIN {
             let source = DecodeError::Short { needed_bytes: ENTRY_LEN_MIN, left_bytes: entry.len() };
@@ -209,7 +215,7 @@ impl Parts {
     }
 }
 
-/// `None` for what learners don't send.
+/// Returns `None` for packet types that learners do not send.
 fn from_learner(
     kind: i32,
     parts: Parts,
@@ -255,7 +261,7 @@ fn from_learner(
     }))
 }
 
-/// `None` for what leaders don't send.
+/// Returns `None` for packet types that leaders do not send.
 fn from_leader(kind: i32, parts: Parts) -> Result<Option<PeerPacket>, PacketError> {
     let zxid = parts.zxid;
     Ok(Some(PeerPacket::Zab(match kind {
@@ -297,7 +303,7 @@ fn from_leader(kind: i32, parts: Parts) -> Result<Option<PeerPacket>, PacketErro
     })))
 }
 
-/// `None` for learners that keep no id.
+/// Returns `None` for learners that do not store an ensemble id.
 fn learner_origin(info: &LearnerInfo) -> Option<Origin> {
     let capabilities = info.capabilities.filter(|bits| bits.has(Capabilities::KEEPS_ENSEMBLE))?;
     let is_decided = capabilities.has(Capabilities::IS_DECIDED);
@@ -309,7 +315,7 @@ fn to_origin(is_decided: bool, id: i64) -> Origin {
     if is_decided { Origin::Decided(id) } else { Origin::Tentative(id) }
 }
 
-/// What a hello says about its sender.
+/// Returns the capability bits to send with `hello`.
 fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
     let origin_bits = |origin: Origin| {
         let named = if origin.id().is_some() { Capabilities::NAMES_ENSEMBLE } else { 0 };
@@ -319,7 +325,7 @@ fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
     hello.is_ringkeeper.then(|| Capabilities(hello.origin.map_or(0, origin_bits)))
 }
 
-/// ZooKeeper takes one byte or less for no configuration.
+/// Returns the configuration text. As in ZooKeeper, one byte or less means that there is none.
 fn config(parts: &Parts) -> Result<Option<Box<str>>, PacketError> {
     match parts.data.as_deref() {
         None | Some([] | [_]) => Ok(None),
@@ -330,12 +336,12 @@ fn config(parts: &Parts) -> Result<Option<Box<str>>, PacketError> {
     }
 }
 
-/// What follows the bytes that [`encode_around`] has appended.
+/// The rest of a packet, to be sent after the bytes that [`encode_around`] appended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Behind {
-    /// Comes next, from where it lies.
+    /// The payload, sent first and without copying.
     pub payload: Bytes,
-    /// Comes after it.
+    /// The bytes after the payload.
     pub tail: Vec<u8>,
 }
 
@@ -345,10 +351,11 @@ pub fn encode(packet: &PeerPacket, out: &mut Vec<u8>) {
     assert!(behind.is_none(), "no payload is that large");
 }
 
-/// Appends a packet, up to its payload if that has `shared_len_min` bytes or more: the rest is then the caller's to send.
+/// Appends a packet. If its payload has at least `shared_len_min` bytes, stops before the payload and returns the rest
+/// for the caller to send.
 ///
 /// # Panics
-/// When a payload is 2 GiB or longer, far beyond any limit.
+/// If the payload is 2 GiB or longer, which is far above any limit.
 pub fn encode_around(packet: &PeerPacket, shared_len_min: usize, out: &mut Vec<u8>) -> Option<Behind> {
     let outgoing = outgoing(packet);
     let payload_len = outgoing.payload.map_or(0, Bytes::len);
@@ -369,13 +376,13 @@ pub fn encode_around(packet: &PeerPacket, shared_len_min: usize, out: &mut Vec<u
     }
 }
 
-/// A packet in the order of its bytes.
+/// The fields of a packet, in wire order.
 struct Outgoing<'p> {
     kind: i32,
     zxid: i64,
-    /// The data, or what stands in it before the payload.
+    /// The data, or its part before the payload.
     data: Option<Vec<u8>>,
-    /// The end of the data.
+    /// The last part of the data.
     payload: Option<&'p Bytes>,
     identities: Option<&'p [Identity]>,
 }
@@ -475,12 +482,12 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
             Outgoing::entry(kind::INFORM_AND_ACTIVATE, *zxid, entry).with(|data| put_sid(*designated, data))
         }
         Packet::Ping { last } => Outgoing::bare(kind::PING, last.to_wire()),
-        // Null data would stop ZooKeeper's leader.
+        // ZooKeeper's leader fails on null data.
         Packet::Pong { last } => Outgoing::bare(kind::PING, last.to_wire()).with(|_| {}),
     }
 }
 
-/// The zxid that stands for an epoch.
+/// Returns the zxid that represents `epoch` on the wire.
 fn epoch_start(epoch: Epoch) -> i64 {
     Zxid::new(epoch, 0).to_wire()
 }
@@ -489,10 +496,10 @@ fn put_sid(sid: Sid, data: &mut Vec<u8>) {
     data.extend_from_slice(&sid.to_u64().to_be_bytes());
 }
 
-/// Takes `bytes` for a packet of either side; what is understood must be the same after encoding it.
+/// Fuzz target: decodes `bytes` as a packet from either side. A valid packet must survive encoding and decoding again.
 ///
 /// # Panics
-/// When it is not, which is a bug.
+/// If it does not, which is a bug.
 pub fn fuzz_peer_packet(bytes: &[u8]) {
     let limits = proto::quorum::Limits::from_settings(bytes.len(), None);
     let Ok(Some((raw, _))) = proto::quorum::Decoder::new(limits).decode(bytes) else { return };

@@ -1,11 +1,12 @@
-//! Tree types as parts of replies. The tree has its own `Stat` and `Acl`, because it must not know the wire.
+//! Encodes tree types for replies. The tree has its own `Stat` and `Acl`, because it must not depend on the wire
+//! format.
 
 use proto::jute::{Record, Writer};
 use proto::record as wire;
 use tree::acl::Acl;
 use tree::stat::Stat;
 
-/// The Stat of a reply.
+/// Converts a tree `Stat` to the wire type.
 pub fn stat(stat: &Stat) -> wire::Stat {
     wire::Stat {
         czxid: stat.czxid,
@@ -35,7 +36,7 @@ pub fn encode_acl(list: &[Acl], writer: &mut Writer<'_>) {
     }
 }
 
-/// Appends one entry of an ACL list, for a caller that shows some of them masked.
+/// Appends one ACL entry, for callers that mask some of the entries.
 pub fn encode_acl_entry(perms: i32, scheme: &str, id: &str, writer: &mut Writer<'_>) {
     writer.i32(perms);
     writer.string(Some(scheme));

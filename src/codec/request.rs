@@ -1,8 +1,10 @@
-//! A client's write as the tree's request.
+//! Converts a client's write request to the tree's request type.
 //!
-//! Flow       frame -> `net::record::Request` (owns what is not valid UTF-8) -> `to_tree`, which borrows from it.
-//! Invariant  nothing is judged here: flags, nulls and versions reach `prep` as they were sent, also those that make a
-//!            multi one that does not decode in ZooKeeper.
+//! A frame is first decoded to `net::record::Request`, which owns any strings that were not valid UTF-8. [`to_tree`]
+//! borrows from that.
+//!
+//! Invariant: nothing is validated here. Flags, nulls and versions reach `prep` as they were sent, including values
+//! that make ZooKeeper fail to decode a multi.
 
 use std::borrow::Cow;
 
@@ -14,10 +16,10 @@ use tree::acl::AclEntry;
 use tree::code::Code;
 use tree::request::{Create, CreateKind, Request};
 
-/// TTL of the creates that have no such field.
+/// The TTL used for create requests that have no TTL field.
 const NO_TTL: i64 = -1;
 
-/// The request for the tree, or `None` for one that changes nothing there.
+/// Converts a request. Returns `None` if it does not change the tree.
 pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
     Some(match request {
         wire::Request::Create(request) => Request::Create(create(CreateKind::Create, request)),
@@ -31,13 +33,14 @@ pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
         }
         wire::Request::Multi(request) => multi(request),
         wire::Request::CloseSession => Request::CloseSession,
-        // What the members will be is for whoever leads them to say.
+        // The leader computes the new configuration.
         wire::Request::Reconfig(_) => Request::Reconfig { text: None },
         _ => return None,
     })
 }
 
-/// The path that the records of most requests begin with; anything else, if this is another.
+/// Returns the path that most request bodies start with, without decoding the rest. For other requests the result is
+/// meaningless.
 pub fn path_in_front(record: &[u8]) -> Option<&[u8]> {
     let (len, rest) = record.split_first_chunk()?;
     rest.get(..u32::from_be_bytes(*len) as usize)
@@ -84,7 +87,7 @@ fn entries<'r>(acl: &'r Option<Vec<wire::Acl<'_>>>) -> Option<Vec<AclEntry<'r>>>
     acl.as_ref().map(|entries| entries.iter().map(entry).collect())
 }
 
-/// Decodes a request; what does not decode is answered MARSHALLINGERROR.
+/// Decodes a request body. A decoding error becomes MARSHALLINGERROR.
 pub fn decoded<'a, T: Record<'a>>(body: &'a [u8]) -> Result<T, Code> {
     decode(body).map_err(|_: DecodeError| Code::MarshallingError)
 }

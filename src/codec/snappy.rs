@@ -1,40 +1,40 @@
-//! Snappy as Java programs write it (`SnappyOutputStream`): blocks of their own, which the raw format knows nothing of.
+//! Reads the stream format of Java's `SnappyOutputStream`, which wraps raw Snappy blocks in its own framing.
 //!
 //! ```text
-//! 0x82 "SNAPPY" 0, version i32, oldest version that can read it i32;  any number of (length i32, a raw block)
+//! 0x82 "SNAPPY" 0, version i32, oldest compatible version i32;  any number of (length i32, a raw block)
 //! ```
 
 use std::io::{self, Read};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const HEADER_LEN: usize = 16;
-/// Longest block, before and behind: Java's are 32 KiB long unless somebody says otherwise.
+/// Maximum length of a block, compressed or not. Java's default block size is 32 KiB.
 const BLOCK_LEN_MAX: usize = 64 << 20;
 
-/// Reads what is compressed in another reader.
+/// A reader that decompresses the data of another reader.
 pub struct Snappy<R> {
     source: R,
     raw: snap::raw::Decoder,
     block: Vec<u8>,
-    /// What of the block was given away.
+    /// Bytes of the current block that have already been returned.
     given: usize,
 }
 
 impl<R: Read> Snappy<R> {
-    /// Begins to read.
+    /// Reads the stream header.
     ///
     /// # Errors
-    /// When it is something else.
+    /// The header cannot be read, or is not that of Java's Snappy format.
     pub fn new(mut source: R) -> io::Result<Snappy<R>> {
         let mut header = [0; HEADER_LEN];
         source.read_exact(&mut header)?;
         if !header.starts_with(MAGIC) {
-            return Err(damaged("it is not compressed with Java's Snappy"));
+            return Err(damaged("the file is not in Java's Snappy format"));
         }
         Ok(Snappy { source, raw: snap::raw::Decoder::new(), block: Vec::new(), given: 0 })
     }
 
-    /// False at the end.
+    /// Decompresses the next block. Returns `false` at the end of the stream.
     fn next_block(&mut self) -> io::Result<bool> {
         let mut head = Vec::with_capacity(4);
         self.source.by_ref().take(4).read_to_end(&mut head)?;
@@ -52,7 +52,7 @@ impl<R: Read> Snappy<R> {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if snap::raw::decompress_len(&compressed).map_err(io::Error::other)? > BLOCK_LEN_MAX {
-            return Err(damaged("a block is too long"));
+            return Err(damaged("a decompressed block is too long"));
         }
         (self.block, self.given) = (self.raw.decompress_vec(&compressed).map_err(io::Error::other)?, 0);
         Ok(true)
@@ -76,15 +76,15 @@ impl<R: Read> Read for Snappy<R> {
     }
 }
 
-/// Reads `bytes` to their end.
+/// Fuzz target: decompresses `bytes`.
 ///
 /// # Panics
-/// When more comes out than Snappy can make of them, which is a bug.
+/// If the output exceeds Snappy's maximum expansion, which is a bug.
 pub fn fuzz_snappy(bytes: &[u8]) {
     let Ok(source) = Snappy::new(bytes) else { return };
     let mut out = Vec::new();
     let _ = source.take(1 << 24).read_to_end(&mut out);
-    // A copy of 64 bytes takes at least two.
+    // A copy operation yields at most 64 bytes and takes at least two.
     assert!(out.len() <= bytes.len() * 64);
 }
 

@@ -1,17 +1,20 @@
-//! The body of a snapshot, the same bytes in a file and in a stream to another server.
+//! Encodes and decodes a snapshot body. The format is the same in a file and in a stream to another server.
 //!
 //! ```text
 //! count i32, count x (session i64, timeout i32 ms)
 //! count i32, count x (key i64, vector of ACL entries)
 //! any number of (path ustring, data buffer, ACL key i64, StatPersisted 60 bytes), parents before their children
-//! path "/"        the end; the root's own path is ""
+//! path "/"        end marker; the root's own path is ""
 //! ```
 //!
-//! Flow       `Encoder`, in that order;  chunks of any size -> `Decoder::push` -> `Decoder::next_item` until `End`.
-//! Invariant  the decoder holds at most what has been pushed and not yet decoded. What comes out does not depend on how
-//!            the bytes were cut.
-//! Absent     what is around the body in a file (magic, checksums, digest), and whether the items make a tree: the loader's
-//!            part. In a stream ZooKeeper's signature follows, which is not the body's.
+//! [`Encoder`] takes the items in this order. To decode, pass chunks of any size to [`Decoder::push`] and call
+//! [`Decoder::next_item`] until it returns `End`.
+//!
+//! Invariant: the decoder buffers only bytes that were pushed and not yet decoded. Its output does not depend on how
+//! the input was split.
+//!
+//! A file's magic, checksums and digest, and the signature that follows the body in a stream, are not part of the body.
+//! The tree loader checks whether the items form a valid tree.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -25,29 +28,29 @@ use tree::stat::StatPersisted;
 use crate::reply::encode_acl;
 use crate::txn::decode_acl;
 
-/// Stands for [`AclList::open`] without an entry in the table: the built-in nodes, and ZooKeeper's null list.
+/// The key of [`AclList::open`], which needs no table entry. Used for the built-in nodes and for ZooKeeper's null list.
 pub const ACL_KEY_OPEN: i64 = -1;
 
-/// What stands behind the body in a stream, as a ustring.
+/// The signature that follows the body in a stream, encoded as a ustring.
 const SIGNATURE: &[u8] = b"\0\0\0\x0aBenWasHere";
 
 /// Path of the item that ends the body.
 const END_PATH: &str = "/";
 
-/// An item that is still cut after this much is damage, not a znode: ZooKeeper's readers stop at twice jute.maxbuffer,
-/// 2 MiB unless set higher.
+/// A longer item is treated as corruption. ZooKeeper's readers stop at twice jute.maxbuffer, which is 2 MiB by default.
 const ITEM_LEN_MAX: usize = 128 << 20;
 
-/// Builds a body: sessions, then ACL lists, then nodes, then the end. What is encoded may be taken away at any time.
+/// Encodes a body: sessions, then ACL lists, then nodes, then the end marker. The output may be drained at any time.
 #[derive(Debug)]
 pub struct Encoder {
     out: Vec<u8>,
-    /// The table's count stands before its entries and is known behind them, so they wait here for the first node.
+    /// The ACL table's count and entries. They are buffered until the first node, because the count must be written
+    /// first.
     acl_table: Option<(i32, Vec<u8>)>,
 }
 
 impl Encoder {
-    /// For a body with so many sessions.
+    /// Creates an encoder for a body with the given number of sessions.
     pub fn new(sessions: usize) -> Encoder {
         let mut out = Vec::new();
         Writer::new(&mut out).count(Some(sessions));
@@ -64,7 +67,7 @@ impl Encoder {
     /// Appends an entry of the ACL table.
     ///
     /// # Panics
-    /// Behind a node.
+    /// If a node has already been appended.
     pub fn acl(&mut self, key: i64, list: &AclList) {
         let (count, entries) = self.acl_table.as_mut().expect("ACL lists come before the first node");
         *count += 1;
@@ -78,7 +81,7 @@ impl Encoder {
     /// # Panics
     /// When the path is "/", which marks the end.
     pub fn node(&mut self, path: &str, data: Option<&[u8]>, acl_key: i64, stat: &StatPersisted) {
-        assert_ne!(path, END_PATH, "the root goes by the empty path");
+        assert_ne!(path, END_PATH, "the root is encoded with the empty path");
         self.end_acl_table();
         let mut writer = Writer::new(&mut self.out);
         writer.string(Some(path));
@@ -87,23 +90,23 @@ impl Encoder {
         encode_stat(stat, &mut writer);
     }
 
-    /// Appends the mark that no more nodes follow.
+    /// Appends the end marker.
     pub fn end(&mut self) {
         self.end_acl_table();
         Writer::new(&mut self.out).string(Some(END_PATH));
     }
 
-    /// Appends what follows the end in a stream.
+    /// Appends the signature that follows the body in a stream.
     pub fn sign(&mut self) {
         self.out.extend_from_slice(SIGNATURE);
     }
 
-    /// What is encoded and was not taken away.
+    /// Returns the bytes encoded since the last [`clear`](Encoder::clear).
     pub fn bytes(&self) -> &[u8] {
         &self.out
     }
 
-    /// Takes it away.
+    /// Discards the encoded bytes.
     pub fn clear(&mut self) {
         self.out.clear();
     }
@@ -137,10 +140,10 @@ fn decode_stat(reader: &mut Reader<'_>) -> Result<StatPersisted, DecodeError> {
     })
 }
 
-/// One part of a body.
+/// One item of a snapshot body.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Item<'a> {
-    /// A session that is alive.
+    /// An open session.
     Session {
         /// Its id.
         id: SessionId,
@@ -162,7 +165,7 @@ pub enum Item<'a> {
         data: Option<&'a [u8]>,
         /// A key of the table, or [`ACL_KEY_OPEN`].
         acl_key: i64,
-        /// As kept in the tree.
+        /// The stat as stored in the tree.
         stat: StatPersisted,
     },
     /// The body is complete.
@@ -173,30 +176,30 @@ pub enum Item<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The bytes from this place on are no item.
+    /// An item is malformed.
     Damaged {
         /// Where the item starts, counted from the start of the body.
         offset_bytes: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// An item claims to be larger than any can be.
+    /// An item's length exceeds the limit.
     TooLarge {
         /// Where it starts.
         offset_bytes: u64,
     },
-    /// A stream goes on behind its body with something else than the signature.
+    /// In a stream, the body is not followed by the signature.
     Unsigned,
 }
 
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotError::Damaged { offset_bytes, .. } => write!(f, "no snapshot item at byte {offset_bytes}"),
+            SnapshotError::Damaged { offset_bytes, .. } => write!(f, "malformed snapshot item at byte {offset_bytes}"),
             SnapshotError::TooLarge { offset_bytes } => {
                 write!(f, "the snapshot item at byte {offset_bytes} claims more than {ITEM_LEN_MAX} bytes")
             }
-            SnapshotError::Unsigned => write!(f, "the snapshot's stream does not end with BenWasHere"),
+            SnapshotError::Unsigned => write!(f, "the snapshot stream does not end with the signature BenWasHere"),
         }
     }
 }
@@ -210,8 +213,8 @@ impl std::error::Error for SnapshotError {
     }
 }
 
-/// Looks for the signature at the start of what follows a stream's body. Returns its length, and `None` while it is cut:
-/// behind it come packets again.
+/// Checks that `bytes`, which follow the body in a stream, start with the signature. Returns its length, or `None` if
+/// more bytes are needed. Ordinary packets resume after it.
 ///
 /// # Errors
 /// `Unsigned`, as soon as a byte differs.
@@ -223,7 +226,7 @@ pub fn check_signature(bytes: &[u8]) -> Result<Option<usize>, SnapshotError> {
     Ok((seen.len() == SIGNATURE.len()).then_some(SIGNATURE.len()))
 }
 
-/// What is expected next.
+/// The part of the body that the decoder expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Section {
     SessionCount,
@@ -238,12 +241,12 @@ enum Section {
 #[derive(Debug)]
 pub struct Decoder {
     section: Section,
-    /// Pushed bytes; the first `head` are decoded.
+    /// Pushed bytes. The first `head` of them have been decoded.
     buffer: Vec<u8>,
     head: usize,
     /// The next item cannot be complete before the buffer is this long.
     wanted_len: usize,
-    /// Place in the body of the buffer's first byte.
+    /// Offset of the buffer's first byte within the body.
     offset_bytes: u64,
 }
 
@@ -254,12 +257,12 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// At the start of a body.
+    /// Creates a decoder at the start of a body.
     pub fn new() -> Decoder {
         Decoder { section: Section::SessionCount, buffer: Vec::new(), head: 0, wanted_len: 0, offset_bytes: 0 }
     }
 
-    /// Adds the next bytes. Decode what is complete before the next push, or they pile up.
+    /// Adds the next chunk. Decode all complete items before pushing again, or the buffer keeps growing.
     pub fn push(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.head);
         self.offset_bytes += self.head as u64;
@@ -268,10 +271,10 @@ impl Decoder {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// The next item, or `None` until more bytes have been pushed. After `End` always `None`.
+    /// Returns the next item, or `None` if more bytes are needed. After `End` it always returns `None`.
     ///
     /// # Errors
-    /// When the bytes are no body. It stays that way.
+    /// The input is not a valid body. Later calls return the same error.
     pub fn next_item(&mut self) -> Result<Option<Item<'_>>, SnapshotError> {
         if self.buffer.len() < self.wanted_len {
             return Ok(None);
@@ -286,7 +289,7 @@ impl Decoder {
                 Ok(item)
             }
             Err(DecodeError::Short { needed_bytes, left_bytes }) => {
-                // How the item goes on is not known yet, only that this many bytes are missing at least.
+                // The item's full length is not known yet. At least this many bytes are missing.
                 let missing = needed_bytes - left_bytes;
                 if pending.len().saturating_add(missing) > ITEM_LEN_MAX {
                     return Err(SnapshotError::TooLarge { offset_bytes });
@@ -303,20 +306,20 @@ impl Decoder {
         self.section == Section::Done
     }
 
-    /// Bytes of the body that are decoded. After `End`: how long the body is.
+    /// Returns the number of bytes decoded so far. After `End`, this is the length of the body.
     pub fn decoded_bytes(&self) -> u64 {
         self.offset_bytes + self.head as u64
     }
 
-    /// What has been pushed and not decoded. After `End`: what follows the body.
+    /// Returns the bytes that were pushed but not decoded. After `End`, these are the bytes that follow the body.
     pub fn rest(&self) -> &[u8] {
         &self.buffer[self.head..]
     }
 }
 
-/// Decodes one item and says what follows it.
+/// Decodes one item. Also returns the section that comes next.
 fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<Item<'a>>, Section), DecodeError> {
-    // Counts are no items; with a count of zero the next section starts in the same call.
+    // A count is not an item, so continue with the first item. If the count is zero, continue with the next section.
     let section = match section {
         Section::SessionCount => Section::Sessions { left: reader.count()?.unwrap_or(0) },
         Section::AclCount => Section::Acls { left: reader.count()?.unwrap_or(0) },
@@ -346,12 +349,12 @@ fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<
     }
 }
 
-/// Decodes `bytes` at once and in small pieces; both must come to the same items.
+/// Fuzz target: decodes `bytes` in one piece and in small pieces. Both must give the same items.
 ///
 /// # Panics
-/// When they do not, which is a bug.
+/// If they do not, which is a bug.
 pub fn fuzz_snapshot(bytes: &[u8]) {
-    /// Encodes again what comes out, so that it can be compared whoever owns the bytes.
+    /// Re-encodes the decoded items, because they borrow from the decoder and cannot be collected.
     fn items(bytes: &[u8], step: usize) -> (Vec<u8>, Option<SnapshotError>) {
         let (mut decoder, mut seen) = (Decoder::new(), Encoder::new(0));
         for piece in bytes.chunks(step) {

@@ -1,4 +1,5 @@
-//! Captured bytes: what ZooKeeper 3.8.0 and 3.9.3 wrote to disk and to an observer, as one line of hex each.
+//! Test data captured from ZooKeeper 3.8.0 and 3.9.3, on disk and on an observer's connection. Each file is one line of
+//! hex.
 
 use proto::jute::Reader;
 
@@ -7,14 +8,14 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
 
-/// Packets of the quorum port, by name: `net` has them.
+/// Loads quorum packets by name from the test data of `net`.
 macro_rules! packets {
     ($($file:literal),* $(,)?) => {
         [$(($file, bytes(include_str!(concat!("../../net/proto/testdata/", $file, ".hex"))))),*]
     };
 }
 
-/// What a leader of ZooKeeper's sent to a learner.
+/// Returns packets that a ZooKeeper leader sent to a learner.
 pub fn from_leader() -> Vec<(&'static str, Vec<u8>)> {
     packets![
         "q02_LEADERINFO",
@@ -35,7 +36,7 @@ pub fn from_leader() -> Vec<(&'static str, Vec<u8>)> {
     .to_vec()
 }
 
-/// What learners sent to a leader: ZooKeeper's, or a script that ZooKeeper took for one.
+/// Returns packets sent to a leader, by ZooKeeper learners or by a script acting as one.
 pub fn from_learner() -> Vec<(&'static str, Vec<u8>)> {
     packets![
         "q01_OBSERVERINFO",
@@ -88,12 +89,13 @@ pub fn entries() -> Vec<Vec<u8>> {
     packets.map(packet_data).to_vec()
 }
 
-/// The failed multi among them, sent again by a leader: every operation has type -1 and its old body.
+/// Returns the failed multi from [`entries`] as resent by a leader. Every operation has type -1 but keeps its original
+/// body.
 pub fn failed_multi_again() -> Vec<u8> {
     packet_data(include_str!("../../net/proto/testdata/q12_PROPOSAL_failed_multi_from_committedLog.hex"))
 }
 
-/// A QuorumPacket's data: type i32, zxid i64, data buffer, authinfo vector.
+/// Returns the data field of a QuorumPacket, whose layout is type i32, zxid i64, data buffer, authinfo vector.
 fn packet_data(hex: &str) -> Vec<u8> {
     let packet = bytes(hex);
     let mut reader = Reader::new(&packet);
@@ -107,7 +109,7 @@ pub fn log_files() -> [Vec<u8>; 1] {
     captured!["d01_txnlog_380_log.100000001"].map(bytes)
 }
 
-/// The entries of a log file: header of 16 bytes, then checksum i64, length i32, entry, 'B'.
+/// Returns the entries of the log file. After a 16-byte header, each is stored as checksum i64, length i32, entry, 'B'.
 pub fn log_entries() -> Vec<Vec<u8>> {
     let [file] = log_files();
     let mut reader = Reader::new(&file[16..]);
@@ -120,13 +122,13 @@ pub fn log_entries() -> Vec<Vec<u8>> {
     entries
 }
 
-/// Snapshot files of the tree after those transactions, written by 3.8.0 and 3.9.3. The body begins behind a header of
-/// 16 bytes.
+/// Returns snapshot files of the tree after those transactions, written by 3.8.0 and 3.9.3. The body starts after a
+/// 16-byte header.
 pub fn snapshots() -> [Vec<u8>; 2] {
     captured!["d02_snapshot_380", "d03_snapshot_393"].map(bytes)
 }
 
-/// The stream that an empty leader sends, with its end mark.
+/// Returns the snapshot stream of a leader with an empty tree, including the signature.
 pub fn empty_stream() -> Vec<u8> {
     let [stream] = captured!["q05_SNAP_stream_empty_tree"];
     bytes(stream)

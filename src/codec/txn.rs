@@ -1,4 +1,4 @@
-//! Transactions in ZooKeeper's format: the same bytes in its log, in proposals and in ours.
+//! Encodes and decodes transactions in ZooKeeper's format, which is used in its log, in proposals and in our log.
 //!
 //! ```text
 //! session i64, cxid i32, zxid i64, time i64 (ms since 1970), type i32     TxnHeader, 32 bytes
@@ -6,10 +6,10 @@
 //! version i32 = 2, digest i64                                            TxnDigest, optional
 //! ```
 //!
-//! Nothing inside tells where a part ends; the container's length does. A reader takes a digest when 12 bytes are left.
+//! The parts have no lengths of their own; only the enclosing record has one. A digest is read if 12 bytes remain.
 //!
-//! Invariant  `decode(encode(txn)) == txn`. The reverse holds for everything but a failed multi that was sent again from
-//!            a leader's memory, whose operations carry surplus bytes behind their error code.
+//! Invariant: `decode(encode(txn)) == txn`. The reverse also holds, except for a failed multi that a leader resent from
+//! memory, whose operations have extra bytes after their error code.
 
 use std::sync::LazyLock;
 
@@ -25,16 +25,16 @@ use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp, data_for_txn};
 
 use crate::reply::encode_acl;
 
-/// How the digest is computed (DigestCalculator). Digests of another version mean nothing to us.
+/// The version of ZooKeeper's DigestCalculator. Digests of other versions are ignored.
 const DIGEST_VERSION: i32 = 2;
 
-/// Version and value.
+/// Length of a digest's version and value.
 const DIGEST_LEN: usize = 12;
 
-/// What a create record of an ancient log, which does not say the parent's cversion, stands for.
+/// The parent cversion used for very old create records, which do not have that field.
 const PARENT_CVERSION_UNKNOWN: i32 = -1;
 
-/// Appends the entry of `txn`.
+/// Appends the encoding of `txn`.
 pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     writer.i64(txn.session.to_i64());
@@ -49,10 +49,10 @@ pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes one entry, which is all of `entry`. Small data points into `frame` when `entry` lies within it.
+/// Decodes the transaction that fills `entry`. If `entry` lies within `frame`, small values share its memory.
 ///
 /// # Errors
-/// When it is no entry: cut, of an unknown type, or with a null where the record has none.
+/// The entry is truncated, has an unknown type, or has a null in a required field.
 pub fn decode(entry: &[u8], frame: Option<&Bytes>) -> Result<Txn, DecodeError> {
     let mut reader = Reader::new(entry);
     let session = SessionId::new(reader.i64()?);
@@ -123,7 +123,7 @@ fn has_ephemeral_field(kind: CreateKind) -> bool {
 fn encode_multi(ops: &[TxnOp], writer: &mut Writer<'_>) {
     writer.count(Some(ops.len()));
     for op in ops {
-        assert!(!matches!(op, TxnOp::Multi(_)), "a multi holds no multi");
+        assert!(!matches!(op, TxnOp::Multi(_)), "a multi cannot contain a multi");
         writer.i32(op.to_wire());
         let length_at = writer.position();
         writer.i32(0);
@@ -142,13 +142,13 @@ fn decode_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result
             TxnOp::SetAcl { path: string(reader)?, acl: decode_acl(reader)?, version: reader.i32()? }
         }
         Some(OpCode::Multi) => decode_multi(reader, frame)?,
-        // A check stands only inside a multi; at the top ZooKeeper takes it for damage, and so do we.
+        // A check is valid only inside a multi. At the top level it is corruption, as in ZooKeeper.
         Some(OpCode::Check) | None => return Err(DecodeError::Tag(raw)),
         Some(_) => decode_sub_op(raw, reader, frame)?,
     })
 }
 
-/// The records that may also stand in a multi.
+/// Decodes the operations that may also appear in a multi.
 fn decode_sub_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
     Ok(match OpCode::from_wire(raw) {
         Some(OpCode::Error) => TxnOp::Error(reader.i32()?),
@@ -164,8 +164,10 @@ fn decode_sub_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Re
     })
 }
 
-/// Old logs, and servers with closeSessionTxn off, have no record behind a closeSession's header, but the latter may
-/// have a digest. It cannot be taken for a list: two paths are longer than what is left of a digest.
+/// Decodes the ephemeral paths of a closeSession.
+///
+/// Old logs, and servers with closeSessionTxn disabled, have no record after the header. The latter may still write a
+/// digest. It cannot be mistaken for a list of two paths, because such a list is longer than 12 bytes.
 fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, DecodeError> {
     let rest = reader.rest();
     if rest.is_empty() || (rest.len() == DIGEST_LEN && rest.starts_with(&DIGEST_VERSION.to_be_bytes())) {
@@ -175,7 +177,7 @@ fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, Decode
     for _ in 0..reader.count()?.unwrap_or(0) {
         paths.push(string(reader)?);
     }
-    // The root is nobody's ephemeral; keeping an empty path would make the list look like a digest.
+    // The root is never ephemeral, and a list with an empty path could be mistaken for a digest.
     paths.retain(|path| !path.is_empty());
     Ok(Some(paths))
 }
@@ -200,7 +202,7 @@ fn decode_set_data(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<Set
     Ok(SetDataTxn { path, data, version: reader.i32()? })
 }
 
-/// Each operation has a length of its own, so surplus bytes behind an error code do no harm.
+/// Each operation has its own length, so extra bytes after an error code are skipped.
 fn decode_multi(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
     let mut ops = Vec::new();
     for _ in 0..reader.count()?.unwrap_or(0) {
@@ -211,14 +213,14 @@ fn decode_multi(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp,
     Ok(TxnOp::Multi(ops))
 }
 
-/// Nearly every list is the open one: known by its bytes, and all of them share it.
+/// The open ACL and its encoding. Nearly every node uses it, so it is recognised by its bytes and shared.
 static OPEN_ACL: LazyLock<(Vec<u8>, AclList)> = LazyLock::new(|| {
     let (mut bytes, open) = (Vec::new(), AclList::open());
     encode_acl(&open, &mut Writer::new(&mut bytes));
     (bytes, open)
 });
 
-/// A null list is what ZooKeeper writes for the open one.
+/// Decodes an ACL list. ZooKeeper writes a null list for the open ACL.
 pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Result<AclList, DecodeError> {
     let (open_bytes, open) = &*OPEN_ACL;
     if reader.rest().starts_with(open_bytes) {
@@ -237,10 +239,10 @@ fn string(reader: &mut Reader<'_>) -> Result<Box<str>, DecodeError> {
     reader.string()?.map(Box::from).ok_or(DecodeError::Null)
 }
 
-/// Decodes `bytes` as an entry; what decodes must decode again from its own encoding.
+/// Fuzz target: decodes `bytes` as a transaction. A valid one must survive encoding and decoding again.
 ///
 /// # Panics
-/// When it does not, which is a bug.
+/// If it does not, which is a bug.
 pub fn fuzz_txn(bytes: &[u8]) {
     if let Ok(txn) = decode(bytes, None) {
         let mut again = Vec::new();

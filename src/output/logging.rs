@@ -1,11 +1,13 @@
-//! The log: lines on standard error, as text for people or as JSON for collectors.
+//! Diagnostic logging to standard error, as text or JSON.
 //!
-//! Flow       `--log-level`/`RINGKEEPER_LOG` and `--log-format`/`RINGKEEPER_LOG_FORMAT` -> [`init`], once per process;
-//!            lines, complaints and panics -> `lines` -> standard error;  [`flush`] before the process ends. The last warnings stay
-//!            in memory (`recent`).
-//! Invariant  standard output carries answers of commands only, so that a log line never breaks a script. Whatever standard
-//!            error is, full, closed or a pipe that nobody reads, nobody waits for it and nobody fails by it.
-//! Absent     files and rotation: whoever starts the process owns its standard error.
+//! Call [`init`] once per process, with the values of `--log-level` (`RINGKEEPER_LOG`) and `--log-format`
+//! (`RINGKEEPER_LOG_FORMAT`). Log lines, error messages and panics all go through one queue to standard error. Call
+//! [`flush`] before the process exits. The latest warnings are also kept in memory ([`recent`]).
+//!
+//! Invariant: standard output carries only the results of commands, so a log line never breaks a script. Logging never
+//! blocks or fails, even if standard error is full, closed or an unread pipe.
+//!
+//! Log files and rotation are left to whatever starts the process.
 
 mod lines;
 pub mod recent;
@@ -27,29 +29,30 @@ use recent::Keeper;
 /// The target of audit lines. It is the name of ZooKeeper's audit logger, which existing log filters look for.
 pub const AUDIT_TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
-/// What goes to standard error.
+/// The queue of lines for standard error.
 static LINES: Lines = Lines::new();
 
-/// How a line looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Format {
-    /// Time, level, place, message, fields; coloured on a terminal, unless `NO_COLOR`, `CLICOLOR=0` or `TERM=dumb` say no.
+    /// Time, level, module, message and fields. Coloured on a terminal, unless `NO_COLOR`, `CLICOLOR=0` or `TERM=dumb`
+    /// is set.
     #[default]
     Text,
     /// One JSON object per line.
     Json,
 }
 
-/// Why the log could not be set up.
+/// Why logging could not be initialised.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum InitError {
     /// The level is neither a level nor a list of `target=level`.
     Level {
-        /// What was given.
+        /// The invalid value.
         found: String,
     },
-    /// The process has a log already.
+    /// Logging was already initialised.
     Twice,
 }
 
@@ -58,20 +61,20 @@ impl fmt::Display for InitError {
         match self {
             InitError::Level { found } => write!(
                 f,
-                "log level: found {found:?}, allowed: error, warn, info, debug, trace, off, or parts as in \
-                 info,ringkeeper::server=debug"
+                "invalid log level {found:?}: expected error, warn, info, debug, trace, off, or a list such as \
+                     info,ringkeeper::server=debug"
             ),
-            InitError::Twice => f.write_str("the log is set up already"),
+            InitError::Twice => f.write_str("logging is already initialised"),
         }
     }
 }
 
 impl std::error::Error for InitError {}
 
-/// Sends the process's log to standard error, from `level` on: a level, or `info,module=debug` for some modules.
+/// Starts logging to standard error. `level` is a minimum level, or a list such as `info,module=debug`.
 ///
 /// # Errors
-/// When `level` is not understood, or on a second call.
+/// `level` is invalid, or logging was already initialised.
 pub fn init(level: &str, format: Format) -> Result<(), InitError> {
     let builder = tracing_subscriber::fmt().with_env_filter(filter(level)?).with_writer(|| Outlet);
     let done = match format {
@@ -86,27 +89,27 @@ pub fn init(level: &str, format: Format) -> Result<(), InitError> {
     Ok(())
 }
 
-/// By the rules that help and complaints of the command line follow, too.
+/// Whether to colour the output. Uses the same rules as the command line's help and errors.
 fn has_colours() -> bool {
     AutoStream::choice(&io::stderr()) != ColorChoice::Never
 }
 
-/// Messages, of the log or not, that were lost since the start because standard error did not take them.
+/// Returns the number of messages dropped since startup because standard error did not accept them.
 pub fn dropped() -> u64 {
     LINES.dropped()
 }
 
-/// Says `text` on standard error, in its turn among the log's lines.
+/// Writes `text` to standard error, in order with the log lines.
 pub fn say(text: fmt::Arguments<'_>) {
     LINES.push(format!("{text}\n").as_bytes());
 }
 
-/// To be called before the process ends: waits until what was logged is written, or for a second if it cannot be.
+/// Waits up to one second until all queued lines are written. Call this before the process exits.
 pub fn flush() {
     LINES.flush();
 }
 
-/// The end of the log's formatter, which writes each line at once.
+/// The writer for the log formatter, which passes one whole line per call.
 struct Outlet;
 
 impl Write for Outlet {
@@ -120,19 +123,21 @@ impl Write for Outlet {
     }
 }
 
-/// As the standard library's hook, which would wait for a reader that stands still. The process may end right behind it.
+/// Reports a panic like the standard hook, which could block on standard error. Flushes, because the process may exit
+/// next.
 fn tell_panic(panic: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let backtrace = Backtrace::capture();
     let trace = match backtrace.status() {
         BacktraceStatus::Captured => format!("stack backtrace:\n{backtrace}"),
-        _ => "note: RUST_BACKTRACE=1 in the environment adds a backtrace".to_owned(),
+        _ => "note: set RUST_BACKTRACE=1 to get a backtrace".to_owned(),
     };
     say(format_args!("\nthread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")));
     flush();
 }
 
-/// A bare word must be a level: the filter's own grammar would take `inof` for a module of that name.
+/// Parses the log filter. A bare word must be a level, because `EnvFilter` would accept the typo `inof` as a module
+/// name.
 fn filter(level: &str) -> Result<EnvFilter, InitError> {
     let refused = || InitError::Level { found: level.to_owned() };
     for part in level.split(',') {
@@ -159,7 +164,7 @@ mod tests {
     fn a_misspelt_level_is_refused_instead_of_silencing_everything() {
         for level in ["", "inof", "info,", "ringkeeper=loud", "verbose"] {
             let error = filter(level).unwrap_err();
-            assert!(error.to_string().contains("allowed: error, warn"), "{error}");
+            assert!(error.to_string().contains("expected error, warn"), "{error}");
         }
     }
 }

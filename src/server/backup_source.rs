@@ -18,29 +18,30 @@ use crate::task::request_channel::Desk;
 /// Pause between two checks of a condition that a backup request waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A part of the log.
+/// A range of the log that a backup requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
     /// The last transaction that the backup has.
     pub after: Zxid,
-    /// The last transaction that is known to be committed: the log may go further.
+    /// The last transaction known to be committed. The log may contain later ones.
     pub upto: Zxid,
 }
 
-/// The queues for these requests.
+/// The request channels that serve backups.
 #[derive(Clone, Default)]
 pub struct Copies {
-    /// Transactions as the log has them, fewer than asked for if they are many. `None` if the log does not reach back so far.
+    /// Returns encoded transactions from the log. A large range is returned only in part. `None` if its start has been
+    /// purged.
     pub log: Desk<Part, Option<Vec<(Zxid, Bytes)>>>,
     /// The path of a newly written snapshot. `None` if writing it failed.
     pub snapshots: Desk<(), Option<PathBuf>>,
-    /// The last applied zxid after a sync with the leader. There is no answer if this member has no leader.
+    /// The last applied zxid after a sync with the leader. There is no reply if this member has no leader.
     pub barriers: Desk<(), Zxid>,
     /// How far a backup has read, so that the log after that is kept.
     pub positions: Desk<retention::Position, ()>,
 }
 
-/// Answers requests for parts of the log, one at a time.
+/// Serves requests for ranges of the log, one at a time.
 pub async fn lend_log<D: Disk>(keeper: Rc<Keeper<D>>, desk: Desk<Part, Option<Vec<(Zxid, Bytes)>>>)
 where
     D::Map: Send,
@@ -48,7 +49,8 @@ where
     loop {
         let question = desk.next().await;
         let Part { after, upto } = question.asked;
-        // A member applies what a quorum has, possibly before its own disk has it. An empty part must mean that nothing is left.
+        // A member may apply a committed transaction before its own disk has it. Wait for the disk, because an empty
+        // reply must mean that nothing is left.
         let is_behind = |log: &storage::Log<D>| log.durable_seq() < upto.to_u64().min(log.last_seq());
         while is_behind(&keeper.log().log()) && !question.answer.is_canceled() {
             sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! Why the server did not start, or stopped.
+//! The error type of a server run.
 
 use std::path::PathBuf;
 use std::{error, fmt, io};
@@ -7,33 +7,33 @@ use runtime::RuntimeError;
 
 use crate::start::port;
 
-/// Why the server did not start, or stopped.
+/// Why the server failed to start, or had to stop.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RunError {
     /// A data directory cannot be used.
     DataDirectory(Box<dyn error::Error + Send + Sync>),
-    /// What is on disk cannot be made a tree of.
+    /// The tree cannot be recovered from the data on disk.
     Recovery(Box<dyn error::Error + Send + Sync>),
-    /// The client port cannot be listened on.
+    /// The server cannot listen on the client port.
     Listen {
-        /// Where.
+        /// The address to listen on.
         address: String,
-        /// The port of it.
+        /// The port.
         port: u16,
-        /// The kernel's reason.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The audit log cannot be written.
+    /// The audit log cannot be opened.
     Audit {
-        /// Where it should be.
+        /// The path of the audit log.
         file: PathBuf,
-        /// The kernel's reason.
+        /// The error from the operating system.
         source: io::Error,
     },
     /// The runtime did not start.
     Runtime(Box<dyn error::Error + Send + Sync>),
-    /// Going on would have broken a promise.
+    /// The server could not continue safely.
     Fatal(String),
 }
 
@@ -45,9 +45,9 @@ impl fmt::Display for RunError {
                 write!(f, "cannot listen on {address}, port {port}: {source}{}", port::advice(*port, source))
             }
             RunError::Audit { file, source } => {
-                write!(f, "the audit log {} cannot be written: {source}; see ringkeeper.audit.file", file.display())
+                write!(f, "cannot open the audit log {}: {source}; check ringkeeper.audit.file", file.display())
             }
-            RunError::Runtime(error) => write!(f, "the io_uring runtime did not start: {error}"),
+            RunError::Runtime(error) => write!(f, "cannot start the io_uring runtime: {error}"),
             RunError::Fatal(reason) => f.write_str(reason),
         }
     }
@@ -56,7 +56,7 @@ impl fmt::Display for RunError {
 impl error::Error for RunError {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
         match self {
-            // These speak with the words of what they hold.
+            // These variants display the inner error, so skip it in the chain.
             RunError::DataDirectory(error) | RunError::Recovery(error) => error.source(),
             RunError::Listen { source, .. } | RunError::Audit { source, .. } => Some(source),
             RunError::Runtime(error) => Some(&**error),

@@ -1,8 +1,10 @@
-//! One executor's life: takes up its roles, serves until the server stops, and gives them up in order.
+//! The lifecycle of one executor: it starts its roles, runs until the server stops, and shuts them down in order.
 //!
-//! Flow       mailboxes connected -> (log) recovery -> (replica, serve) a tree each -> tasks -> (signal) -> drain -> end.
-//! Invariant  the end goes in the direction of the messages: the replica takes nothing more and waits for what is in
-//!            flight, then tells serving cores and log that nothing follows; they end when they have heard it.
+//! Startup connects the mailboxes, recovers the data (log role), gives the replica and each serving core a tree, and
+//! spawns the tasks.
+//!
+//! Invariant: shutdown follows the flow of messages. The replica stops accepting requests and waits for those in
+//! flight. It then sends `End` to the serving cores and the log, which stop after receiving it.
 
 mod doing;
 mod end;
@@ -49,41 +51,41 @@ use shared::Shared;
 use turn::Roles;
 use wiring::{LinkEnds, Loaded, LogEnds, Wired, Wiring};
 
-/// What all executors of a server are given.
+/// The configuration and shared handles that every executor receives.
 #[derive(Clone)]
 pub struct Common {
-    /// The settings.
+    /// The server's configuration.
     pub config: Config,
     /// Which executor holds which roles, as text.
     pub layout: String,
-    /// Printed once the server listens.
+    /// Printed once the server is listening.
     pub greeting: Option<String>,
-    /// Why the server stops, when it does.
+    /// The signal to stop, with its reason.
     pub stop: Stop,
-    /// What all executors see.
+    /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
-    /// Where other threads ask a serving core what the server knows.
+    /// Lets other threads request status reports from a serving core.
     pub desk: Desk<Word, Report>,
-    /// Where they ask for nodes.
+    /// Lets other threads read znodes.
     pub views: Desk<Wish, Result<Shown, Code>>,
-    /// Where they ask for its data.
+    /// Lets other threads request snapshots and log for backups.
     pub copies: Copies,
-    /// Settings that change while the server runs.
+    /// Delivers reloaded settings.
     pub reloads: Reloads,
-    /// TLS of the client port.
+    /// The TLS configuration of the client port.
     pub certificates: Option<Certificates>,
-    /// How many serve.
+    /// The number of serving cores.
     pub serve_cores: usize,
-    /// What the link needs to know; `None` on a server without peers.
+    /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,
-    /// Whether this is a member of an ensemble: then the log takes orders, wherever it is.
+    /// Whether the server is a member of an ensemble. The replica then always reaches the log through its mailbox.
     pub has_peers: bool,
 }
 
-/// Runs the roles that live on this executor until the server stops.
+/// Runs this executor's roles until the server stops.
 ///
 /// # Errors
-/// When they cannot start, or had to stop.
+/// A role failed to start, or the server had to stop.
 pub async fn live(common: Common, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
     let relief = Rc::new(Notify::default());
     let Wired { serve, replica, log, link, loaded } = wiring.connect(&relief).await;
@@ -95,7 +97,7 @@ pub async fn live(common: Common, wiring: Wiring, dump: DumpEntry) -> Result<(),
     }
     life.links = link.map(|ends| life.start_link(ends));
     if let Some(loaded) = loaded {
-        // Nothing comes when recovery has failed, and whoever has tried it says why.
+        // The sender is dropped if recovery failed. The log's executor reports that error.
         let Ok(loaded) = loaded.await else { return Ok(()) };
         life.start_roles(loaded, serve, replica, relief).await?;
     }
@@ -104,7 +106,7 @@ pub async fn live(common: Common, wiring: Wiring, dump: DumpEntry) -> Result<(),
     life.end(reason).await
 }
 
-/// What lives on this executor.
+/// The roles running on this executor.
 struct Life {
     common: Common,
     paths: DataPaths,
@@ -112,24 +114,24 @@ struct Life {
     roles: Option<Rc<Roles>>,
     accepting: Option<JoinHandle<io::Result<()>>>,
     links: Option<Rc<Links>>,
-    /// Of the clients here, since the start.
+    /// The number of client requests received on this executor since startup.
     requests: Rc<Cell<u64>>,
 }
 
-/// The log, where it lives.
+/// The state of the log role, on the executor that runs it.
 struct LogLife {
     log: Rc<ServerLog>,
-    /// Rung when the replica has posted its last.
+    /// Notified when the replica has sent `End`.
     ended: Rc<Notify>,
     _locks: Vec<DirLock>,
 }
 
 impl Life {
-    /// Recovers, gives everybody what was recovered, and looks after the log from then on.
+    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
         let config = &self.common.config;
         recovery::restored::take_place(config)?;
-        // First, as the locks are files.
+        // Check before locking, because locking creates files.
         recovery::refuse_foreign_data(config, &self.paths)?;
         let locks = recovery::lock(&self.paths, config)?;
         let strategy = recovery::strategy(config.local.storage.strategy);
@@ -140,7 +142,7 @@ impl Life {
         let (tree, snapshot_dir) = (Arc::new(tree), keeper.paths().snapshots());
         for delivery in ends.deliveries {
             let (tree, snapshot_dir) = (Arc::clone(&tree), snapshot_dir.clone());
-            // An executor that has ended wants nothing more.
+            // The receiving executor may have stopped already.
             drop(delivery.send(Loaded { tree, epochs, snapshot_dir, record_len_max, cost }));
         }
         drop(tree);
@@ -170,7 +172,7 @@ impl Life {
         }
     }
 
-    /// A thread that has nothing but the log waits by itself.
+    /// Chooses how to wait for an fsync. By default, an executor that runs only the log blocks its thread.
     fn wait_rule(&self, is_alone: bool) -> WaitRule {
         match self.common.config.local.storage.strategy {
             LogStrategy::Blocking => WaitRule::Always(Wait::Blocking),
@@ -180,12 +182,12 @@ impl Life {
         }
     }
 
-    /// Takes up the link.
+    /// Starts the link role.
     ///
     /// # Panics
-    /// Without settings: a plan has a link only for a server with peers.
+    /// If there are no link settings. A plan has a link role only for an ensemble member.
     fn start_link(&self, ends: LinkEnds) -> Rc<Links> {
-        let settings = self.common.link.clone().expect("whoever has a link has its settings");
+        let settings = self.common.link.clone().expect("an executor with the link role has link settings");
         let links = Rc::new(Links::new(settings, ends, self.common.stop.clone()));
         links.spawn();
         links

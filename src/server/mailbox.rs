@@ -1,15 +1,19 @@
-//! Mailboxes between roles, written once for roles on one executor and on two.
+//! Mailboxes between roles, with one interface whether the roles share an executor or not.
 //!
-//! Flow       `Ends` on the way to an executor's thread -> `connect` -> `Outlet::post` all through a turn -> `Outlet::dispatch`
-//!            at its end -> `Inlet`.
-//! Near       a queue. Its posts are taken in the turn that made them (`drain`), or by a task (`receive`), which may be slower
-//!            than who posts: then it has the bound of a far one.
-//! Far        a bounded channel of batches. A turn's posts leave as one batch, so that waking the other core is paid once.
-//! Invariant  messages arrive in the order in which they were posted; none is lost while both ends live.
-//! Bound      [`BATCHES_MAX`] batches of at most [`BATCH_LEN_MAX`] messages or [`BATCH_MAX_BYTES`] are under way. What is
-//!            posted beyond waits at the sender, whose `is_full` then says so: the role takes nothing more in until
-//!            there is room. What one turn can still post is bounded by the turn.
-//! Absent     a timer: a batch leaves at the end of its turn, alone or not. Delivery to a role that has ended: dropped.
+//! [`MailboxEnds`] is moved to an executor's thread and connected there. The sender calls [`Outlet::post`] during a
+//! turn and [`Outlet::dispatch`] at its end. The receiver reads from the [`Inlet`]. There are two kinds of mailbox:
+//!
+//! - A *near* mailbox is a queue within one executor. It is emptied in the same turn (`drain`), or by a task
+//!   (`receive`). A task can fall behind, so in that case the bounds below apply too.
+//! - A *far* mailbox is a bounded channel of batches between two executors. A turn's messages are batched, so that the
+//!   other core is woken only once. There is no timer: even a single message is sent at the end of its turn.
+//!
+//! Invariant: messages arrive in the order in which they were posted, and none is lost while both ends exist. Messages
+//! for a role that has stopped are dropped.
+//!
+//! At most [`BATCHES_MAX`] batches are in flight, each limited to [`BATCH_LEN_MAX`] messages or [`BATCH_MAX_BYTES`].
+//! Further messages are queued at the sender, and [`Outlet::is_full`] returns true. The sending role then takes no more
+//! input until there is room, so the excess is limited to what one turn posts.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -21,22 +25,22 @@ use glommio::{GlommioError, ResourceType};
 
 use crate::task::notify::Notify;
 
-/// Batches under way in one mailbox.
+/// The maximum number of batches in flight in one mailbox.
 pub const BATCHES_MAX: usize = 64;
 
-/// Messages in one batch: some 100 us of work, after which the receiver lets others have their turn.
+/// The maximum number of messages in a batch. This is about 100 us of work, after which the receiver yields.
 pub const BATCH_LEN_MAX: usize = 128;
 
-/// Bytes in one batch beyond which it is closed. One message alone may be larger (`jute.maxbuffer`).
+/// A batch is closed once it reaches this size. A single message may be larger (`jute.maxbuffer`).
 pub const BATCH_MAX_BYTES: usize = 256 * 1024;
 
-/// What a message keeps in memory beside itself.
+/// Reports a message's heap size, which counts towards the mailbox's byte limits.
 pub trait Weigh {
-    /// Its payload in bytes; 0 for what has none worth counting.
+    /// Returns the payload size in bytes, or 0 if it is negligible.
     fn weight_bytes(&self) -> usize;
 }
 
-/// The sending end. Used by one role.
+/// The sending end of a mailbox. Used by one role.
 pub struct Outlet<T: Send + 'static>(Sending<T>);
 
 enum Sending<T: Send + 'static> {
@@ -44,7 +48,7 @@ enum Sending<T: Send + 'static> {
     Far(Rc<Far<T>>),
 }
 
-/// The receiving end.
+/// The receiving end of a mailbox.
 pub enum Inlet<T: Send + 'static> {
     /// From a role on the same executor.
     Near(Rc<Near<T>>),
@@ -57,25 +61,26 @@ pub struct Near<T> {
     queue: RefCell<VecDeque<T>>,
     waiting_bytes: Cell<usize>,
     bell: Notify,
-    /// A task takes what is posted, and may fall behind.
+    /// Whether a task receives the messages. Only then can the queue build up.
     has_task: Cell<bool>,
-    /// Rung when that task has taken what was waiting.
+    /// Notified when that task has emptied a full queue.
     relief: Rc<Notify>,
 }
 
 struct Far<T: Send + 'static> {
     sender: ConnectedSender<Vec<T>>,
-    /// Posted and not yet in a batch under way.
+    /// Messages that were posted but not yet sent.
     waiting: RefCell<Vec<T>>,
     waiting_bytes: Cell<usize>,
-    /// The channel was found full: the task has taken over, so that order is kept.
+    /// Whether the channel was full. The `deliver` task then does all sending, to preserve the order.
     is_stuck: Cell<bool>,
     stuck: Notify,
-    /// Rung when the channel has room again.
+    /// Notified when the channel has room again.
     relief: Rc<Notify>,
 }
 
-/// A mailbox between two roles on one executor. `relief` is rung whenever a full one has room again.
+/// Creates a mailbox between two roles on one executor. `relief` is notified whenever it has room again after being
+/// full.
 pub fn near<T: Send + 'static>(relief: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
     let near = Rc::new(Near {
         queue: RefCell::default(),
@@ -87,18 +92,18 @@ pub fn near<T: Send + 'static>(relief: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
     (Outlet(Sending::Near(Rc::clone(&near))), Inlet::Near(near))
 }
 
-/// What one executor takes to its thread of a mailbox: both ends, where both roles live there, or one.
+/// One executor's ends of a mailbox, before they are connected on its thread.
 pub enum Ends<T: Send + 'static> {
-    /// Who posts and who receives share the executor.
+    /// The sender and the receiver are both on this executor.
     Both,
-    /// Who posts lives there.
+    /// Only the sender is on this executor.
     Outlet(SharedSender<Vec<T>>),
-    /// Who receives lives there.
+    /// Only the receiver is on this executor.
     Inlet(SharedReceiver<Vec<T>>),
 }
 
 impl<T: Send + 'static> Ends<T> {
-    /// Of a mailbox between two executors: the sender's, and the receiver's.
+    /// Creates a mailbox between two executors. Returns the sender's end and the receiver's end.
     pub fn apart() -> (Ends<T>, Ends<T>) {
         let (sender, receiver) = shared_channel::new_bounded(BATCHES_MAX);
         (Ends::Outlet(sender), Ends::Inlet(receiver))
@@ -106,8 +111,11 @@ impl<T: Send + 'static> Ends<T> {
 }
 
 impl<T: Send + Weigh + 'static> Ends<T> {
-    /// Makes them usable, on the executor where they belong. Waits until the other end is connected, too: whoever connects
-    /// several mailboxes does it in one order everywhere. `relief` is rung whenever a full mailbox has room again.
+    /// Connects the ends. Must be called on the executor that will use them. `relief` is notified whenever the mailbox
+    /// has room again after being full.
+    ///
+    /// This waits until the other end is connected too. To avoid a deadlock, all executors must connect their mailboxes
+    /// in the same order.
     pub async fn connect(self, relief: &Rc<Notify>) -> (Option<Outlet<T>>, Option<Inlet<T>>) {
         match self {
             Ends::Both => {
@@ -132,7 +140,7 @@ impl<T: Send + Weigh + 'static> Ends<T> {
 }
 
 impl<T: Send + Weigh + 'static> Outlet<T> {
-    /// Hands a message over. It leaves with the next `dispatch`.
+    /// Queues a message. It is sent by the next `dispatch`.
     pub fn post(&self, message: T) {
         match &self.0 {
             Sending::Near(near) => {
@@ -147,14 +155,14 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
         }
     }
 
-    /// Sends what was posted, as far as there is room. Waits for nothing.
+    /// Sends as many posted messages as the channel has room for. Never blocks.
     pub fn dispatch(&self) {
         if let Sending::Far(far) = &self.0 {
             far.dispatch();
         }
     }
 
-    /// Whether so much waits here that the role should take nothing more in.
+    /// Whether so many messages are queued that the sending role should stop taking input.
     pub fn is_full(&self) -> bool {
         match &self.0 {
             Sending::Near(near) => near.is_full(),
@@ -164,12 +172,12 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
 }
 
 impl<T: Send + 'static> Outlet<T> {
-    /// Whether who receives lives on the same executor.
+    /// Whether the receiver is on the same executor.
     pub fn is_near(&self) -> bool {
         matches!(self.0, Sending::Near(_))
     }
 
-    /// Whether everything that was posted is under way. An executor that ended before would take the rest with it.
+    /// Whether all posted messages have been sent. Any others are lost if the executor stops.
     pub fn is_drained(&self) -> bool {
         match &self.0 {
             Sending::Near(near) => near.queue.borrow().is_empty(),
@@ -186,7 +194,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
     fn dispatch(&self) {
         while !self.is_stuck.get() {
             let Some(batch) = self.cut_batch() else { return };
-            // A receiver that has ended wants nothing more.
+            // If the receiver has stopped, the batch is dropped.
             if let Err(GlommioError::WouldBlock(ResourceType::Channel(batch))) = self.sender.try_send(batch) {
                 self.put_back(batch);
                 self.is_stuck.set(true);
@@ -195,7 +203,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
         }
     }
 
-    /// Takes the front of what waits: everything, unless that is more than a batch.
+    /// Removes up to one batch from the front of the queue.
     fn cut_batch(&self) -> Option<Vec<T>> {
         let waiting = &mut *self.waiting.borrow_mut();
         if waiting.is_empty() {
@@ -219,7 +227,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
         *waiting = batch;
     }
 
-    /// Takes over when the channel is full, until everything that waits is under way.
+    /// Sends the queued messages whenever `dispatch` has found the channel full.
     async fn deliver(self: Rc<Self>) {
         loop {
             self.stuck.wait().await;
@@ -243,35 +251,36 @@ impl<T> Near<T> {
 }
 
 impl<T: Send + 'static> Inlet<T> {
-    /// Whether who posts lives on the same executor.
+    /// Whether the sender is on the same executor.
     pub fn is_near(&self) -> bool {
         matches!(self, Inlet::Near(_))
     }
 
-    /// What was posted to a near mailbox, and is while it is gone through. `None` if that is nothing.
+    /// Iterates over the messages in a near mailbox, including those posted during the iteration. Returns `None` if it
+    /// is empty.
     ///
     /// # Panics
-    /// On a far one: its messages come to a task.
+    /// If the mailbox is far. Use [`receive`](Inlet::receive) for those.
     pub fn drain(&self) -> Option<impl Iterator<Item = T>> {
         let first = self.pop()?;
         Some(iter::once(first).chain(iter::from_fn(|| self.pop())))
     }
 
-    /// The next message of a near mailbox, if there is one.
+    /// Returns the next message of a near mailbox, if there is one.
     ///
     /// # Panics
     /// As [`drain`](Inlet::drain).
     pub fn pop(&self) -> Option<T> {
         match self {
             Inlet::Near(near) => near.queue.borrow_mut().pop_front(),
-            Inlet::Far(_) => unreachable!("a task receives what comes from another executor"),
+            Inlet::Far(_) => unreachable!("a far mailbox must be read with receive"),
         }
     }
 
-    /// Waits for messages and takes them. `None` when no more will come.
+    /// Waits for messages and returns them. Returns `None` once the sender is gone.
     ///
     /// # Cancel safety
-    /// Dropping the wait loses nothing.
+    /// If cancelled, no message is lost.
     pub async fn receive(&self) -> Option<Vec<T>> {
         match self {
             Inlet::Near(near) => loop {

@@ -1,9 +1,13 @@
-//! Replica: the one place where writes get their order. Prepares them, gives them to the log, tells every core when they
-//! count.
+//! The replica role: orders all writes and tracks sessions.
 //!
-//! Flow       `handle` -> prepare against tree + outstanding changes -> txn -> log;  `on_log` -> `announce`, in order.
-//! Invariant  applied <= announced <= durable <= prepared, by zxid. Nothing is announced that the disk has not confirmed.
-//! Absent     connections and replies (`frontend`), and the disk itself: the log role moves `durable` forward.
+//! [`Replica::handle`] checks a write against the tree and the outstanding changes, turns it into a transaction, and
+//! passes it to the log. [`Replica::on_log`] receives the log's confirmations. [`Replica::announce`] then sends the
+//! committed transactions to every serving core, in order.
+//!
+//! Invariant on a standalone server: applied <= announced <= durable <= prepared, by zxid. A member announces what a
+//! quorum has on disk.
+//!
+//! Client connections belong to the serve role, and disk I/O to the log role.
 
 mod announce;
 mod doing;
@@ -51,109 +55,111 @@ use member::{Member, MemberParts};
 use snapshots::SnapshotControl;
 use syncs::Syncs;
 
-/// What a replica is made of.
+/// The arguments of [`Replica::new`].
 pub struct ReplicaParts {
-    /// Recovered. Shared with the serving core of this executor, if there is one.
+    /// The recovered tree. Shared with the serving core on this executor, if there is one.
     pub tree: Rc<RefCell<Tree>>,
-    /// Nobody else applies to that tree.
+    /// Whether the replica applies transactions to `tree` itself, because no serving core shares it.
     pub applies: bool,
-    /// Where transactions go.
+    /// The connection to the log.
     pub log: Rc<LogPort>,
-    /// The serving cores, by their number.
+    /// The mailboxes to the serving cores, by core index.
     pub serve: Vec<Outlet<ToServe>>,
-    /// What all executors see.
+    /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
-    /// Settings that decide about writes.
+    /// The settings used to check writes.
     pub settings: PrepSettings,
-    /// `forceSync=no` turns it off, and durability with it.
+    /// Whether replies wait for the disk. `forceSync=no` disables this, and durability with it.
     pub force_sync: bool,
-    /// Bytes on their way to the disk above which clients are not read.
+    /// The number of unsynced log bytes above which the server stops reading from clients.
     pub behind_bytes: u64,
-    /// Without sessions.
+    /// An empty session tracker.
     pub sessions: SessionTracker,
-    /// The next session's id.
+    /// The id of the first new session.
     pub first_session: SessionId,
-    /// Unit of expiry, ms.
+    /// The granularity of session expiry in ms.
     pub tick_ms: i64,
-    /// Where snapshots belong.
+    /// The snapshot directory.
     pub snapshot_dir: PathBuf,
-    /// What makes it one of an ensemble; `None` for a standalone server.
+    /// The ensemble settings. `None` for a standalone server.
     pub member: Option<MemberParts>,
 }
 
-/// Where a session is used from.
+/// The current owner of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Holder {
-    /// A connection of this server.
+    /// A client connection on this server.
     Here(Origin),
-    /// A learner of this leader, by its link.
+    /// A learner of this leader, identified by its link.
     There(LinkId),
 }
 
-/// No snapshot is due, whatever comes.
+/// A snapshot threshold that is never reached.
 const NOT_DUE: (u64, u64) = (u64::MAX, u64::MAX);
 
-/// The order of writes, and the sessions.
+/// The replica role: orders writes and tracks sessions.
 pub struct Replica {
     tree: Rc<RefCell<Tree>>,
-    /// The tree is this role's alone, so that it applies what it announces; else the serving core beside it does.
+    /// Whether the replica applies announced transactions itself. Otherwise the serving core on this executor does.
     applies: bool,
     effects: Effects,
     prep: Prep,
     settings: PrepSettings,
     sessions: SessionTracker,
     owners: HashMap<SessionId, Holder>,
-    /// Expired, marked as closing, and not yet given to the log. At most as many as there are sessions.
+    /// Sessions that have expired and are marked as closing, but whose close is not logged yet. Bounded by the number
+    /// of sessions.
     expired: VecDeque<SessionId>,
-    /// Where transactions go.
+    /// The connection to the log.
     pub log: Rc<LogPort>,
-    /// Said while the log had no room and was making some, in order. Clients are not read meanwhile, so that this is
-    /// what they had sent before.
+    /// Requests that wait for room in the log or for a new leader, in order. Bounded, because clients are not read
+    /// meanwhile.
     held: VecDeque<ToReplica>,
     serve: Vec<Outlet<ToServe>>,
     shared: Arc<Shared>,
-    /// Prepared, in zxid order, not yet announced.
+    /// Transactions that are prepared but not yet announced, in zxid order.
     outstanding: VecDeque<Arc<Committed>>,
     prepared: Zxid,
     durable: Zxid,
     syncs: Syncs,
-    /// What may be announced: what is durable, at a standalone server; what a quorum has, at a member.
+    /// The last zxid that may be announced: durable here on a standalone server, or on a quorum in an ensemble.
     committed: Zxid,
     announced: Zxid,
-    /// Bytes that wait for the disk, or are being written, above which clients are not read: a quarter of what the
-    /// log itself takes, so that what is already received always fits.
+    /// The number of unsynced bytes above which clients are not read. It is a quarter of the log's own limit, so that
+    /// requests already received always fit.
     behind_bytes: u64,
-    /// Bytes of all entries given to the log, and of those that it has synced.
+    /// The total size of all entries given to the log, and of those it has synced.
     logged_bytes: u64,
     synced_bytes: u64,
     force_sync: bool,
     next_session: i64,
     tick_ms: i64,
-    /// Where snapshots belong. Changes when another state is adopted.
+    /// The snapshot directory. It changes when a new generation is adopted.
     pub snapshot_dir: Rc<RefCell<PathBuf>>,
-    /// Whether they may be written.
+    /// Controls whether snapshots may be written.
     pub snapshot_control: Rc<SnapshotControl>,
     member: Option<Box<Member>>,
     accepting: bool,
-    /// When the operator was last told that a write was refused for the sake of Java members.
+    /// When a write was last logged as rejected to protect Java members.
     spared_java_at: Option<Millis>,
-    /// Transactions and bytes of log since the last snapshot was begun, and the numbers at which the next one is due.
+    /// Transactions and log bytes since the last snapshot began, and the thresholds for the next one.
     since_snapshot: (u64, u64),
     snapshot_at: (u64, u64),
-    /// Rung when a snapshot is due.
+    /// Notified when a snapshot is due.
     pub snapshot_due: Rc<Notify>,
-    /// Rung when other members are in force.
+    /// Notified when a new ensemble configuration takes effect.
     pub members_changed: Rc<Notify>,
-    /// Rung when there is something to announce without the disk's word.
+    /// Notified when there are transactions to announce without waiting for a sync (`forceSync=no`).
     pub unsynced_work: Rc<Notify>,
-    /// Rung when a member's next tick must not wait for the end of its pause.
+    /// Notified when a member's next tick must run immediately.
     pub alarm: Rc<Notify>,
-    /// What it counts and times.
+    /// The replica's metrics.
     pub metrics: Metrics,
 }
 
 impl Replica {
-    /// A replica that continues after what its tree holds. All its sessions get their full timeout from `now` on.
+    /// Creates a replica that continues after the tree's last zxid. All recovered sessions get their full timeout,
+    /// starting at `now`.
     pub fn new(parts: ReplicaParts, now: Millis) -> Replica {
         let ReplicaParts {
             tree,
@@ -176,7 +182,7 @@ impl Replica {
         if member.is_some() {
             snapshot_control.set_durable(last);
         }
-        // A member tracks sessions while it leads.
+        // A member tracks sessions only while it is the leader.
         if member.is_none() {
             for (session, timeout_ms) in tree.borrow().sessions() {
                 sessions.track(session, timeout_ms, now);
@@ -222,8 +228,9 @@ impl Replica {
         }
     }
 
-    /// Carries out what a serving core asks, or keeps it until the log has room. What is no part of any order is carried
-    /// out at once: heartbeats count and operators are answered while writes wait.
+    /// Handles a message from a serving core, or holds it until the log has room.
+    ///
+    /// Heartbeats and surveys need no ordering and are handled immediately, so they still work while writes wait.
     pub fn handle(&mut self, message: ToReplica, now: Now) {
         match message {
             ToReplica::Touch(session) if self.leads() || self.is_local(session) => self.touch(session, now),
@@ -235,7 +242,7 @@ impl Replica {
         }
     }
 
-    /// Goes on with what waited for room.
+    /// Resumes the held requests.
     fn handle_held(&mut self, now: Now) {
         while !self.must_wait()
             && let Some(message) = self.held.pop_front()
@@ -259,15 +266,17 @@ impl Replica {
             ToReplica::Sync { asked: Asked { origin, ticket }, .. } => {
                 self.tell(origin.core, ToServe::Synced { conn: origin.conn, ticket });
             }
-            // A leader remembers where the session was last presented: what a learner still has of it from before, and
-            // forwards late, must not count.
+            // The leader keeps the session's last owner, so that it can reject stale requests that a learner forwards
+            // late.
             ToReplica::Detach { .. } if self.member.is_some() => {}
             ToReplica::Detach { origin, session } => self.detach(origin, session),
-            ToReplica::Touch(_) | ToReplica::Ask(..) | ToReplica::Facts(..) => unreachable!("these never wait"),
+            ToReplica::Touch(_) | ToReplica::Ask(..) | ToReplica::Facts(..) => {
+                unreachable!("these messages are handled in `handle`")
+            }
         }
     }
 
-    /// Fetches the nodes that are about to be looked at; see [`Tree::prefetch`].
+    /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
     pub fn prefetch_asked(&self, messages: &[ToReplica]) {
         let paths = messages.iter().filter_map(|message| match message {
             ToReplica::Write(write) => codec::request::path_in_front(&write.body),
@@ -289,8 +298,9 @@ impl Replica {
         }
         let decoded = match wire::Request::decode(write.op, &write.body) {
             Some(Ok(decoded)) => decoded,
-            // A broken multi consumes a zxid in ZooKeeper, and clients can see it; nothing else broken does, and not one
-            // that breaks at a null ACL list (`CreateOptions` throws what its caller does not catch).
+            // In ZooKeeper a malformed multi consumes a zxid, which clients can observe. Other malformed requests do
+            // not, and neither does a multi with a null ACL list (`CreateOptions` throws an exception that its caller
+            // does not catch).
             Some(Err(error)) if write.op == OpCode::Multi && error != DecodeError::NullAcl => {
                 return self.order_write(&Request::MultiUndecodable, write, now);
             }
@@ -303,7 +313,8 @@ impl Replica {
         });
     }
 
-    /// Hands a request over as the tree knows it. What the members will be is their leader's to say.
+    /// Converts a request to the tree's type and passes it to `act`. For a reconfig, computes the new configuration
+    /// first.
     fn with_tree_request(&mut self, decoded: &wire::Request<'_>, act: impl FnOnce(&mut Replica, Option<&Request<'_>>)) {
         if let wire::Request::Reconfig(request) = decoded
             && self.member.is_some()
@@ -316,7 +327,7 @@ impl Replica {
         act(self, codec::request::to_tree(decoded).as_ref());
     }
 
-    /// Has other members let in, if there are any: this one hears them from now on.
+    /// Opens the election and quorum ports, if this server is a member of an ensemble.
     pub fn open_member_ports(&self) {
         if let Some(member) = &self.member {
             member.tell_hosts();
@@ -324,7 +335,7 @@ impl Replica {
         }
     }
 
-    /// Removes a container or TTL node that is due, if it still is one without children when its turn comes.
+    /// Deletes an expired container or TTL node, unless it has changed type or gained children in the meantime.
     pub fn delete_container(&mut self, path: &str, now: Now) {
         if self.has_room() {
             let request = Request::DeleteContainer { path };
@@ -332,7 +343,8 @@ impl Replica {
         }
     }
 
-    /// Asks everybody, itself too, for what a word needs. The answers go to whoever was asked for the word.
+    /// Collects the data for a four-letter command from the replica and all serving cores. The results go to the core
+    /// that received the command.
     fn ask(&mut self, survey: SurveyId, word: Word, now: Now) {
         let by_expiry = |sessions: &SessionTracker| {
             let buckets = sessions.buckets().filter(|_| word == Word::Dump);
@@ -369,17 +381,18 @@ impl Replica {
         self.tell(asked.origin.core, ToServe::Refused { conn: asked.origin.conn, ticket: asked.ticket, code });
     }
 
-    /// What makes it one of an ensemble, to look at.
+    /// Returns the ensemble state, or `None` on a standalone server.
     pub fn member(&self) -> Option<&Member> {
         self.member.as_deref()
     }
 
-    /// Transactions that are prepared and not yet announced.
+    /// Returns the number of transactions that are prepared but not yet announced.
     pub fn outstanding(&self) -> usize {
         self.outstanding.len()
     }
 
-    /// Whether clients here wait for what will be committed soon. What a member that lost its leader has logged may never be.
+    /// Whether local clients are waiting for commits that are expected soon. False for a member that lost its leader,
+    /// because its logged transactions may never commit.
     pub fn awaits_commits(&self) -> bool {
         if self.leads() {
             return !self.outstanding.is_empty();
@@ -387,19 +400,20 @@ impl Replica {
         self.member.as_ref().is_some_and(|member| member.awaits_leader())
     }
 
-    /// Sets when the next snapshot is due: transactions or bytes of log since the last one was begun.
+    /// Sets the number of transactions and of log bytes, counted from the start of the last snapshot, at which the next
+    /// one is due.
     pub fn set_snapshot_at(&mut self, txns: u64, bytes: u64) {
         self.snapshot_at = (txns, bytes);
         self.count_towards_snapshot(0, 0);
     }
 
-    /// A snapshot begins: counting starts again.
+    /// Resets the snapshot counters when a snapshot begins.
     pub fn snapshot_begins(&mut self) {
         self.since_snapshot = (0, 0);
         self.snapshot_at = NOT_DUE;
     }
 
-    /// More transactions and bytes of log for the next snapshot.
+    /// Adds to the snapshot counters, and notifies `snapshot_due` if a threshold is reached.
     pub fn count_towards_snapshot(&mut self, txns: u64, bytes: u64) {
         self.since_snapshot.0 += txns;
         self.since_snapshot.1 += bytes;
@@ -409,30 +423,32 @@ impl Replica {
         }
     }
 
-    /// Takes no more writes: the server stops. Nor are those taken that waited for room.
+    /// Stops accepting writes for shutdown. Held writes are dropped too.
     pub fn stop_accepting(&mut self, now: Now) {
         self.accepting = false;
         self.handle_held(now);
     }
 
-    /// Whether clients' requests have to wait: for the log, or for another leader.
+    /// Whether client requests must be held, for room in the log or for a new leader.
     fn must_wait(&self) -> bool {
         self.is_paused() || (self.leads() && self.lacks_room())
     }
 
-    /// Whether the log will take writes, but not yet.
+    /// Whether the log is temporarily unable to take writes.
     fn lacks_room(&self) -> bool {
         self.accepting && self.log.room() == Room::Soon
     }
 
-    /// Whether a write that need not wait is refused. A far log may have run out of room since somebody looked whether it
-    /// must: what is ordered then waits there.
+    /// Whether writes must be rejected. A log on another executor may have become temporarily full since `must_wait`
+    /// was checked; the write is then ordered anyway and waits at the log.
     fn refuses_writes(&self) -> bool {
         !self.accepting || self.log.room() == Room::Out
     }
 
-    /// Whether a write that need not wait goes no further, which its client is told. Only a server that stops says nothing: an error
-    /// would be the last word, while after the end of its connection a client asks the next server.
+    /// Returns whether the write is rejected, and sends the client an error if so.
+    ///
+    /// During shutdown no error is sent. The client would treat an error as final, but after a closed connection it
+    /// tries the next server.
     fn turns_away(&self, asked: Asked) -> bool {
         if self.accepting && self.refuses_writes() {
             self.refuse(asked, Code::SystemError);
@@ -440,7 +456,7 @@ impl Replica {
         self.refuses_writes()
     }
 
-    /// Whether the server may order a write of its own, which can come again later.
+    /// Whether the server may order a write of its own now. If not, it can retry later.
     fn has_room(&self) -> bool {
         self.accepting && self.leads() && !self.is_paused() && self.log.room() == Room::Free
     }
@@ -458,9 +474,9 @@ impl Replica {
 
     fn order(&mut self, request: &Request<'_>, order: &Order<'_>, now: Now) {
         self.look_at_neighbours(request, now);
-        // A standalone server has no epochs: ZooKeeper lets the counter run on into the high half, and so do we.
+        // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
         let zxid = match self.member {
-            Some(_) => self.prepared.next().expect("a leader gives its epoch up long before the counter's end"),
+            Some(_) => self.prepared.next().expect("a leader starts a new epoch long before the counter overflows"),
             None => Zxid::from_u64(self.prepared.to_u64() + 1),
         };
         let context = PrepContext {
@@ -508,20 +524,20 @@ impl Replica {
         }));
     }
 
-    /// A session's next id. Another member makes others: the top byte is this one's.
+    /// Returns a new session id. The top byte is this member's id, so members do not collide.
     fn new_session_id(&mut self) -> SessionId {
         let session = SessionId::new(self.next_session);
         self.next_session = self.next_session.wrapping_add(1);
         session
     }
 
-    /// Whether a session is used from elsewhere, or no more: a request that was held may outlive its connection's claim.
+    /// Whether `origin` does not own the session. A held request can outlive its connection's ownership.
     fn is_foreign(&self, session: SessionId, origin: Origin) -> bool {
         self.owners.get(&session) != Some(&Holder::Here(origin))
     }
 }
 
-/// Whose a request is, and who waits for it.
+/// The sender of a request being ordered, and where to reply.
 struct Order<'a> {
     asked: Option<Asked>,
     session: SessionId,
@@ -531,7 +547,7 @@ struct Order<'a> {
 }
 
 impl Order<'_> {
-    /// The server's own.
+    /// For a request that the server itself issues.
     fn by_server(session: SessionId) -> Order<'static> {
         Order { asked: None, session, cxid: Xid::new(0), identities: &[], frame: None }
     }

@@ -1,8 +1,9 @@
-//! Start and stop: from a plan to executors that serve, and back to a quiet disk.
+//! Starts the server's executors from a plan, and waits for them to stop.
 //!
-//! Flow       wire -> one thread per executor (`executor::live`) -> (signal) -> every executor ends -> exit.
-//! Invariant  nothing is served before everything that was ever acknowledged is in every tree; on a signal nothing new is
-//!            taken, what is in flight is made durable and answered, and the process ends with 0.
+//! [`run`] creates the mailboxes and starts one thread per executor. It returns when all of them have ended.
+//!
+//! Invariant: no client is served until every tree has all acknowledged writes. On a signal, the server stops accepting
+//! requests, makes those in flight durable, answers them, and exits with code 0.
 
 pub mod dump;
 pub mod port;
@@ -33,23 +34,23 @@ use crate::serve::four_letter::TRACE_MASK_DEFAULT;
 use crate::task::request_channel::Desk;
 use dump::ThreadDump;
 
-/// Exit code of a thread that panicked, as of a process whose main thread does.
+/// The exit code after a panic on any thread. It is the same as for a panic on the main thread.
 const PANIC_EXIT: i32 = 101;
 
-/// How a server has ended that could.
+/// How a server run ended, if it did not fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// As it was told to.
+    /// It was stopped by a signal.
     Stopped,
-    /// To start again, with other data.
+    /// It must be restarted with restored data.
     Restored,
 }
 
-/// Runs a server until it is told to stop. `greeting` is printed once it listens. Operators are shown the `settings`.
-/// With a reloader, SIGHUP has it read the configuration again.
+/// Runs a server until it is stopped. `greeting` is printed once it is listening, and `settings` are shown on the admin
+/// port. If there is a `reloader`, SIGHUP reloads the configuration.
 ///
 /// # Errors
-/// When it cannot start, or had to stop by itself.
+/// The server failed to start, or had to stop.
 pub fn run(
     config: Config,
     settings: Vec<Effective>,
@@ -124,15 +125,15 @@ pub fn run(
     Ok(if stop.reason() == Some(Reason::Restored) { Ended::Restored } else { Ended::Stopped })
 }
 
-/// Memory holds private keys, passwords and everybody's data, which a core dump would leave on a disk. The hard limit stays, so
-/// that an operator can allow one by `prlimit`.
+/// Disables core dumps, which would write private keys, passwords and user data to disk. The hard limit is unchanged,
+/// so an operator can enable them with `prlimit`.
 fn dump_no_core() {
     // Lowering one's own soft limit is always allowed.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), ..getrlimit(Resource::Core) });
 }
 
-/// Starts the executors of a plan, each on a thread, and waits until all have ended. The first thread keeps the CPUs that were given
-/// to the process, where executors may be bound to one.
+/// Starts each executor of the plan on its own thread, and waits until all have ended. The main thread runs none, so it
+/// keeps the process's CPU affinity even if the executors are pinned.
 fn follow(plan: &Plan, common: Common, dump: &ThreadDump) -> Result<(), RunError> {
     let wirings = wiring::wire(plan);
     let mut threads = Vec::new();
@@ -152,14 +153,14 @@ fn follow(plan: &Plan, common: Common, dump: &ThreadDump) -> Result<(), RunError
         });
         threads.push(thread.map_err(|source| RunError::Runtime(source.into()))?);
     }
-    finish(threads.into_iter().map(|thread| thread.join().expect("a panic has ended the process")).collect())
+    finish(threads.into_iter().map(|thread| thread.join().expect("a panic exits the process")).collect())
 }
 
 fn certificates_of(stores: &Stores, of: &'static str) -> Result<Certificates, RunError> {
     Certificates::start(stores.clone(), of).map_err(|error| RunError::Fatal(error.to_string()))
 }
 
-/// Where a member listens for the others.
+/// Builds the settings of the link role.
 fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
     let tls = match &membership.tls {
         Some(rules) => Some(LinkTls { rules: rules.clone(), certificates: certificates_of(&rules.stores, "members")? }),
@@ -179,7 +180,8 @@ fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
     })
 }
 
-/// What all executors came to. An executor that stops because another has failed says so as `Fatal`: the other knows why.
+/// Combines the results of all executors. An executor that stopped because another failed returns `Fatal`, so other
+/// errors take precedence: they have the original cause.
 fn finish(ended: Vec<Result<(), RunError>>) -> Result<(), RunError> {
     let (fatal, others): (Vec<_>, Vec<_>) =
         ended.into_iter().filter_map(Result::err).partition(|error| matches!(error, RunError::Fatal(_)));
@@ -192,7 +194,7 @@ fn finish(ended: Vec<Result<(), RunError>>) -> Result<(), RunError> {
     }
 }
 
-/// A role that is gone would leave the others waiting for it: the process ends as if its only thread had panicked.
+/// Exits the process if its thread panics. Otherwise the remaining roles would wait forever for the dead one.
 struct EndProcessOnPanic;
 
 impl Drop for EndProcessOnPanic {
@@ -208,7 +210,7 @@ fn roles(executor: &tuning::Executor) -> String {
     roles.join("+")
 }
 
-/// As the kernel shows it, which takes 15 bytes.
+/// Returns the thread name for `roles`, truncated to the kernel's limit of 15 bytes.
 fn thread_name(roles: &str) -> String {
     roles.chars().take(15).collect()
 }

@@ -1,8 +1,8 @@
-//! Data directories: whether the server can use them, and the command that lets it.
+//! Checks that the server can use its data directories, and suggests commands that fix them.
 //!
-//! Invariant  a command makes or changes what is the server's own, and nothing that was there before it: no parent, and no
-//!            directory that somebody has only put the data into.
-//! Absent     a command for what is in the way: whose it is, only its owner knows.
+//! Invariant: a suggested command creates or changes only what belongs to the server. It never changes an existing
+//! parent, or a shared directory that merely contains the data. No command removes a file that is in the way, since
+//! only its owner knows what it is.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -18,59 +18,60 @@ use crate::shell::quoted;
 /// A directory that the server needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
-    /// As configured. Others may have files there, too.
+    /// The directory as configured. It may contain other programs' files too.
     pub configured: PathBuf,
-    /// Below it: what the server makes, and all that it writes.
+    /// The subdirectory that the server creates, and to which all its writes go.
     pub own: PathBuf,
 }
 
 /// Why a directory cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirectoryFault {
-    /// Not there, and not to be created.
+    /// The directory does not exist, and may not be created.
     Missing,
-    /// This link leads to a place where nothing is.
+    /// The path goes through a dangling symbolic link.
     Dangling {
         /// The link.
         link: PathBuf,
-        /// What it says.
+        /// The link's target.
         target: PathBuf,
     },
-    /// Something else has its name, or the name of a parent.
+    /// The path, or one of its parents, is not a directory.
     NotADirectory(PathBuf),
-    /// We may not even look into this parent.
+    /// The process may not enter this directory on the path.
     Closed(PathBuf),
-    /// We may not write here: in what is ours, or where it is to be created.
+    /// The process may not write to this path, which is inside the directory or is the parent in which to create it.
     NotWritable(PathBuf, Errno),
 }
 
 impl DirectoryFault {
-    /// What is wrong with the directory, and what mends it.
+    /// Returns a description of the problem, and its fix.
     pub(super) fn explain(&self, directory: &Directory) -> (String, String) {
         let Directory { configured, own } = directory;
         let user = geteuid().as_raw().to_string();
         match self {
             DirectoryFault::Missing => (
-                format!("{} does not exist, and datadir.autocreate=false forbids making it", own.display()),
-                format!("mount its disk; or for a server that is new: {}", make(own, &user)),
+                format!("{} does not exist, and datadir.autocreate=false prevents creating it", own.display()),
+                format!("mount its disk, or for a new server run: {}", make(own, &user)),
             ),
             DirectoryFault::Dangling { link, target } => (
                 format!("{} is a link to {}, which does not exist", link.display(), target.display()),
-                format!("mount the disk that it leads to, or make it lead elsewhere: ls -ld {}", quoted(link)),
+                format!("mount the disk that it points to, or change the link; to inspect it: ls -ld {}", quoted(link)),
             ),
             DirectoryFault::NotADirectory(at) => (
                 directory.because(at, "is not a directory"),
-                format!("name another directory in the configuration, or see what it is: ls -ld {}", quoted(at)),
+                format!("configure another directory; to inspect this path: ls -ld {}", quoted(at)),
             ),
             DirectoryFault::Closed(at) => (
-                format!("{} lies below {}, which user {user} may not enter", configured.display(), at.display()),
-                format!("name another directory in the configuration; who may enter this one: ls -ld {}", quoted(at)),
+                format!("{} is inside {}, which user {user} may not enter", configured.display(), at.display()),
+                format!("configure another directory; to check the permissions: ls -ld {}", quoted(at)),
             ),
             DirectoryFault::NotWritable(at, Errno::ROFS) => (
                 format!("{} is on a file system mounted read-only", at.display()),
                 format!(
-                    "under systemd let the service write there (ReadWritePaths= in sudo systemctl edit ringkeeper); else see whether \
-                     it was mounted so, or became so by an error: findmnt --target {} && sudo dmesg | tail",
+                    "under systemd, allow the service to write there (ReadWritePaths= in sudo systemctl edit \
+                         ringkeeper); otherwise check whether it was mounted read-only or became so after an error: \
+                         findmnt --target {} && sudo dmesg | tail",
                     quoted(at)
                 ),
             ),
@@ -80,8 +81,8 @@ impl DirectoryFault {
                     errno => directory.because(at, &format!("is not writable for user {user}, {errno}")),
                 },
                 match directory.owner().filter(|owner| ![0, geteuid().as_raw()].contains(owner)) {
-                    // Whoever only looks must not take the data from the server that runs.
-                    Some(owner) => format!("run this as user {owner}, whose data it is"),
+                    // Do not suggest chown, which would take the data away from a server running as that user.
+                    Some(owner) => format!("run this as user {owner}, who owns the data"),
                     None => directory.give_to(&user),
                 },
             ),
@@ -90,31 +91,32 @@ impl DirectoryFault {
 }
 
 impl Directory {
-    /// The command that lets `owner`, a name or a number, use it.
+    /// Returns the command that lets `owner`, a user name or uid, use the directory.
     pub fn give_to(&self, owner: &str) -> String {
         match (self.own.exists(), self.configured.exists()) {
-            // Not even links in it are followed.
+            // `chown -R` does not follow symbolic links.
             (true, _) => format!("sudo chown -R {owner} {}", quoted(&self.own)),
             (false, true) => make(&self.own, owner),
             (false, false) => make(&self.configured, owner),
         }
     }
 
-    /// What is wrong with `at`, and with the directory if that is another.
+    /// Describes a problem with `at`. If `at` is a parent, first explains that the directory cannot be created.
     fn because(&self, at: &Path, fault: &str) -> String {
         let prefix = match at.starts_with(&self.configured) {
             true => String::new(),
-            false => format!("{} cannot be made: ", self.configured.display()),
+            false => format!("cannot create {}: ", self.configured.display()),
         };
         format!("{prefix}{} {fault}", at.display())
     }
 
-    /// Whose it is, if it is there.
+    /// Returns the uid of the directory's owner, if it exists.
     fn owner(&self) -> Option<u32> {
         [&self.own, &self.configured].into_iter().find_map(|path| fs::metadata(path).ok()).map(|found| found.uid())
     }
 
-    /// Why it cannot be used. What is missing is judged by the parent that will hold it.
+    /// Returns why the directory cannot be used, if there is a reason. For a missing directory, checks the nearest
+    /// existing parent.
     pub(super) fn fault(&self, create: bool) -> Option<DirectoryFault> {
         let mut at = self.own.as_path();
         loop {
@@ -149,7 +151,8 @@ fn make(path: &Path, owner: &str) -> String {
     format!("sudo install -d -o {owner} {}", quoted(path))
 }
 
-/// A file of a server that was started once as somebody else: in our directory, and not writable for us.
+/// Finds an entry in the server's directory that this process cannot write, as left by a server that ran as another
+/// user.
 fn foreign_file(folder: &Path, depth: u32) -> Option<(PathBuf, Errno)> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => return Some((folder.to_owned(), Errno::ACCESS)),

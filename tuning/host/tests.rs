@@ -1,4 +1,4 @@
-//! Findings about a host, from facts made up.
+//! Tests of the host checks, with synthetic host states.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ fn needs() -> Needs {
     Needs { executors: 1, connections_max: None, directories: Vec::new(), create_directories: true }
 }
 
-/// A host that lacks nothing.
+/// Returns a host that meets all requirements.
 fn sound() -> HostFacts {
     HostFacts {
         kernel: "6.1.0-13-amd64".to_owned(),
@@ -77,14 +77,17 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
 fn descriptors_are_compared_with_the_connections_allowed() {
     let found = only(HostFacts { descriptors: Some(1024), ..sound() }, &needs());
     assert_eq!(found.severity, Severity::Warns);
-    assert_eq!(found.wrong, "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000");
+    assert_eq!(
+        found.wrong,
+        "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
+    );
     let few = Needs { connections_max: Some(100), ..needs() };
     assert_eq!(judge(&HostFacts { descriptors: Some(1024), ..sound() }, &few), []);
     let found = only(HostFacts { descriptors: Some(90), ..sound() }, &few);
-    assert_eq!(found.severity, Severity::Stops, "ten connections are no service");
+    assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
 }
 
-/// As a server has it.
+/// Returns a directory laid out like a server's.
 fn directory(configured: impl Into<PathBuf>) -> Directory {
     let configured = configured.into();
     Directory { own: configured.join("version/ours"), configured }
@@ -127,7 +130,7 @@ fn every_directory_fault_stops_us_and_names_the_place() {
     }
 }
 
-/// For a directory that was missing below `/` the advice was to give the whole file system away.
+/// Regression test: for a missing directory directly under `/`, the advice was to chown the whole file system.
 #[test]
 fn a_command_makes_and_changes_what_is_ours_only() {
     let root = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! CPUs: whether the server has those of its plan to itself, awake, and near each other.
+//! CPU checks: whether the plan's CPUs are exclusive to the server, stay awake, and are close to each other.
 
 use super::{Fault, Figure, Knob};
 use crate::layout::joined;
@@ -6,7 +6,7 @@ use crate::placement::{DEDICATED_CPUS_MIN, Plan, Role};
 use crate::setup::{Interrupt, Setup};
 use crate::topology::Machine;
 
-/// Of the busy time, what the host may keep: one commit in 200 feels it.
+/// The share of busy time that the hypervisor may steal. At this level, one commit in 200 is affected.
 const STOLEN_PERMILLE_MAX: u32 = 5;
 
 pub(super) fn judge(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Knob> {
@@ -27,11 +27,10 @@ fn quota(machine: &Machine) -> Knob {
     if !machine.limited_by_quota() {
         return Knob::right("CPU quota", format!("none below the {allowed} CPUs allowed"));
     }
-    let found = format!("{allowed} CPUs allowed, but only the time of {usable}");
-    let why =
-        "when the quota is spent every thread stands still until the next period, which is 100 ms long by default";
-    let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd); no --cpus, but --cpuset-cpus (docker run); \
-                no limits.cpu, or whole CPUs under the static CPU manager (Kubernetes)";
+    let found = format!("{allowed} CPUs allowed, but the quota covers only {usable}");
+    let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
+    let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd); use --cpuset-cpus instead of --cpus (docker \
+         run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
     Knob::wrong("CPU quota", found, Fault::of_latency(why, Figure::SleepLate, mend))
 }
 
@@ -47,8 +46,8 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let found = format!("the server's CPUs are on nodes {}", joined(&nodes, ", "));
     let why = "a request that is served on one node and ordered on the other crosses between them twice";
     let mend = format!(
-        "numactl --cpunodebind={first} --membind={first} ringkeeper server; leave it if throughput matters more to you \
-         than latency, as the other nodes' CPUs serve no more then"
+        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if throughput matters \
+             more than latency, because the other nodes' CPUs then serve no clients"
     );
     Knob::wrong("NUMA", found, Fault::of_latency(why, Figure::WakeUp, mend))
 }
@@ -61,10 +60,10 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let barred: Vec<usize> = isolated.iter().copied().filter(|&cpu| machine.cpu(cpu).is_none()).collect();
     if !barred.is_empty() {
         let found = format!("CPUs {} are isolated, and the server is not bound to them", joined(&barred, ","));
-        let why = "a process gets isolated CPUs only when it is bound to them, so the plan goes without";
+        let why = "a process runs on isolated CPUs only if it is bound to them, so the plan does not use them";
         let mend = format!(
-            "taskset -c {} before ringkeeper server, or CPUAffinity= in its unit; the same before ringkeeper tune shows the \
-             plan that it gets then",
+            "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the \
+                 same taskset to see the resulting plan",
             joined(&setup.online, ",")
         );
         return Knob::wrong(name, found, Fault::of_latency(why, None, mend));
@@ -72,14 +71,14 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let polling = plan.polling_cpus();
     let shared: Vec<usize> = polling.iter().copied().filter(|cpu| !isolated.contains(cpu)).collect();
     if shared.is_empty() {
-        return Knob::right(name, "no polling executor has a CPU that others may take");
+        return Knob::right(name, "no polling executor shares its CPU with other tasks");
     }
     if setup.online.len() < DEDICATED_CPUS_MIN {
         return Knob::right(name, format!("none, and with {} CPUs none can be spared", setup.online.len()));
     }
     let shared = joined(&shared, ",");
     let found = format!("CPUs {shared} are open to every task of this host");
-    let why = "replica, link and log poll there, and whoever else runs there holds up every commit";
+    let why = "replica, link and log poll on these CPUs, so any other task that runs there delays every commit";
     let mend = format!(
         "add isolcpus=managed_irq,domain,{shared} to the kernel's command line (GRUB_CMDLINE_LINUX in /etc/default/grub, \
          then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
@@ -93,56 +92,61 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let used = plan.cpus(machine);
     let mut governors = setup.governors.iter().filter(|(cpu, _)| used.contains(cpu)).peekable();
     if governors.peek().is_none() {
-        return Knob::unknown(name, "the kernel shows none; on a virtual machine it is the host's affair");
+        return Knob::unknown(
+            name,
+            "the kernel reports none; on a virtual machine, the hypervisor controls the frequency",
+        );
     }
     match governors.find(|(_, governor)| governor != "performance") {
         None => Knob::right(name, "performance"),
         Some((cpu, governor)) => {
-            let why = "a core that has waited for a message begins to work on it at a low frequency";
+            let why = "a core that was waiting for a message starts processing it at a low frequency";
             let mend = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
             Knob::wrong(name, format!("{governor} on CPU {cpu}"), Fault::of_latency(why, Figure::WakeUp, mend))
         }
     }
 }
 
-/// Whether a virtual machine's CPUs stay awake for a moment when they have nothing to do.
+/// Checks whether a virtual machine's idle CPUs poll briefly before they halt.
 fn idle(setup: &Setup) -> Knob {
     let name = "idle CPUs";
-    let why = "the host takes a CPU away as soon as it has nothing to do, and gives it back late";
+    let why = "the hypervisor deschedules a CPU as soon as it is idle, and is slow to resume it";
     let wrong = |found: &str, mend: &str| Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, mend));
     match setup.halt_poll_ns {
-        _ if setup.is_virtual == Some(false) => Knob::right(name, "are this host's own"),
+        _ if setup.is_virtual == Some(false) => Knob::right(name, "physical CPUs, not virtual"),
         Some(0) => wrong(
-            "go back to the host at once",
-            "echo 1000000 | sudo tee /sys/module/haltpoll/parameters/guest_halt_poll_ns, which costs the host that time",
+            "halt immediately",
+            "echo 1000000 | sudo tee /sys/module/haltpoll/parameters/guest_halt_poll_ns, which uses more of the \
+                 hypervisor's CPU time",
         ),
-        Some(ns) => Knob::right(name, format!("wait up to {} µs before they go back to the host", ns / 1_000)),
+        Some(ns) => Knob::right(name, format!("poll for up to {} µs before they halt", ns / 1_000)),
         None => Knob::unknown(
             name,
-            "whether they wait before they go back to the host is its affair; cpuidle_haltpoll.force=1 on the kernel's command \
-             line makes it this machine's",
+            "the hypervisor decides whether they poll before they halt; to control it here, add \
+                 cpuidle_haltpoll.force=1 to the kernel's command line",
         ),
     }
 }
 
-/// Whether a virtual machine gets its CPUs when it wants them. One that polls looks busy to the host, and waits longer.
+/// Checks how much CPU time the hypervisor steals. A polling CPU looks busy to it, and so waits longer to be scheduled.
 fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     let name = "stolen time";
-    let Some(permille) = setup.stolen_permille else { return Knob::unknown(name, "/proc/stat does not tell") };
-    let found = format!("the host kept {}.{} % of the CPUs' time for others", permille / 10, permille % 10);
+    let Some(permille) = setup.stolen_permille else { return Knob::unknown(name, "not reported in /proc/stat") };
+    let found = format!("the hypervisor gave {}.{} % of the CPU time to other machines", permille / 10, permille % 10);
     if permille < STOLEN_PERMILLE_MAX {
         return Knob::right(name, found);
     }
-    let why = "every thread stands still for milliseconds then";
+    let why = "threads are paused for milliseconds while their CPU is stolen";
     let mend = if plan.polling_cpus().is_empty() {
-        "a machine with CPUs of its own"
+        "use a machine with dedicated CPUs"
     } else {
-        "a machine with CPUs of its own; on this one ringkeeper.spin=0 in zoo.cfg, as a CPU that polls is taken away sooner"
+        "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling \
+             CPU is descheduled sooner"
     };
     Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, mend))
 }
 
-/// Whether the data's disk interrupts the CPU of the log, which waits for it. A disk with a queue per CPU always does.
+/// Checks that the data disk interrupts the log's CPU, which waits for it. A disk with one queue per CPU always does.
 fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let name = "disk's interrupts";
     let Some(interrupts) = &setup.interrupts else { return Knob::unknown(name, "/proc/interrupts cannot be read") };
@@ -150,7 +154,7 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
         setup.volumes.iter().flat_map(|volume| &volume.disks).flat_map(|disk| disk.interrupts.clone()).collect();
     let disks: Vec<&Interrupt> = interrupts.iter().filter(|interrupt| numbers.contains(&interrupt.number)).collect();
     let log = plan.holders(Role::Log).next().and_then(|log| plan.executors[log].own_cpu());
-    let Some(log) = log else { return Knob::right(name, "anywhere, as the log is bound to no CPU") };
+    let Some(log) = log else { return Knob::right(name, "any CPU is fine, because the log is not pinned") };
     let Some(busiest) = disks.iter().max_by_key(|interrupt| interrupt.per_second) else {
         return Knob::unknown(name, "the kernel does not show which interrupts are the disk's");
     };
@@ -158,18 +162,18 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
         return Knob::right(name, format!("they reach CPU {log}, where the log waits for them"));
     }
     let found = format!("{} reaches CPU {}, the log is on CPU {log}", busiest.name, joined(&busiest.cpus, ","));
-    let why = "the end of every sync has to be told from one CPU to the other";
+    let why = "every sync completion has to be passed from one CPU to another";
     Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, move_interrupt(busiest, &[log])))
 }
 
-/// Whether other devices interrupt CPUs on which executors poll, if there are CPUs on which none does.
+/// Checks that other devices do not interrupt the polling CPUs, if there are other CPUs to use.
 fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let name = "other interrupts";
     let Some(interrupts) = &setup.interrupts else { return Knob::unknown(name, "/proc/interrupts cannot be read") };
     let polling = plan.polling_cpus();
     let free: Vec<usize> = setup.online.iter().copied().filter(|cpu| !polling.contains(cpu)).collect();
     if free.is_empty() {
-        return Knob::right(name, "anywhere, as every CPU polls");
+        return Knob::right(name, "any CPU is fine, because all of them poll");
     }
     let is_disk = |number: u32| {
         setup.volumes.iter().flat_map(|volume| &volume.disks).any(|disk| disk.interrupts.contains(&number))
@@ -181,7 +185,7 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
         Some(worst) => {
             let Interrupt { name: device, per_second, cpus, .. } = worst;
             let found = format!("{device} reaches CPU {}, {per_second} times a second", joined(cpus, ","));
-            let why = "replica, link or log stand still while another device is served on their CPU";
+            let why = "replica, link or log is paused while its CPU handles another device's interrupt";
             Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, move_interrupt(worst, &free)))
         }
     }

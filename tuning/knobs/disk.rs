@@ -1,28 +1,31 @@
-//! Disks: whether what was synced lasts, and what makes a sync long.
+//! Disk and file system checks: whether synced data is durable, and what slows down a sync.
 
 use super::{Fault, Figure, Knob};
 use crate::setup::{Disk, Mount, Volume};
 
-/// File systems that are gone after a reboot.
+/// In-memory file systems, which lose their data on reboot.
 const OF_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
-/// Those that belong to a container and go with it.
+/// Container file systems, which are removed with the container.
 const OF_CONTAINERS: [&str; 2] = ["overlay", "aufs"];
-/// Writes every block to a new place, but for files that ask it not to, as the log does.
+/// Copy-on-write file systems that let a file opt out, as the log does.
 const MARKING: [&str; 1] = ["btrfs"];
-/// Those that write every block to a new place.
+/// File systems that always copy on write.
 const COPYING: [&str; 2] = ["zfs", "bcachefs"];
-/// Those that ask another machine, `fuse` being somebody's program.
+/// Network and FUSE file systems.
 const OF_OTHERS: [&str; 12] =
     ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "virtiofs", "glusterfs", "lustre", "afs", "fuse", "fuseblk"];
-/// Those that overwrite in place and keep a journal.
+/// Journaling file systems that overwrite in place.
 const SUITABLE: [&str; 2] = ["ext4", "xfs"];
 
-/// Where to go from a file system that does not suit.
+/// The fix for an unsuitable file system.
 const MOVE_DATA: &str = "put dataDir and dataLogDir on an ext4 or xfs file system of a local disk";
 
 pub(super) fn judge(volume: &Volume) -> Vec<Knob> {
     let Some(mount) = &volume.mount else {
-        return vec![Knob::unknown("file system", format!("that of {} cannot be found", volume.directory.display()))];
+        return vec![Knob::unknown(
+            "file system",
+            format!("cannot determine the file system of {}", volume.directory.display()),
+        )];
     };
     let mut knobs = vec![file_system(volume, mount), barriers(mount), mount_options(mount)];
     knobs.extend(volume.disks.iter().flat_map(|disk| [scheduler(disk), write_cache(disk)]));
@@ -32,36 +35,37 @@ pub(super) fn judge(volume: &Volume) -> Vec<Knob> {
 fn file_system(volume: &Volume, mount: &Mount) -> Knob {
     let name = "file system";
     let found = format!("{} is on {} ({})", volume.directory.display(), mount.kind, mount.source);
-    // `fuse.sshfs` is a fuse.
+    // Match on the family, so that `fuse.sshfs` is treated as `fuse`.
     let is = |kinds: &[&str]| mount.kind.split('.').next().is_some_and(|family| kinds.contains(&family));
     if is(&OF_MEMORY) {
-        let why = "it is memory: every acknowledged write is gone after a reboot";
+        let why = "it is stored in memory: all acknowledged writes are lost on reboot";
         Knob::wrong(name, found, Fault::of_data(why, MOVE_DATA))
     } else if is(&OF_CONTAINERS) {
-        let why = "it is the container's own layer: every acknowledged write is gone when the container is replaced";
+        let why = "it is the container's own layer: all acknowledged writes are lost when the container is replaced";
         let mend =
             format!("docker run --volume /var/lib/ringkeeper:{}, or a persistent volume", volume.directory.display());
         Knob::wrong(name, found, Fault::of_data(why, mend))
     } else if is(&OF_OTHERS) {
-        let why = "every sync waits for a program or another machine, and lasts only if that keeps its word";
+        let why = "every sync waits for another process or machine, and is durable only if that one really stores it";
         Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, MOVE_DATA))
     } else if is(&MARKING) {
-        let why = "a sync writes a tree of metadata. The server keeps its log from being copied on write (as chattr +C does), but \
-                   a snapshot undoes that: writing over a block needs room again, and a disk that is nearly full refuses writes";
-        let mend = format!("{MOVE_DATA}, or at least on a subvolume of their own, of which no snapshots are taken");
+        let why = "every sync writes a tree of metadata. The server disables copy-on-write for its log (as chattr +C \
+             does), but a file system snapshot enables it again: overwriting a block then needs free space, and a \
+             nearly full disk rejects writes";
+        let mend = format!("{MOVE_DATA}, or at least on a subvolume of their own that is never snapshotted");
         Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, mend))
     } else if is(&COPYING) {
-        let why = "the log overwrites blocks that it has written before, so that a sync changes no metadata; here every \
-                   block goes to a new place and its metadata with it, and a disk that is nearly full refuses writes";
+        let why = "the log overwrites preallocated blocks so that a sync changes no metadata, but this file system writes \
+             every block to a new place and updates its metadata; a nearly full disk also rejects writes";
         Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, MOVE_DATA))
     } else if volume.journal == Some(false) {
-        let why = "an unclean stop of the host can damage the file system then, and its repair can cost files";
+        let why = "without a journal, a host crash can corrupt the file system, and repairing it can lose files";
         let mend = format!("sudo tune2fs -O has_journal {} while it is not mounted", mount.source);
         Knob::wrong(name, format!("{found}, without a journal"), Fault::of_data(why, mend))
     } else if is(&SUITABLE) {
         Knob::right(name, found)
     } else {
-        Knob::unknown(name, format!("{found}, which the server was never measured on"))
+        Knob::unknown(name, format!("{found}, on which the server has not been measured"))
     }
 }
 
@@ -71,9 +75,9 @@ fn barriers(mount: &Mount) -> Knob {
     if !mount.has(&["nobarrier", "barrier=0"]) {
         return Knob::right(name, format!("not switched off for {point}"));
     }
-    let why = "a sync does not reach the disk, only its cache: when the power fails acknowledged writes are lost, and what \
-               is left can be damaged";
-    let mend = format!("sudo mount -o remount,barrier {point}, and take nobarrier or barrier=0 out of /etc/fstab");
+    let why = "a sync reaches only the disk's cache: a power failure loses acknowledged writes and can corrupt the \
+         remaining data";
+    let mend = format!("sudo mount -o remount,barrier {point}, and remove nobarrier or barrier=0 from /etc/fstab");
     Knob::wrong(name, format!("SWITCHED OFF for {point}"), Fault::of_data(why, mend))
 }
 
@@ -81,25 +85,27 @@ fn mount_options(mount: &Mount) -> Knob {
     let name = "mount options";
     let point = mount.point.display();
     if mount.has(&["sync"]) {
-        let why = "every write waits for the disk, those of snapshots too, not only the log's syncs";
+        let why = "every write waits for the disk, including snapshot writes, instead of only the log's syncs";
         let mend = format!("sudo mount -o remount,async {point}");
         return Knob::wrong(name, format!("sync for {point}"), Fault::of_latency(why, Figure::Sync, mend));
     }
     if !mount.has(&["noatime", "relatime"]) {
-        let why = "every read of the log, by a member that catches up or at the start, writes a time of access";
+        let why = "every read of the log, at startup or for a member that catches up, writes an access time";
         let mend = format!("sudo mount -o remount,noatime {point}");
         return Knob::wrong(name, format!("strictatime for {point}"), Fault::of_latency(why, None, mend));
     }
     if mount.has(&["discard"]) {
-        let why = "the disk is told of every block that is free again at once, and the log's syncs wait behind that";
-        let mend =
-            format!("sudo mount -o remount,nodiscard {point}, and once a week: systemctl enable --now fstrim.timer");
+        let why = "every freed block is discarded immediately, and the log's syncs have to wait for that";
+        let mend = format!(
+            "sudo mount -o remount,nodiscard {point}, and trim weekly instead: systemctl enable --now fstrim.timer"
+        );
         return Knob::wrong(name, format!("discard for {point}"), Fault::of_latency(why, None, mend));
     }
     Knob::right(name, format!("neither sync, strictatime nor discard for {point}"))
 }
 
-/// The scheduler that `disk` should have: its own unless that lets the log wait. `None` if it has none.
+/// Returns the I/O scheduler that `disk` should use: the current one, unless that delays the log. `None` if it has no
+/// scheduler.
 pub(crate) fn scheduler_for(disk: &Disk) -> Option<&str> {
     let chosen = disk.scheduler.as_ref()?.chosen.as_str();
     Some(if chosen == "bfq" { "none" } else { chosen })
@@ -108,18 +114,19 @@ pub(crate) fn scheduler_for(disk: &Disk) -> Option<&str> {
 fn scheduler(disk: &Disk) -> Knob {
     let name = "disk scheduler";
     let (Some(now), Some(wanted)) = (&disk.scheduler, scheduler_for(disk)) else {
-        return Knob::unknown(name, format!("that of {} cannot be read", disk.name));
+        return Knob::unknown(name, format!("cannot read the scheduler of {}", disk.name));
     };
     let found = format!("{} on {}", now.chosen, disk.name);
     if now.chosen == wanted {
         return Knob::right(name, found);
     }
-    let why = "bfq shares the disk fairly, and lets it wait idle for a process that may write again; the log waits too";
+    let why = "to share the disk fairly, bfq keeps it idle for a process that may write again, which delays the log";
     let mend = format!("echo {wanted} | sudo tee /sys/block/{}/queue/scheduler", disk.name);
     Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, mend))
 }
 
-/// Never wrong by itself: which of the two is right is the disk's nature, and the kernel believes what it is told.
+/// Describes the write cache mode. It is never reported as wrong, because the right mode depends on the hardware, which
+/// the kernel cannot verify.
 fn write_cache(disk: &Disk) -> Knob {
     let name = "disk's write cache";
     let disk_name = &disk.name;
@@ -127,16 +134,17 @@ fn write_cache(disk: &Disk) -> Knob {
         Some("write back") => Knob::right(
             name,
             format!(
-                "write back on {disk_name}: every sync empties it, which a disk that keeps it without power need not do"
+                "write back on {disk_name}: every sync flushes the cache, which a disk with power-loss \
+                     protection can skip"
             ),
         ),
         Some("write through") => Knob::right(
             name,
             format!(
-                "write through on {disk_name}: syncs do not empty it. Nobody may have set that by hand for a disk that \
-                     forgets its cache without power"
+                "write through on {disk_name}: syncs do not flush the cache. Never set this by hand for a disk \
+                     that loses its cache in a power failure"
             ),
         ),
-        _ => Knob::unknown(name, format!("that of {disk_name} cannot be read")),
+        _ => Knob::unknown(name, format!("cannot read the write cache mode of {disk_name}")),
     }
 }

@@ -1,9 +1,9 @@
-//! What holds for the whole host: memory, the clock, and the queues in front of the server.
+//! Host-wide checks: memory, the clock source, and the kernel's connection queues.
 
 use super::{Fault, Figure, Knob};
 use crate::setup::Setup;
 
-/// Clocks that a process reads without asking the kernel.
+/// Clock sources that a process can read without a system call.
 const CHEAP_CLOCKS: [&str; 5] =
     ["tsc", "kvm-clock", "hyperv_clocksource_tsc_page", "arch_sys_counter", "riscv_clocksource"];
 
@@ -26,9 +26,9 @@ fn huge_pages(setup: &Setup) -> Knob {
         return Knob::right(name, format!("{}, and the server does not ask for them", choice.chosen));
     }
     if setup.huge_pages_declined {
-        return Knob::right(name, "always, but the server declines them for itself");
+        return Knob::right(name, "always, but the server disables them for itself");
     }
-    let why = "two megabytes are cleared, or gathered from elsewhere, when the first byte of them is touched";
+    let why = "the first access to a huge page waits while the kernel zeroes or compacts two megabytes";
     let mend = "echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled";
     Knob::wrong(name, "always", Fault::of_latency(why, None, mend))
 }
@@ -39,8 +39,7 @@ fn swap(setup: &Setup) -> Knob {
         None => Knob::unknown(name, "/proc/swaps cannot be read"),
         Some([]) => Knob::right(name, "none"),
         Some(swaps) => {
-            let why =
-                "a part of the tree that nobody has read for long is read from the disk first, and everybody waits";
+            let why = "a rarely used part of the tree can be swapped out, and all requests wait while it is read back";
             let mend = "sudo swapoff --all, or MemorySwapMax=0 in the server's unit";
             Knob::wrong(name, swaps.join(", "), Fault::of_latency(why, None, mend))
         }
@@ -55,8 +54,7 @@ fn clock(setup: &Setup) -> Knob {
     if CHEAP_CLOCKS.contains(&clock.chosen.as_str()) {
         return Knob::right(name, &clock.chosen);
     }
-    let why =
-        "every reading of the clock is a call of the kernel, and the server reads it several times for each request";
+    let why = "every clock read is a system call, and the server reads the clock several times per request";
     let mend = match CHEAP_CLOCKS.iter().find(|cheap| clock.offered.iter().any(|offered| offered == *cheap)) {
         Some(cheap) => {
             format!("echo {cheap} | sudo tee /sys/devices/system/clocksource/clocksource0/current_clocksource")
@@ -74,7 +72,8 @@ fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {
             Knob::right(name, format!("{accept_queue} connections, {limit} are allowed"))
         }
         Some(limit) => {
-            let why = "when a fleet of clients reconnects at once, those that find no place wait a second or more and try again";
+            let why = "when many clients reconnect at once, those that do not fit in the queue wait a second or more \
+                 before retrying";
             let mend = format!("sudo sysctl -w net.core.somaxconn={accept_queue}");
             let found = format!("{limit} connections, the server asks for {accept_queue}");
             Knob::wrong(name, found, Fault::of_latency(why, None, mend))
@@ -82,12 +81,13 @@ fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {
     }
 }
 
-/// The queue of handshakes has a bound of its own only while cookies are off.
+/// Checks the SYN queue, whose limit matters only if SYN cookies are off.
 fn handshakes(setup: &Setup, accept_queue: u32) -> Knob {
     let name = "handshake queue";
     match (setup.syn_queue_max, setup.syn_cookies) {
         (Some(limit), Some(0)) if limit < accept_queue => {
-            let why = "when a fleet of clients reconnects at once, handshakes over the limit are dropped, as SYN cookies are off";
+            let why = "when many clients reconnect at once, handshakes over the limit are dropped, because SYN cookies \
+                 are off";
             let mend = format!("sudo sysctl -w net.ipv4.tcp_max_syn_backlog={accept_queue}");
             let found = format!("{limit} handshakes, the server asks for {accept_queue}");
             Knob::wrong(name, found, Fault::of_latency(why, None, mend))

@@ -1,4 +1,4 @@
-//! Verdicts about hosts that are made up: a sound one, and what each single fault makes of it.
+//! Tests with synthetic hosts: a well-configured one, and variants with one wrong setting each.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use crate::placement::{Wishes, plan};
 use crate::setup::{Choice, Disk, Interrupt, Mount, Volume};
 use crate::topology::Cpu;
 
-/// What the server's listener asks for.
+/// The server's listen backlog.
 const ACCEPT_QUEUE: u32 = 4096;
 const NVME_INTERRUPT: u32 = 40;
 const NETWORK_INTERRUPT: u32 = 50;
@@ -37,7 +37,7 @@ fn mounted(kind: &str, options: &[&str]) -> Volume {
     Volume { directory: PathBuf::from("/data"), mount: Some(mount), journal: Some(true), disks: vec![disk] }
 }
 
-/// A host of eight CPUs on which nothing is wrong: a member's replica, link and log poll on 1, 2 and 3.
+/// Returns a well-configured host with eight CPUs. A member's replica, link and log poll on CPUs 1, 2 and 3.
 fn sound() -> Setup {
     Setup {
         online: (0..8).collect(),
@@ -63,7 +63,7 @@ fn knobs_on(machine: &Machine, setup: &Setup) -> Vec<Knob> {
     judge(setup, machine, &plan(machine, &wishes).unwrap(), ACCEPT_QUEUE)
 }
 
-/// The one thing that is wrong, and why.
+/// Returns the only wrong knob, and its problem.
 fn fault_on(machine: &Machine, setup: &Setup) -> (Knob, Fault) {
     let wrong = |knob: Knob| match knob.verdict.clone() {
         Verdict::Wrong(fault) => Some((knob, fault)),
@@ -94,7 +94,7 @@ fn what_cannot_be_read_is_unknown_and_never_right() {
     let volume = Volume { mount: None, disks: vec![], ..mounted("ext4", &[]) };
     let silent = Setup { online: (0..8).collect(), volumes: vec![volume], ..Setup::default() };
     let knobs = knobs_on(&Machine::uniform(8), &silent);
-    // Of these the plan and the machine say enough.
+    // These need only the plan and the topology.
     let told = ["CPU quota", "NUMA"];
     for knob in knobs.iter().filter(|knob| !told.contains(&knob.name)) {
         assert_eq!(knob.verdict, Verdict::Unknown, "{knob:?}");
@@ -218,7 +218,9 @@ fn bfq_lets_the_log_wait() {
 
 #[test]
 fn both_kinds_of_write_cache_are_explained() {
-    for (cache, said) in [("write back", "every sync empties it"), ("write through", "syncs do not empty it")] {
+    for (cache, said) in
+        [("write back", "every sync flushes the cache"), ("write through", "syncs do not flush the cache")]
+    {
         let mut volume = mounted("ext4", &["relatime"]);
         volume.disks[0].write_cache = Some(cache.to_owned());
         let knobs = knobs_on(&Machine::uniform(8), &Setup { volumes: vec![volume], ..sound() });
@@ -266,8 +268,8 @@ fn idle_cpus_of_a_virtual_machine_wait_before_they_go() {
 fn who_is_robbed_by_the_host_does_not_poll() {
     let robbed = Setup { stolen_permille: Some(12), ..sound() };
     let (knob, polling) = fault(&robbed);
-    assert_eq!(knob.found, "the host kept 1.2 % of the CPUs' time for others");
+    assert_eq!(knob.found, "the hypervisor gave 1.2 % of the CPU time to other machines");
     assert!(polling.mend.contains("ringkeeper.spin=0"), "{polling:?}");
     let (_, calm) = fault_on(&Machine::uniform(2), &Setup { online: vec![0, 1], isolated: Some(vec![]), ..robbed });
-    assert_eq!(calm.mend, "a machine with CPUs of its own", "one executor does not poll");
+    assert_eq!(calm.mend, "use a machine with dedicated CPUs", "one executor does not poll");
 }

@@ -10,12 +10,12 @@ fn wish(layout: &str) -> Wishes {
     Wishes { has_peers: true, layout: layout.parse().unwrap(), spin_us: None }
 }
 
-/// `cores` cores of two threads, numbered as Linux does: CPU n and n + cores are siblings.
+/// Returns a machine with `cores` cores of two threads each. As in Linux, CPUs n and n + cores are siblings.
 fn with_hyperthreads(cores: usize) -> Machine {
     with_nodes(1, cores, cores)
 }
 
-/// The same on so many NUMA nodes, with a last-level cache for every `cores_per_cache`.
+/// Like [`with_hyperthreads`], with `nodes` NUMA nodes and one last-level cache per `cores_per_cache` cores.
 fn with_nodes(nodes: usize, cores: usize, cores_per_cache: usize) -> Machine {
     let cpu = |id| {
         let core = id % cores;
@@ -92,9 +92,9 @@ fn a_member_on_16_cpus_of_8_cores_has_ten_that_serve() {
 fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_core_left_serves() {
     let machine = with_nodes(2, 32, 4);
     let plan = auto(&machine);
-    assert_eq!(pins(&plan)[..3], [1, 2, 3], "one cache of node 0, without the kernel's favourite");
+    assert_eq!(pins(&plan)[..3], [1, 2, 3], "one cache of node 0, without CPU 0");
     let idle: Vec<usize> = (0..64).filter(|cpu| !pins(&plan).contains(cpu)).collect();
-    assert_eq!(idle, [33, 34, 35], "their other threads");
+    assert_eq!(idle, [33, 34, 35], "the sibling threads of the polling CPUs");
     assert_eq!(plan.polling_cpus(), [1, 2, 3]);
 }
 

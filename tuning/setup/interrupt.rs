@@ -6,17 +6,17 @@ use crate::topology::parse_cpu_list;
 /// An interrupt of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interrupt {
-    /// The kernel's number, as in /proc/irq.
+    /// The interrupt's number, as in /proc/irq.
     pub number: u32,
-    /// Of the device or its queue, such as `virtio1-req.0`.
+    /// The name of the device or its queue, such as `virtio1-req.0`.
     pub name: String,
-    /// Where it arrives now.
+    /// The CPUs that currently handle it.
     pub cpus: Vec<usize>,
-    /// Since the boot, on average.
+    /// The average rate since boot.
     pub per_second: u64,
 }
 
-/// All that have arrived at least once a second; `None` if the kernel does not say.
+/// Returns the interrupts that average at least one per second, or `None` if they cannot be read.
 pub(super) fn read() -> Option<Vec<Interrupt>> {
     let uptime_s = text("/proc/uptime")?.split(['.', ' ']).next()?.parse::<u64>().ok()?.max(1);
     let busy = parse(&text("/proc/interrupts")?).into_iter().filter(|line| line.count >= uptime_s);
@@ -33,12 +33,12 @@ pub(super) fn read() -> Option<Vec<Interrupt>> {
 struct Line {
     number: u32,
     name: String,
-    /// On all CPUs together.
+    /// The total over all CPUs.
     count: u64,
 }
 
-/// The numbered lines of /proc/interrupts: a count per CPU, then words of which the last is the name. The others are the
-/// processors' own.
+/// Parses the numbered lines of /proc/interrupts, which have one count per CPU and end with the name. The other lines
+/// are the processors' own interrupts.
 fn parse(text: &str) -> Vec<Line> {
     let cpus = text.lines().next().unwrap_or_default().split_whitespace().count();
     let lines = text.lines().skip(1).filter_map(|line| {
@@ -58,7 +58,7 @@ fn parse(text: &str) -> Vec<Line> {
 mod tests {
     use super::*;
 
-    /// Of a virtual machine with two CPUs.
+    /// Captured on a virtual machine with two CPUs.
     const CAPTURED: &str = "           CPU0       CPU1       \n \
          26:          0          2  IO-APIC   4-edge      ttyS0\n \
          36:          0   15890288 PCI-MSIX-0000:00:02.0   1-edge      virtio1-req.0\n \

@@ -1,53 +1,54 @@
-//! Where a directory's bytes end up: its file system, how that is mounted, and the disks below it.
+//! Finds the storage that holds a directory: its file system, the mount options, and the underlying disks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{Choice, text};
 
-/// A directory and what is below it.
+/// A directory with its file system and disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// The directory that was asked for or, where it is missing, the parent that it will be made in.
+    /// The requested directory or, if that is missing, its nearest existing parent.
     pub directory: PathBuf,
-    /// `None` if it could not be found.
+    /// The file system. `None` if it could not be found.
     pub mount: Option<Mount>,
-    /// Whether it has a journal, where the kernel says so: for ext4.
+    /// Whether the file system has a journal. Known only for ext4.
     pub journal: Option<bool>,
-    /// Whole disks, not partitions. None below a file system of memory, of a network or of a pool.
+    /// The whole disks, not partitions. Empty for in-memory, network and pooled file systems.
     pub disks: Vec<Disk>,
 }
 
 /// A mounted file system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// Where.
+    /// The mount point.
     pub point: PathBuf,
-    /// `ext4` and the like.
+    /// The file system type, such as `ext4`.
     pub kind: String,
-    /// The device, or what stands for it.
+    /// The device or other mount source.
     pub source: String,
-    /// The kernel's numbers of the device, `254:0`.
+    /// The device's major and minor numbers, such as `254:0`.
     pub device: String,
-    /// Of this mount and of the file system.
+    /// The options of the mount and of the file system.
     pub options: Vec<String>,
 }
 
 /// A disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// The kernel's, such as `nvme0n1`.
+    /// The kernel's name for the disk, such as `nvme0n1`.
     pub name: String,
-    /// Who orders its requests.
+    /// The I/O scheduler.
     pub scheduler: Option<Choice>,
-    /// `write back`: a sync empties the disk's own cache. `write through`: the kernel trusts every finished write.
+    /// The cache mode. With `write back`, a sync flushes the disk's cache. With `write through`, the kernel treats
+    /// every completed write as durable.
     pub write_cache: Option<String>,
-    /// Numbers of its controller's interrupts.
+    /// The interrupt numbers of its controller.
     pub interrupts: Vec<u32>,
 }
 
 impl Mount {
-    /// Whether one of these is among the options.
+    /// Whether any of `options` is set.
     pub fn has(&self, options: &[&str]) -> bool {
         self.options.iter().any(|option| options.contains(&option.as_str()))
     }
@@ -69,13 +70,14 @@ impl Volume {
     }
 }
 
-/// The mount that `directory` is on: the deepest above it, and of several on one point the last, which hides the others.
+/// Returns the deepest mount that contains `directory`. Of several on the same mount point, the last one hides the
+/// others.
 fn mount_of(directory: &Path, table: &str) -> Option<Mount> {
     let above = table.lines().filter_map(parse_mount).filter(|mount| directory.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.components().count())
 }
 
-/// A line of /proc/self/mountinfo: fields, then some that may be there or not, a dash, and three more.
+/// Parses a line of /proc/self/mountinfo: fixed fields, optional fields, a dash, and three more fields.
 fn parse_mount(line: &str) -> Option<Mount> {
     let (before, after) = line.split_once(" - ")?;
     let before: Vec<&str> = before.split(' ').collect();
@@ -91,14 +93,14 @@ fn parse_mount(line: &str) -> Option<Mount> {
     })
 }
 
-/// The kernel writes blanks, tabs, newlines and backslashes in octal.
+/// Decodes the octal escapes that the kernel uses for spaces, tabs, newlines and backslashes.
 fn unescaped(text: &str) -> String {
     [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
         .iter()
         .fold(text.to_owned(), |text, (escape, plain)| text.replace(escape, plain))
 }
 
-/// The device's folder in /sys. btrfs has numbers of its own, and is found by its source.
+/// Returns the device's directory in /sys. btrfs uses its own device numbers, so it is found by its mount source.
 fn block_device(mount: &Mount) -> Option<PathBuf> {
     let by_number = fs::canonicalize(Path::new("/sys/dev/block").join(&mount.device));
     let by_source = || {
@@ -108,7 +110,7 @@ fn block_device(mount: &Mount) -> Option<PathBuf> {
     by_number.ok().or_else(by_source)
 }
 
-/// The disks that `device` is made of: itself, the one that it is a partition of, or those of a volume manager.
+/// Returns the disks that hold `device`: the device itself, the disk of a partition, or the disks of a logical volume.
 fn disks_below(device: &Path) -> Vec<Disk> {
     let whole = match device.parent() {
         Some(parent) if device.join("partition").exists() => parent,
@@ -126,7 +128,7 @@ fn disks_below(device: &Path) -> Vec<Disk> {
 }
 
 fn read_disk(folder: &Path) -> Disk {
-    // The controller is the nearest device above that has interrupts.
+    // The controller is the nearest parent device that has interrupts.
     let controller = folder.ancestors().find_map(|above| fs::read_dir(above.join("msi_irqs")).ok());
     let numbers = controller.into_iter().flatten().flatten();
     let mut interrupts: Vec<u32> =
@@ -144,7 +146,7 @@ fn read_disk(folder: &Path) -> Disk {
 mod tests {
     use super::*;
 
-    /// Of a virtual machine with a container beside it, and a line with a blank in its path.
+    /// Captured on a virtual machine with a container. One path contains a space.
     const CAPTURED: &str = "\
 22 28 0:21 / /proc rw,relatime - proc proc rw
 28 1 254:0 / / rw,relatime - ext4 /dev/vda rw,discard,resuid=65534,resgid=65534

@@ -1,8 +1,5 @@
-//! Whether the kernel gives this process an io_uring, and how the runtime's rings tell of what is done.
-#![expect(
-    unsafe_code,
-    reason = "io_uring_setup is unsafe in general; what the runtime does with its rings is the runtime's"
-)]
+//! Checks that io_uring is available, and enables cooperative completions on the runtime's rings.
+#![expect(unsafe_code, reason = "io_uring_setup is an unsafe system call, which the runtime does not expose")]
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_long, c_uint};
@@ -10,10 +7,10 @@ use std::ffi::{c_int, c_long, c_uint};
 use rustix::io;
 use rustix::io_uring::{IoringSetupFlags, io_uring_params, io_uring_setup};
 
-/// Sets up a ring of each kind that an executor needs and drops it again.
+/// Sets up and drops one ring of each kind that an executor needs.
 ///
 /// # Errors
-/// The kernel's answer, or the one of a filter (seccomp) in front of it.
+/// The error from the kernel, or from a seccomp filter.
 pub(crate) fn probe() -> io::Result<()> {
     for flags in [IoringSetupFlags::empty(), IoringSetupFlags::IOPOLL] {
         let mut params = io_uring_params::default();
@@ -26,16 +23,17 @@ pub(crate) fn probe() -> io::Result<()> {
     Ok(())
 }
 
-/// What this thread's rings are set up with.
+/// Whether this thread's rings use IORING_SETUP_COOP_TASKRUN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cooperation {
-    /// Nobody has asked for the flag.
+    /// The flag was not requested.
     Unasked,
-    /// It was asked for, and no ring has come by here since: the program is not linked for it (`build.rs`).
+    /// The flag was requested, but no ring has been set up through the wrapper since. The program was not linked with
+    /// it (see `build.rs`).
     Unlinked,
-    /// The kernel does not know the flag: it is older than 5.19.
+    /// The kernel rejected the flag, because it is older than 5.19.
     Refused,
-    /// The last ring has it.
+    /// The most recent ring has the flag.
     Granted,
 }
 
@@ -43,19 +41,22 @@ thread_local! {
     static COOPERATION: Cell<Cooperation> = const { Cell::new(Cooperation::Unasked) };
 }
 
-/// Rings that this thread sets up from now on leave it undisturbed while it runs: what is done is told when it enters the kernel, as
-/// it does to sleep, to send and to receive. By default the kernel interrupts it each time, which takes both CPUs some
-/// microseconds. Not for a thread that polls, as that sees memory only. [`cooperation`] tells whether it had an effect.
+/// Requests IORING_SETUP_COOP_TASKRUN for the rings that this thread sets up from now on.
+///
+/// Completions are then delivered when the thread next enters the kernel, to sleep, send or receive. By default the
+/// kernel interrupts the thread for each one, which costs both CPUs a few microseconds. Do not use this on a polling
+/// thread, which only watches memory. [`cooperation`] returns whether the request took effect.
 pub fn set_cooperative() {
     COOPERATION.set(Cooperation::Unlinked);
 }
 
-/// What came of it for the rings of this thread.
+/// Returns the result of [`set_cooperative`] for this thread.
 pub fn cooperation() -> Cooperation {
     COOPERATION.get()
 }
 
-/// Sets up every ring of the runtime, in the place of liburing's `__sys_io_uring_setup`: glommio 0.9 has no way to ask for a flag.
+/// Replaces liburing's `__sys_io_uring_setup` for all of the runtime's rings, because glommio 0.9 has no option for
+/// setup flags.
 ///
 /// # Safety
 /// `params` must be valid for reads and writes, as for the original.
@@ -63,12 +64,12 @@ pub fn cooperation() -> Cooperation {
 unsafe extern "C" fn setup(entries: c_uint, params: *mut io_uring_params) -> c_int {
     let number = |result: c_long| c_int::try_from(result).expect("a descriptor, or -1");
     // SAFETY:
-    // - the arguments are those of the original, which does just this call; errno is left as C expects it.
+    // - the original makes exactly this call with the same arguments, and errno is left as C expects it.
     let call =
         |params: *mut io_uring_params| number(unsafe { libc::syscall(libc::SYS_io_uring_setup, entries, params) });
     if COOPERATION.get() != Cooperation::Unasked {
         // SAFETY:
-        // - the caller vouches for `params`, and nobody else has it during the call.
+        // - the caller guarantees that `params` is valid, and nothing else accesses it during the call.
         let flags = unsafe { &mut (*params).flags };
         flags.insert(IoringSetupFlags::COOP_TASKRUN);
         let ring = call(params);

@@ -1,4 +1,4 @@
-//! Captured packets in both directions, and packets that make no sense.
+//! Tests with captured packets in both directions, and with invalid packets.
 
 use proto::quorum::{Decoder, Limits};
 
@@ -113,7 +113,7 @@ fn an_epoch_that_does_not_count_is_none() {
     assert_eq!(from_raw(raw(&bytes), FromLearner), Ok(again));
 }
 
-/// ZooKeeper's leader stops talking to a learner whose answer to PING has null data.
+/// ZooKeeper's leader drops a learner whose reply to PING has null data.
 #[test]
 fn a_pong_always_has_data() {
     let last = Zxid::from_wire(9);
@@ -146,11 +146,11 @@ fn nonsense_is_named() {
     let line = |raw, direction| from_raw(raw, direction).unwrap_err().to_string();
     assert_eq!(line(bare(kind::PROPOSAL), FromLeader), "PROPOSAL without data");
     assert_eq!(line(bare(kind::FOLLOWER_INFO), FromLearner), "FOLLOWERINFO without data");
-    assert_eq!(line(with_data(kind::ACK_EPOCH, &[1]), FromLearner), "ACKEPOCH with data that is not its own");
-    assert_eq!(line(with_data(kind::INFORM, &[0; 31]), FromLeader), "INFORM with data that is not its own");
-    let other = "PROPOSAL of 0x500000001 with the transaction 0x0";
+    assert_eq!(line(with_data(kind::ACK_EPOCH, &[1]), FromLearner), "ACKEPOCH with malformed data");
+    assert_eq!(line(with_data(kind::INFORM, &[0; 31]), FromLeader), "INFORM with malformed data");
+    let other = "PROPOSAL for zxid 0x500000001 that contains transaction 0x0";
     assert_eq!(line(with_data(kind::PROPOSAL, &[0; 32]), FromLeader), other);
-    let old = "FOLLOWERINFO with protocol version 0x1; 0x10000 is the least";
+    let old = "FOLLOWERINFO with protocol version 0x1; the minimum is 0x10000";
     assert_eq!(line(with_data(kind::FOLLOWER_INFO, &[0; 8]), FromLearner), old);
     assert_eq!(line(bare(kind::REQUEST), FromLeader), "REQUEST from the wrong side of the connection");
     let text = "NEWLEADER with a configuration that is not UTF-8";
@@ -170,7 +170,7 @@ fn a_large_payload_is_left_for_the_caller() {
     assert_eq!(encode_around(&captured("q17"), 1, &mut out).unwrap().tail, [0xff; 4]);
 }
 
-/// Cuts the captures everywhere and flips each of their bits: the fuzz target's smoke test.
+/// Smoke test of the fuzz target: truncates each captured packet at every length and flips every bit.
 #[test]
 fn damaged_packets_do_no_harm() {
     for (_, bytes) in testdata::from_leader().into_iter().chain(testdata::from_learner()) {

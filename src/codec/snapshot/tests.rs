@@ -1,12 +1,12 @@
-//! Captured snapshots, and damage.
+//! Tests with captured and corrupt snapshots.
 
 use super::*;
 use crate::testdata;
 
-/// Magic, version and database id in front of a file's body.
+/// Length of the magic, version and database id before a file's body.
 const FILE_HEADER_LEN: usize = 16;
 
-/// Decodes `bytes` in pieces and encodes the items again; also what follows the body.
+/// Decodes `bytes` in pieces and re-encodes the items. Also returns the bytes after the body.
 fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
     let (mut decoder, mut rest) = (Decoder::new(), Vec::new());
     let mut encoder = Encoder::new(count(bytes));
@@ -33,7 +33,7 @@ fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
     (encoder.bytes().to_vec(), rest)
 }
 
-/// The number of sessions that a body claims.
+/// Returns the session count at the start of a body.
 fn count(body: &[u8]) -> usize {
     i32::from_be_bytes(body[..4].try_into().unwrap()).try_into().unwrap()
 }
@@ -116,7 +116,7 @@ fn a_huge_claim_is_refused_before_its_bytes_are_awaited() {
     assert_eq!(decoder.next_item(), Err(SnapshotError::TooLarge { offset_bytes: 0 }));
 }
 
-/// Cuts a captured body everywhere and flips each of its bits: the fuzz target's smoke test.
+/// Smoke test of the fuzz target: truncates a captured body at every length and flips every bit.
 #[test]
 fn damaged_bodies_do_no_harm() {
     let [body, _] = testdata::snapshots().map(|file| file[FILE_HEADER_LEN..].to_vec());

@@ -1,4 +1,4 @@
-//! Captured transactions, old formats, and damage.
+//! Tests with captured transactions, old formats and corrupt input.
 
 use super::*;
 use crate::testdata;
@@ -139,7 +139,7 @@ fn small_data_points_into_the_frame() {
     assert!(entry.as_ptr_range().contains(&create.data.unwrap().as_ptr()));
 }
 
-/// Cuts every captured entry everywhere and flips each of its bits: the fuzz target's smoke test.
+/// Smoke test of the fuzz target: truncates each captured entry at every length and flips every bit.
 #[test]
 fn damaged_entries_do_no_harm() {
     for entry in testdata::entries().iter().chain([&testdata::failed_multi_again()]) {

@@ -1,10 +1,10 @@
-//! The way of lines to standard error: whoever has one leaves it here, and a thread of its own writes it.
+//! A queue of lines for standard error, written by a dedicated thread.
 //!
-//! Flow       `push` -> the queue -> the writer's thread -> the descriptor;  `flush` before the process ends.
-//! Invariant  `push` never waits for whoever reads, and never fails: a line that finds no room, or cannot be written, is
-//!            dropped and counted. When lines get through again, one says how many did not.
-//! Bound      `WAITING_BYTES_MAX` wait, and as many again are being written.
-//! Absent     a lock of the standard library's: whoever writes to standard error by its own means is not held up.
+//! Invariant: `push` never waits for the reader and never fails. A line that does not fit in the queue or cannot be
+//! written is dropped and counted. When writing works again, the count is logged.
+//!
+//! At most `WAITING_BYTES_MAX` bytes are queued, and as many again are being written. The standard library's lock on
+//! standard error is not taken, so other writers are not blocked.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,18 +16,18 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-/// Some 30,000 lines: a burst at the level `trace` fits, while the disk or the reader has a hiccup.
+/// About 30,000 lines. Enough for a burst at level `trace` while the disk or the reader stalls briefly.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
-/// How long the end of a process waits for a reader that stands still.
+/// How long an exiting process waits for a stalled reader.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
-/// Lines on their way.
+/// The queue of lines to be written.
 pub struct Lines {
     state: Mutex<State>,
-    /// There is something to write.
+    /// Signalled when there are lines to write.
     filled: Condvar,
-    /// There is nothing any more.
+    /// Signalled when all lines have been written.
     emptied: Condvar,
     dropped: AtomicU64,
 }
@@ -40,13 +40,13 @@ struct State {
 }
 
 impl Lines {
-    /// None yet; the thread starts with the first.
+    /// Creates an empty queue. The writer thread starts with the first line.
     pub const fn new() -> Lines {
         let state = State { waiting: VecDeque::new(), waiting_bytes: 0, is_writing: false, has_writer: false };
         Lines { state: Mutex::new(state), filled: Condvar::new(), emptied: Condvar::new(), dropped: AtomicU64::new(0) }
     }
 
-    /// Lines that nobody will read.
+    /// Returns the number of dropped lines.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -55,11 +55,11 @@ impl Lines {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a line, which ends with its newline.
+    /// Queues a line, which must end with a newline.
     pub fn push(&'static self, line: &[u8]) {
         let mut state = self.state();
         if !state.has_writer {
-            // Without its thread lines are dropped here, and the next one tries again.
+            // If the thread cannot start, this line is dropped and the next one tries again.
             state.has_writer = thread::Builder::new().name("log-lines".to_owned()).spawn(|| self.write_all()).is_ok();
         }
         if !state.has_writer || state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
@@ -71,14 +71,14 @@ impl Lines {
         self.filled.notify_one();
     }
 
-    /// Waits until everything is written, but not long for a reader that stands still.
+    /// Waits until all lines are written, for at most [`FLUSH_LIMIT`].
     pub fn flush(&self) {
         let is_busy = |state: &mut State| state.is_writing || !state.waiting.is_empty();
-        // Either way the process goes on to its end.
+        // The process exits whether or not this times out.
         drop(self.emptied.wait_timeout_while(self.state(), FLUSH_LIMIT, is_busy));
     }
 
-    /// The writer's life.
+    /// The main loop of the writer thread.
     fn write_all(&self) {
         let (mut told, mut is_torn) = (0, false);
         loop {
@@ -88,7 +88,7 @@ impl Lines {
                 lost += u64::from(write_line(line, &mut is_torn).is_err());
             }
             let dropped = self.dropped.fetch_add(lost, Ordering::Relaxed) + lost;
-            // Behind what waits by now, as what was lost for want of room: this line stands where the others are missing.
+            // The report is queued after the lines now waiting, which is where the dropped lines would have been.
             if lost == 0 && dropped > told {
                 told = dropped;
                 tell_lost(dropped);
@@ -96,7 +96,7 @@ impl Lines {
         }
     }
 
-    /// Everything that waits, as soon as there is something.
+    /// Waits until lines are queued, and takes them all.
     fn take(&self) -> VecDeque<Box<[u8]>> {
         let mut state = self.state();
         state.is_writing = false;
@@ -111,15 +111,17 @@ impl Lines {
     }
 }
 
-/// Through the log itself, so that it looks like every other line. As an error: no level hides it that shows what was lost.
+/// Reports dropped lines through the log, so that the report has the usual format. It is an error, so that no level
+/// except `off` hides it.
 fn tell_lost(lost: u64) {
     tracing::error!(
         lost,
-        "messages were lost since the start: standard error is full, closed, or was not read; look at what takes it"
+        "messages were lost since startup: standard error is full, closed or not being read; check the process \
+             or file that receives it"
     );
 }
 
-/// Writes a whole line. One that was cut off gets its newline before the next, which can be read then.
+/// Writes a whole line. If the previous line was only partly written, a newline is written first.
 fn write_line(line: &[u8], is_torn: &mut bool) -> Result<(), Errno> {
     if *is_torn {
         write(b"\n")?;
@@ -144,7 +146,7 @@ fn write(bytes: &[u8]) -> Result<usize, Errno> {
         match rustix::io::write(&target, bytes) {
             Ok(0) => return Err(Errno::IO),
             Err(Errno::INTR) => {}
-            // Another process that has the same pipe or terminal has made it so.
+            // Another process that shares the pipe or terminal has made it non-blocking.
             Err(Errno::AGAIN) => _ = poll(&mut [PollFd::new(&target, PollFlags::OUT)], None),
             done => return done,
         }

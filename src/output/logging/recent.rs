@@ -1,7 +1,7 @@
-//! The log's last warnings and errors, for whoever looks at the server and not at its log.
+//! Keeps the latest warnings and errors in memory, so that operators can see them without access to the log.
 //!
-//! Bound      [`EVENTS_MAX`], and [`TEXT_LEN_MAX`] bytes of each.
-//! Absent     what `--log-level` hides: it is not in the log either; requests that were refused, which only the audit log has.
+//! At most [`EVENTS_MAX`] events are kept, each truncated to [`TEXT_LEN_MAX`] bytes. Events hidden by `--log-level` are
+//! not kept. Nor are audit events, such as rejected requests.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -13,9 +13,9 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// Events that are kept.
+/// The number of events kept.
 const EVENTS_MAX: usize = 100;
-/// Longest text of one, bytes.
+/// The maximum length of an event's text in bytes.
 const TEXT_LEN_MAX: usize = 1000;
 
 static KEPT: Mutex<Kept> = Mutex::new(Kept { last: 0, events: VecDeque::new() });
@@ -29,11 +29,11 @@ struct Kept {
 /// A warning or an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// When, ms since 1970.
+    /// The time of the event in ms since 1970.
     pub at_ms: i64,
     /// Whether it is an error.
     pub is_error: bool,
-    /// What the log says, with the values behind it.
+    /// The message, followed by its fields.
     pub text: String,
 }
 
@@ -41,23 +41,23 @@ fn kept() -> MutexGuard<'static, Kept> {
     KEPT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The last ones, oldest first.
+/// Returns the latest warnings and errors, oldest first.
 pub fn warnings() -> Vec<Warning> {
     kept().events.iter().cloned().collect()
 }
 
-/// How many there were since the start.
+/// Returns the number of warnings and errors since startup.
 pub fn warnings_count() -> u64 {
     kept().last
 }
 
-/// Keeps what the log writes.
+/// The tracing layer that records warnings and errors.
 pub(super) struct Keeper;
 
 impl<S: Subscriber> Layer<S> for Keeper {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
-        // The grave ones are the smaller ones.
+        // More severe levels compare as smaller.
         if level > Level::WARN || event.metadata().target() == super::AUDIT_TARGET {
             return;
         }
@@ -86,7 +86,7 @@ fn cut(mut text: String) -> String {
     text
 }
 
-/// A message, and what stands behind it.
+/// Collects an event's message and fields.
 #[derive(Default)]
 struct Text {
     message: String,

@@ -1,8 +1,9 @@
 //! Confirms for a backup that this member is up to date, by a sync with the leader.
 //!
-//! A member's mode is no proof: a follower that is cut off from a Java leader stays a follower for `syncLimit` ticks.
+//! The member's mode does not prove this: a follower that is cut off from a Java leader stays a follower for
+//! `syncLimit` ticks.
 //!
-//! Bound      one task for each waiting request of the admin port. It ends when that request times out.
+//! Each pending request from the admin port has one task, which ends when the request times out.
 
 use std::rc::Rc;
 
@@ -16,7 +17,7 @@ use crate::executor::turn::Roles;
 use crate::task::clock::Now;
 use crate::task::request_channel::Desk;
 
-/// Answers requests on the replica's executor, until that ends.
+/// Serves requests on the replica's executor until it stops.
 pub async fn serve(roles: Rc<Roles>, desk: Desk<(), Zxid>) {
     loop {
         let question = desk.next().await;

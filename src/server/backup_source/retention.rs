@@ -1,8 +1,9 @@
-//! Keeps the log that backups have not fetched yet from being purged.
+//! Prevents the purging of log that backups have not fetched yet.
 //!
-//! Bound      [`BACKUPS_MAX`] backups, each for [`HOLD_TIME`] after its last request. The log kept for them is at most the configured
-//!            size, and at most what is still free on its disk.
-//! Absent     persistence: after a restart, a backup is known again from its next request.
+//! At most [`BACKUPS_MAX`] backups are tracked, each for [`HOLD_TIME`] after its last request. The log kept for them is
+//! limited to the configured size, and to the free space on its disk.
+//!
+//! Positions are not persisted. After a restart, a backup is tracked again from its next request.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -28,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How far a backup has read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// Chosen by the backup, to tell it from others.
+    /// An id that the backup chooses to distinguish itself from others.
     pub backup: u32,
     /// The last transaction that it has.
     pub after: Zxid,
@@ -53,7 +54,7 @@ impl Requests {
     }
 }
 
-/// Applies the positions of backups to the log, on the log's executor, until that ends.
+/// Applies the positions of backups to the log. Runs on the log's executor until it stops.
 pub async fn hold_log(log: Rc<ServerLog>, desk: Desk<Position, ()>, bytes_max: u64) {
     let (mut requests, disk) = (Requests::default(), OsDisk::new());
     loop {

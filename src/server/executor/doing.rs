@@ -1,4 +1,4 @@
-//! What the roles of an executor do, in a line for the thread dump.
+//! Describes the state of an executor's roles in one line, for the thread dump.
 
 use std::rc::Rc;
 
@@ -7,7 +7,7 @@ use crate::start::dump::DumpEntry;
 use crate::task::clock::Now;
 
 impl Life {
-    /// Answers for the roles that live here, as long as they do.
+    /// Spawns the task that answers thread dump requests for this executor's roles.
     pub(super) fn answer_for(&self, place: DumpEntry) {
         let roles = self.roles.clone();
         let log = self.log.as_ref().map(|life| Rc::clone(&life.log));
@@ -20,7 +20,7 @@ impl Life {
             }
             if let Some(log) = log.as_ref().map(|log| log.log()) {
                 parts.push(format!(
-                    "log: {} bytes wait for a sync, durable up to 0x{:x}",
+                    "log: {} bytes awaiting sync, durable up to 0x{:x}",
                     log.pending(),
                     log.durable_seq()
                 ));

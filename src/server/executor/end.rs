@@ -1,5 +1,7 @@
-//! The end of an executor's life, in the direction of the messages: nothing new is taken, what is in flight becomes
-//! durable and is answered, and whoever waits for messages hears that none follow.
+//! Shuts down an executor's roles in the order in which messages flow.
+//!
+//! The replica stops accepting requests. Writes in flight become durable and are answered. Then the other roles receive
+//! `End`.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -14,17 +16,17 @@ use crate::process::signals::Reason;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 
-/// How much longer than the replica's own limit the other executors wait to hear that it has ended.
+/// How long the other executors wait for the replica's `End`, in addition to the replica's own shutdown timeout.
 const END_MARGIN: Duration = Duration::from_secs(2);
 
-/// For clients that read their last answers slowly.
+/// Time for slow clients to read their last replies.
 const LAST_ANSWERS: Duration = Duration::from_millis(10);
 
-/// Pause between two looks at what a stopping server waits for.
+/// The polling interval while the server waits for shutdown to progress.
 pub(super) const DRAIN_PAUSE: Duration = Duration::from_millis(1);
 
 impl Life {
-    /// Gives the roles up: nothing new is taken, what is in flight becomes durable and is answered.
+    /// Shuts down the roles. No new requests are accepted, and those in flight become durable and are answered.
     pub(super) async fn end(self, reason: Reason) -> Result<(), RunError> {
         if let Some(accepting) = &self.accepting {
             accepting.cancel();
@@ -43,7 +45,7 @@ impl Life {
         if let Some(roles) = self.roles.as_ref().filter(|roles| roles.serves()) {
             let ended = Rc::clone(&roles.frontend().ended);
             self.hear_the_end(&ended, drain_max).await?;
-            // The last answers have been handed to the kernel; a moment for clients that read slowly.
+            // The last replies have been passed to the kernel. Give slow clients time to read them.
             sleep(LAST_ANSWERS).await;
             roles.frontend().finish_all();
         }
@@ -58,7 +60,7 @@ impl Life {
 
     async fn end_replica(&self, roles: &Roles, signal: &str, drain_max: Duration) -> Result<(), RunError> {
         let in_flight = roles.replica().outstanding();
-        tracing::info!(signal, in_flight, "stopping: nothing new is taken");
+        tracing::info!(signal, in_flight, "stopping: no longer accepting requests");
         let deadline = Instant::now() + drain_max;
         let now = Now::read();
         roles.order(now, |replica| replica.leave(now));
@@ -85,20 +87,20 @@ impl Life {
 
     async fn end_log(&self, log: &LogLife, drain_max: Duration) -> Result<(), RunError> {
         self.hear_the_end(&log.ended, drain_max).await?;
-        // With `forceSync=no` answers do not wait for the disk, but the end does.
+        // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
         let deadline = Instant::now() + drain_max;
         while log.log.log().pending() > 0 && Instant::now() < deadline {
             self.look_for_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         if log.log.log().pending() > 0 {
-            let reason = "stopped before the log was synced: the disk did not answer in time";
+            let reason = "stopped before the log was synced: timed out waiting for the disk";
             return Err(RunError::Fatal(reason.to_owned()));
         }
         Ok(())
     }
 
-    /// Waits until the replica has said its last and the connections are closed.
+    /// Waits until the replica has sent `End` and all connections are closed.
     async fn end_link(&self, links: &Links, drain_max: Duration) -> Result<(), RunError> {
         self.hear_the_end(&links.ended, drain_max).await?;
         let deadline = Instant::now() + FINISH_MAX;
@@ -108,14 +110,14 @@ impl Life {
         Ok(())
     }
 
-    /// Waits until the replica has said that nothing follows.
+    /// Waits until the replica has sent `End`.
     pub(super) async fn hear_the_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
         let heard = timeout(drain_max + END_MARGIN, async {
             ended.wait().await;
             Ok(())
         });
         if heard.await.is_err() {
-            tracing::warn!("stopping without having heard that the replica has ended");
+            tracing::warn!("timed out waiting for the replica to stop; stopping anyway");
         }
         self.look_for_fatal()
     }

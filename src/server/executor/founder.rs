@@ -1,6 +1,7 @@
-//! The file `initialize`: an operator's word that a member without data may begin so. As in ZooKeeper it counts for one start.
+//! Handles the `initialize` file, with which an operator allows a member without data to vote. As in ZooKeeper, the
+//! file is consumed by one start.
 //!
-//! Invariant  the word is on disk before the file is gone: a crash in between repeats it.
+//! Invariant: the permission is saved before the file is removed, so a crash in between only repeats the step.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -14,13 +15,14 @@ use zab::outbox::Epochs;
 use crate::error::RunError;
 use crate::log::member_store::Keeper;
 
-/// The file's name. ZooKeeper looks in dataLogDir, its script and documentation say dataDir.
+/// The file's name. Both directories are checked: ZooKeeper looks in dataLogDir, but its script and documentation use
+/// dataDir.
 const MARKER: &str = "initialize";
 
-/// Takes the marker away, and the word down if it means something here.
+/// Removes the `initialize` file. If this is a member without data, first saves the permission with the epochs.
 ///
 /// # Errors
-/// The word cannot be written down.
+/// The epochs cannot be saved.
 pub async fn take_marker(config: &Config, keeper: &Keeper<OsDisk>, epochs: Epochs) -> Result<Epochs, RunError> {
     let mut markers: Vec<PathBuf> =
         [&config.local.data_log_dir, &config.local.data_dir].map(|dir| dir.join(MARKER)).into();
@@ -33,12 +35,12 @@ pub async fn take_marker(config: &Config, keeper: &Keeper<OsDisk>, epochs: Epoch
     let epochs = if is_founder { Epochs { origin: Origin::Founder, ..epochs } } else { epochs };
     if is_founder {
         keeper.save(epochs, false).await.map_err(|error| RunError::Recovery(with_cause(&error).into()))?;
-        tracing::info!("the file initialize says that this member may begin without data: it votes");
+        tracing::info!("found the initialize file: this member votes although it has no data");
     }
     for marker in markers {
         match fs::remove_file(&marker) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %marker.display(), "the file could not be removed, and will count again: {error}");
+                tracing::warn!(path = %marker.display(), "cannot remove the initialize file, so it will apply to the next start too: {error}");
             }
             _ => {}
         }

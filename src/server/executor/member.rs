@@ -1,4 +1,4 @@
-//! What makes the replica a member: the configuration in the words of the protocol.
+//! Translates the server's configuration into the settings of an ensemble member.
 
 use std::sync::Arc;
 
@@ -15,10 +15,11 @@ use crate::mailbox::Outlet;
 use crate::process::signals::Stop;
 use crate::replica::member::MemberParts;
 
-/// A member that finds no leader waits so long before it serves read-only, or a tick if that is longer, as in ZooKeeper.
+/// How long a member without a leader waits before serving read-only. As in ZooKeeper, it waits one tick if that is
+/// longer.
 const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 
-/// The parts of a member.
+/// Builds the [`MemberParts`] from the configuration.
 pub fn parts(
     config: &Config,
     membership: &Membership,
@@ -27,13 +28,13 @@ pub fn parts(
     stop: Stop,
 ) -> MemberParts {
     let (is_dynamic, serves_read_only) = (config.ensemble.reconfig_enabled, config.local.read_only_mode);
-    let members = EnsembleConfig::parse(&membership.text()).expect("a checked server list is one");
+    let members = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     MemberParts {
         me: membership.my_id,
         config: Arc::new(members),
         is_dynamic,
-        // One that is left would take itself for a standalone server at its next start.
+        // With standalone mode enabled, a single remaining voter would restart as a standalone server.
         voters_min: if membership.standalone_enabled { 2 } else { 1 },
         election: ElectionSettings {
             takes_newer_config: is_dynamic,
@@ -70,7 +71,7 @@ pub fn parts(
     }
 }
 
-/// The first id of the sessions that a member makes: its own id is the top byte, so that no two members make the same.
+/// Returns a member's first session id. The top byte is the member's id, so members never generate the same session id.
 pub fn first_session(membership: &Membership, now_ms: u64) -> SessionId {
     let sid = (membership.my_id.to_u64() & 0xff) as u8;
     tree::session::first_session_id(sid, now_ms)

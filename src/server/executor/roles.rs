@@ -1,6 +1,6 @@
-//! The roles with a tree: the replica, a serving core, or both.
+//! Starts the roles that need a tree: the replica, a serving core, or both.
 //!
-//! Invariant  other members are let in when everything here works, clients too: whoever connects is served.
+//! Invariant: the member ports open last, after the client port, so every peer that connects can be served.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -67,7 +67,7 @@ impl Life {
                 shared: Arc::clone(&shared),
                 settings: settings.prep(),
                 force_sync: settings.config.local.storage.force_sync,
-                // The log takes half a segment.
+                // An eighth of a segment. The log itself buffers up to half a segment.
                 behind_bytes: u64::from(settings.config.local.storage.segment_size_kib) * 1024 / 8,
                 sessions: SessionTracker::new(settings.tick_time_ms),
                 first_session: self.first_session(now),
@@ -118,7 +118,7 @@ impl Life {
         Some(member::parts(config, membership, epochs, links, self.common.stop.clone()))
     }
 
-    /// Takes connections, from the socket or from the core that has it.
+    /// Starts accepting connections, from the listening socket or from the core that owns it.
     async fn start_serving(
         &mut self,
         roles: &Rc<Roles>,
@@ -149,7 +149,7 @@ impl Life {
             roles.frontend().open();
             self.accepting = Some(glommio::spawn_local(connections.accept(listener, hand_over)).detach());
             if let Some(greeting) = self.common.greeting.take() {
-                // Nobody waits for whoever reads it.
+                // Print on a separate thread, because a blocked standard output must not stall the executor.
                 drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
             }
         }
@@ -157,7 +157,7 @@ impl Life {
     }
 }
 
-/// The replica takes the recovered tree itself, when everybody else has cloned it.
+/// Returns this executor's copy of the recovered tree. The replica takes the original, after all others have cloned it.
 async fn own_tree(mut shared: Arc<Tree>, is_replica: bool) -> Tree {
     if !is_replica {
         return Tree::clone(&shared);
@@ -171,7 +171,7 @@ async fn own_tree(mut shared: Arc<Tree>, is_replica: bool) -> Tree {
     }
 }
 
-/// What the start has cost, for `mntr`.
+/// Records the duration of recovery for `mntr`.
 fn note(cost: Cost, metrics: &mut Metrics) {
     metrics.note(Summary::DbInit, cost.took.as_millis() as u64);
     metrics.note(Summary::SnapLoad, cost.snapshot_took.as_millis() as u64);

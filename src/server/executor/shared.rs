@@ -1,8 +1,9 @@
-//! What all executors see: flags of the log, and the limits that count connections of the whole server.
+//! State shared by all executors: the log's backpressure flags, and server-wide counters and connection limits.
 //!
-//! Invariant  flags say how things were a moment ago and only hold clients back; nothing is decided by them that could
-//!            not be taken back. Counts are exact: they change under one lock, once per connection made or gone.
-//! Absent     anything that a request touches beyond one relaxed load.
+//! Invariant: the flags may be slightly stale. They are only used to hold clients back, never for an irreversible
+//! decision. Connection counts are exact, because they change under one lock when a connection opens or closes.
+//!
+//! An ordinary request costs at most one relaxed load here.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,42 +12,43 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::metrics::{Counter, Metrics};
 
-/// What the log does with the next write.
+/// Whether the log can take the next write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Room {
-    /// Takes it.
+    /// The log has room.
     Free,
-    /// Will take it when a sync or the making of a segment is done: writes wait.
+    /// The log will have room after a sync, or once a new segment is ready. Writes wait.
     Soon,
-    /// The disk has no place for another segment: writes are refused.
+    /// The disk has no space for another segment. Writes are rejected.
     Out,
 }
 
-/// Facts of the whole server.
+/// Flags and counters shared by all executors.
 #[derive(Debug)]
 pub struct Shared {
     log_is_behind: AtomicBool,
     log_room: AtomicU8,
     trace_mask: AtomicI64,
-    /// Bytes that connections hold. Changes in steps, so that requests of ordinary size do not touch it.
+    /// The memory held by all connections, in bytes. Updated in coarse steps, so that ordinary requests do not touch
+    /// it.
     held_bytes: AtomicUsize,
     counts: Mutex<ConnectionCounts>,
-    /// Handshakes of TLS under way.
+    /// TLS handshakes in progress.
     handshakes: AtomicUsize,
-    /// Clients that were refused for what they have shown.
+    /// Failed client authentications.
     failed_auths: AtomicU64,
-    /// Connections without TLS since the start, from this host and from others.
+    /// Connections without TLS since startup: from loopback, and from other addresses.
     plain: [AtomicU64; 2],
-    /// What has become of [`COPIES`].
+    /// The values of [`ADMIN_COUNTERS`].
     copies: [AtomicU64; COPIES.len()],
 }
 
-/// What the thread for operators counts.
+/// The counters that the admin thread increments.
 const COPIES: [Counter; 4] =
     [Counter::SnapshotErrors, Counter::SnapshotsLimited, Counter::RestoreErrors, Counter::RestoresLimited];
 
-/// A handshake, for as long as it lives.
+/// Counts one TLS handshake as in progress until dropped.
 #[derive(Debug)]
 pub struct Underway<'s>(&'s AtomicUsize);
 
@@ -59,31 +61,31 @@ impl Drop for Underway<'_> {
 #[derive(Debug)]
 struct ConnectionCounts {
     per_address: HashMap<IpAddr, u32>,
-    /// Connections of each serving core, those under way to it included.
+    /// The number of connections per serving core, including those still being handed to it.
     per_core: Vec<usize>,
     total: usize,
 }
 
-/// A limit that refuses a connection.
+/// The connection counts at the time a connection was rejected by a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Crowded {
     /// Connections from the same address.
     pub from_address: u32,
-    /// Connections in all.
+    /// Connections in total.
     pub total: usize,
 }
 
-/// Limits of connections; 0 for none.
+/// Connection limits. 0 means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConnectionLimits {
-    /// From one address.
+    /// The limit per client address.
     pub per_address: u32,
-    /// In all.
+    /// The limit for the whole server.
     pub total: usize,
 }
 
 impl Shared {
-    /// For so many serving cores.
+    /// Creates the state for a server with `serve_cores` serving cores.
     pub fn new(serve_cores: usize, trace_mask: i64) -> Shared {
         Shared {
             log_is_behind: AtomicBool::new(false),
@@ -102,12 +104,12 @@ impl Shared {
         }
     }
 
-    /// Handshakes of TLS under way.
+    /// Returns the number of TLS handshakes in progress.
     pub fn handshakes(&self) -> usize {
         self.handshakes.load(Ordering::Relaxed)
     }
 
-    /// One more, unless there are `max`.
+    /// Counts a new TLS handshake. Returns `None` if `max` are already in progress.
     pub fn begin_handshake(&self, max: Option<u32>) -> Option<Underway<'_>> {
         let before = self.handshakes.fetch_add(1, Ordering::Relaxed);
         let begun = Underway(&self.handshakes);
@@ -115,36 +117,37 @@ impl Shared {
         (!is_full).then_some(begun)
     }
 
-    /// A client was refused for what it has shown.
+    /// Counts a failed client authentication.
     pub fn count_failed_auth(&self) {
         self.failed_auths.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many were.
+    /// Returns the number of failed client authentications.
     pub fn failed_auths(&self) -> u64 {
         self.failed_auths.load(Ordering::Relaxed)
     }
 
-    /// Somebody has connected without TLS.
+    /// Counts a connection without TLS.
     pub fn count_plain(&self, from: IpAddr) {
         self.plain[usize::from(!from.is_loopback())].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many have from this host, and from others.
+    /// Returns the number of connections without TLS: from loopback, and from other addresses.
     pub fn plain_connections(&self) -> [u64; 2] {
         self.plain.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// Counts one more of [`COPIES`].
+    /// Increments one of [`ADMIN_COUNTERS`].
     ///
     /// # Panics
-    /// For another counter.
+    /// If `counter` is not one of them.
     pub fn count_copy(&self, counter: Counter) {
-        let place = COPIES.iter().position(|known| *known == counter).expect("a constant of the caller's");
+        let place =
+            COPIES.iter().position(|known| *known == counter).expect("the counter is one of the admin counters");
         self.copies[place].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Metrics with those counts alone.
+    /// Returns metrics that contain only the admin counters.
     pub fn copies(&self) -> Metrics {
         let mut metrics = Metrics::new();
         let counts = COPIES.iter().zip(&self.copies);
@@ -152,17 +155,17 @@ impl Shared {
         metrics
     }
 
-    /// Whether so much waits for the disk that clients must not be read for now.
+    /// Whether so much is waiting for the disk that clients must not be read for now.
     pub fn log_is_behind(&self) -> bool {
         self.log_is_behind.load(Ordering::Relaxed)
     }
 
-    /// Said by the replica.
+    /// Sets that flag. Called by the replica.
     pub fn set_log_is_behind(&self, is_behind: bool) {
         self.log_is_behind.store(is_behind, Ordering::Relaxed);
     }
 
-    /// What the log did with writes when it last looked.
+    /// Returns whether the log could take writes when it last checked.
     pub fn log_room(&self) -> Room {
         match self.log_room.load(Ordering::Relaxed) {
             room if room == Room::Free as u8 => Room::Free,
@@ -171,7 +174,7 @@ impl Shared {
         }
     }
 
-    /// Said by the log. Whether that is new.
+    /// Publishes whether the log can take writes, and returns whether that has changed. Called by the log.
     pub fn set_log_room(&self, room: Room) -> bool {
         let is_new = self.log_room() != room;
         if is_new {
@@ -180,44 +183,45 @@ impl Shared {
         is_new
     }
 
-    /// Bytes that connections of all cores hold, but for each core's last step.
+    /// Returns the bytes held by the connections of all cores. Each core's share is accurate to one step.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
-    /// A core's connections hold `after` in place of `before`.
+    /// Updates one core's share of the held bytes from `before` to `after`.
     pub fn change_held(&self, before: usize, after: usize) {
-        // Wraps for less, and back again: the sum of all parts is never negative.
+        // A decrease wraps around twice, which gives the right result because the total is never negative.
         self.held_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// ZooKeeper's trace mask, which traces nothing here but can be set and read.
+    /// Returns ZooKeeper's trace mask. It can be set and read, but has no effect.
     pub fn trace_mask(&self) -> i64 {
         self.trace_mask.load(Ordering::Relaxed)
     }
 
-    /// Sets it.
+    /// Sets the trace mask.
     pub fn set_trace_mask(&self, mask: i64) {
         self.trace_mask.store(mask, Ordering::Relaxed);
     }
 
-    /// Names the serving core with the fewest connections, and counts one more for it.
+    /// Assigns a new connection to the serving core that has the fewest, and returns that core.
     pub fn assign(&self) -> u16 {
         let per_core = &mut self.counts().per_core;
-        let fewest = (0..per_core.len()).min_by_key(|&core| per_core[core]).expect("somebody serves");
+        let fewest =
+            (0..per_core.len()).min_by_key(|&core| per_core[core]).expect("there is at least one serving core");
         per_core[fewest] += 1;
         u16::try_from(fewest).expect("a machine has fewer than 65536 CPUs")
     }
 
-    /// A connection that was assigned to a core is gone, or was refused.
+    /// Reverses [`assign`](Shared::assign) for a connection that was closed or rejected.
     pub fn unassign(&self, core: u16) {
         self.counts().per_core[usize::from(core)] -= 1;
     }
 
-    /// Counts a connection from `address` in, unless a limit is reached.
+    /// Counts a new connection from `address`.
     ///
     /// # Errors
-    /// When it is.
+    /// A limit is reached. The connection is not counted.
     pub fn enter(&self, address: IpAddr, limits: ConnectionLimits) -> Result<(), Crowded> {
         let counts = &mut *self.counts();
         let from_address = counts.per_address.get(&address).copied().unwrap_or(0);
@@ -231,10 +235,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Counts a connection out.
+    /// Stops counting a connection from `address`.
     pub fn leave(&self, address: IpAddr) {
         let counts = &mut *self.counts();
-        let from_address = counts.per_address.get_mut(&address).expect("who leaves has entered");
+        let from_address = counts.per_address.get_mut(&address).expect("the connection was counted by enter");
         *from_address -= 1;
         if *from_address == 0 {
             counts.per_address.remove(&address);

@@ -1,10 +1,12 @@
-//! One executor's roles, and the turn: whatever happens, the messages it leads to are handled before anything else does.
+//! The roles on one executor, and the turn: all messages caused by an event are handled before the next event.
 //!
-//! Flow       an event (bytes, a message from another core, the disk's word, a clock) -> one role acts -> `settle`: near
-//!            mailboxes are emptied until nobody has anything to say, answers are flushed, far batches leave.
-//! Invariant  near mailboxes are empty between turns, so that with one executor a write is prepared, and a commit
-//!            answered, in the turn that brought it. No borrow of a role is held while another acts.
-//! Absent     the roles' work, and waiting.
+//! An event is received bytes, a message from another executor, a completed sync or a timer. One role handles it.
+//! [`Roles::settle`] then drains the near mailboxes until they are all empty, flushes the replies, and sends the
+//! batches for other executors.
+//!
+//! Invariant: the near mailboxes between serve, replica and link are empty between turns. With one executor, a write is
+//! therefore prepared in the turn that received it, and answered in the turn that committed it. No role stays borrowed
+//! while another one runs.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -24,21 +26,21 @@ use crate::serve::Frontend;
 use crate::task::clock::{self, Now};
 use crate::task::notify::Notify;
 
-/// What lives on one executor, besides the log.
+/// The roles on one executor, except the log.
 pub struct Roles {
     frontend: Option<RefCell<Frontend>>,
     replica: Option<RefCell<Replica>>,
-    /// What the two say to each other, where both are here.
+    /// The mailboxes between serve and the replica, if both are on this executor.
     from_serve: Option<Inlet<ToReplica>>,
     from_replica: Option<Inlet<ToServe>>,
     links: Option<Rc<Links>>,
-    /// For each serving core elsewhere: rung when what it says may be taken again.
+    /// One per serving core on another executor. Notified when the replica can take that core's messages again.
     has_room: RefCell<Vec<Rc<Notify>>>,
 }
 
 impl Roles {
-    /// Of the roles that live here, each with what it hears. What comes from elsewhere gets a task. `relief` is rung when a
-    /// mailbox that was full has room again.
+    /// Takes this executor's roles with their inboxes, and spawns the tasks that receive from other executors. `relief`
+    /// is notified when a full mailbox has room again.
     pub fn start(
         serve: Option<(Frontend, Inlet<ToServe>)>,
         replica: Option<(Replica, ReplicaInlets)>,
@@ -77,56 +79,56 @@ impl Roles {
         roles
     }
 
-    /// Lets the serving role act, and settles.
+    /// Runs `act` on the serve role, then completes the turn.
     ///
     /// # Panics
-    /// If it doesn't live here.
+    /// If the serve role is not on this executor.
     pub fn serve<R>(&self, now: Now, act: impl FnOnce(&mut Frontend) -> R) -> R {
         let result = act(&mut self.frontend());
         self.settle(now);
         result
     }
 
-    /// Lets the replica act, and settles.
+    /// Runs `act` on the replica, then completes the turn.
     ///
     /// # Panics
-    /// If it doesn't live here.
+    /// If the replica is not on this executor.
     pub fn order<R>(&self, now: Now, act: impl FnOnce(&mut Replica) -> R) -> R {
         let result = act(&mut self.replica());
         self.settle(now);
         result
     }
 
-    /// The serving role, to look at.
+    /// Borrows the serve role without starting a turn.
     ///
     /// # Panics
-    /// If it doesn't live here.
+    /// If it is not on this executor.
     pub fn frontend(&self) -> RefMut<'_, Frontend> {
-        self.frontend.as_ref().expect("only asked where it lives").borrow_mut()
+        self.frontend.as_ref().expect("the serve role is on this executor").borrow_mut()
     }
 
-    /// The replica, to look at.
+    /// Borrows the replica without starting a turn.
     ///
     /// # Panics
-    /// If it doesn't live here.
+    /// If it is not on this executor.
     pub fn replica(&self) -> RefMut<'_, Replica> {
-        self.replica.as_ref().expect("only asked where it lives").borrow_mut()
+        self.replica.as_ref().expect("the replica is on this executor").borrow_mut()
     }
 
-    /// Whether the serving role lives here.
+    /// Whether the serve role is on this executor.
     pub fn serves(&self) -> bool {
         self.frontend.is_some()
     }
 
-    /// Whether the replica lives here.
+    /// Whether the replica is on this executor.
     pub fn orders(&self) -> bool {
         self.replica.is_some()
     }
 
-    /// Handles everything that was said, then sends what leaves this executor.
+    /// Completes a turn: handles all messages between the local roles, then sends all output.
     pub fn settle(&self, now: Now) {
         while self.hear_serve(now) | self.hear_replica(now) {}
-        // Other members first: what they answer is what clients wait for.
+        // Send to other members first, because clients are waiting for their ACKs.
         self.tell_links();
         if let Some(frontend) = &self.frontend {
             frontend.borrow_mut().end_turn();
@@ -142,21 +144,21 @@ impl Roles {
         self.tell_links();
     }
 
-    /// The link beside the replica does what it was told.
+    /// Lets the link on this executor handle the replica's messages.
     fn tell_links(&self) {
         if let Some(links) = &self.links {
             links.hear_near_replica();
         }
     }
 
-    /// The replica handles what the serving role beside it has said. False if that was nothing.
+    /// Lets the replica handle the messages of the local serve role. Returns `false` if there were none.
     fn hear_serve(&self, now: Now) -> bool {
         let Some(messages) = self.from_serve.as_ref().and_then(Inlet::drain) else { return false };
         handle_all(&mut self.replica(), messages, now);
         true
     }
 
-    /// The serving role handles what the replica beside it has said. False if that was nothing.
+    /// Lets the serve role handle the messages of the local replica. Returns `false` if there were none.
     fn hear_replica(&self, now: Now) -> bool {
         let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else { return false };
         let applied = self.frontend().take(messages, now);
@@ -166,7 +168,7 @@ impl Roles {
         true
     }
 
-    /// Takes in what the log says, and announces what the disk holds.
+    /// Receives the log's messages, and announces newly committed transactions.
     async fn hear_log(self: Rc<Self>, inlet: Inlet<FromLog>) {
         while let Some(reports) = inlet.receive().await {
             let now = Now::read();
@@ -175,7 +177,7 @@ impl Roles {
         }
     }
 
-    /// Takes in what other members' connections bring.
+    /// Receives the link's messages, and announces newly committed transactions.
     async fn hear_link(self: Rc<Self>, inlet: Inlet<FromLink>) {
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
@@ -184,7 +186,7 @@ impl Roles {
         }
     }
 
-    /// The member's clock.
+    /// Runs the member's timers.
     async fn tick_member(self: Rc<Self>) {
         let alarm = Rc::clone(&self.replica().alarm);
         loop {
@@ -196,7 +198,7 @@ impl Roles {
         }
     }
 
-    /// `forceSync=no`: announces what is in memory.
+    /// With `forceSync=no`, announces transactions without waiting for the disk.
     async fn announce_unsynced(self: Rc<Self>) {
         let work = Rc::clone(&self.replica().unsynced_work);
         loop {
@@ -215,8 +217,10 @@ impl Roles {
         }
     }
 
-    /// Takes in what a serving core elsewhere says, while what is under way leaves room for it. Whoever has waited for room
-    /// takes once, although others may have filled it again: the core beside the replica always would.
+    /// Receives from a serving core on another executor, pausing while the replica is congested.
+    ///
+    /// After a pause it takes one batch even if the replica is congested again. Otherwise the serving core on the
+    /// replica's executor could starve it.
     async fn hear_far_serve(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let has_room = Rc::new(Notify::default());
         self.has_room.borrow_mut().push(Rc::clone(&has_room));
@@ -231,7 +235,7 @@ impl Roles {
         }
     }
 
-    /// Takes in what a replica elsewhere says.
+    /// Receives from a replica on another executor.
     async fn hear_far_replica(self: Rc<Self>, inlet: Inlet<ToServe>) {
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
@@ -240,7 +244,7 @@ impl Roles {
         }
     }
 
-    /// Goes on with what was held back while a mailbox was full.
+    /// Resumes work that was held back by a full mailbox.
     async fn relieve(self: Rc<Self>, relief: Rc<Notify>) {
         loop {
             relief.wait().await;

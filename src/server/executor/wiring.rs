@@ -1,9 +1,11 @@
-//! Wiring: which roles live on which executor, and who is connected to whom.
+//! Creates the mailboxes between roles, according to the plan.
 //!
-//! Flow       plan -> `wire` -> one `Wiring` per executor -> its thread -> `connect` -> what each role there needs.
-//! Invariant  every executor connects its mailboxes in one order: each waits for the other end, so that in any other two
-//!            executors could wait for each other.
-//! Absent     a difference between roles that share an executor and roles that do not: an end knows (`Inlet::is_near`).
+//! [`wire`] returns one [`Wiring`] per executor. Each executor calls [`Wiring::connect`] on its own thread to get the
+//! mailbox ends for its roles. The roles get the same types whether or not they share an executor (see
+//! `Inlet::is_near`).
+//!
+//! Invariant: all executors connect their mailboxes in the same order. Connecting waits for the other end, so different
+//! orders could deadlock.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -21,41 +23,41 @@ use crate::mailbox::{Ends, Inlet, Outlet, Weigh};
 use crate::serve::connection::arrival::Arrival;
 use crate::task::notify::Notify;
 
-/// What an executor takes along to its thread: its ends of all mailboxes, and how it gets its tree.
+/// One executor's unconnected mailbox ends, and the channel on which it receives its tree.
 #[derive(Default)]
 pub struct Wiring {
-    /// The number of the serving core that lives here.
+    /// The index of the serving core on this executor.
     serve: Option<u16>,
-    /// By serving core.
+    /// One per serving core.
     to_replica: Vec<Ends<ToReplica>>,
     to_serve: Vec<Ends<ToServe>>,
-    /// From the serving core that accepts to the others.
+    /// Carry accepted sockets from the listening core to the others.
     accepted: Vec<Ends<Arrival>>,
     to_log: Vec<Ends<ToLog>>,
     from_log: Vec<Ends<FromLog>>,
-    /// None on a server without peers.
+    /// Empty on a standalone server.
     to_link: Vec<Ends<ToLink>>,
     from_link: Vec<Ends<FromLink>>,
-    /// At the log: whoever has a tree.
+    /// On the log's executor: one sender for each executor that needs a tree.
     deliveries: Vec<oneshot::Sender<Loaded>>,
     loaded: Option<oneshot::Receiver<Loaded>>,
 }
 
-/// What every executor with a tree starts from.
+/// The result of recovery, sent to every executor that needs a tree.
 pub struct Loaded {
-    /// The replica takes it, everybody else a clone.
+    /// The recovered tree. The replica takes it, and the other executors clone it.
     pub tree: Arc<Tree>,
-    /// What this member has promised.
+    /// The epochs recovered from disk.
     pub epochs: Epochs,
-    /// Where snapshots belong.
+    /// The snapshot directory.
     pub snapshot_dir: PathBuf,
-    /// The longest entry that the log takes, bytes.
+    /// The maximum length of a log entry in bytes.
     pub record_len_max: usize,
-    /// What recovery cost.
+    /// The duration and size of the recovery.
     pub cost: Cost,
 }
 
-/// What the roles of an executor need, by role; `None` for those that live elsewhere.
+/// The connected mailboxes of one executor, by role. `None` for roles on other executors.
 pub struct Wired {
     /// The serving core.
     pub serve: Option<ServeEnds>,
@@ -65,67 +67,67 @@ pub struct Wired {
     pub log: Option<LogEnds>,
     /// The link.
     pub link: Option<LinkEnds>,
-    /// What the log has recovered, for whoever has a tree. Nothing comes when recovery fails.
+    /// Receives the recovered data, if this executor needs a tree. The sender is dropped if recovery fails.
     pub loaded: Option<oneshot::Receiver<Loaded>>,
 }
 
-/// What a serving core is connected by.
+/// The mailboxes of a serving core.
 pub struct ServeEnds {
-    /// Its number.
+    /// The core's index.
     pub number: u16,
-    /// What it asks.
+    /// To the replica.
     pub to_replica: Outlet<ToReplica>,
-    /// What it is told.
+    /// From the replica.
     pub from_replica: Inlet<ToServe>,
-    /// At the core that accepts: to the others, ascending.
+    /// On the listening core: passes accepted sockets to the other cores, in index order.
     pub hand_over: Vec<Outlet<Arrival>>,
-    /// At each of the others.
+    /// On the other cores: receives accepted sockets.
     pub take_over: Option<Inlet<Arrival>>,
 }
 
-/// What the replica is connected by.
+/// The mailboxes of the replica.
 pub struct ReplicaEnds {
-    /// To the serving cores, ascending.
+    /// To the serving cores, in index order.
     pub to_serve: Vec<Outlet<ToServe>>,
     /// To the log.
     pub to_log: Outlet<ToLog>,
-    /// To the sockets of other members, if there are any.
+    /// To the link. `None` on a standalone server.
     pub to_link: Option<Outlet<ToLink>>,
-    /// What it hears.
+    /// The incoming mailboxes.
     pub inlets: ReplicaInlets,
 }
 
-/// What the replica hears.
+/// The incoming mailboxes of the replica.
 pub struct ReplicaInlets {
-    /// From the serving cores, ascending.
+    /// From the serving cores, in index order.
     pub serve: Vec<Inlet<ToReplica>>,
     /// From the log.
     pub log: Inlet<FromLog>,
-    /// From the sockets of other members, if there are any.
+    /// From the link. `None` on a standalone server.
     pub link: Option<Inlet<FromLink>>,
 }
 
-/// What the log is connected by.
+/// The mailboxes of the log.
 pub struct LogEnds {
-    /// What it is to do.
+    /// Commands from the replica.
     pub from_replica: Inlet<ToLog>,
-    /// What it has done.
+    /// Results for the replica.
     pub to_replica: Outlet<FromLog>,
-    /// Whom it gives what it has recovered.
+    /// One sender for each executor that needs the recovered data.
     pub deliveries: Vec<oneshot::Sender<Loaded>>,
 }
 
-/// What the link is connected by.
+/// The mailboxes of the link.
 pub struct LinkEnds {
-    /// What it is to do.
+    /// Commands from the replica.
     pub from_replica: Inlet<ToLink>,
-    /// What has come.
+    /// Connection events and received bytes for the replica.
     pub to_replica: Outlet<FromLink>,
-    /// Rung when the way to the replica has room again.
+    /// Notified when the mailbox to the replica has room again.
     pub relief: Rc<Notify>,
 }
 
-/// The wiring of each executor of the plan.
+/// Returns the wiring for each executor of the plan.
 pub fn wire(plan: &Plan) -> Vec<Wiring> {
     let holder = |role| plan.holders(role).next().expect("the plan holds every role");
     let (replica, log) = (holder(Role::Replica), holder(Role::Log));
@@ -155,7 +157,7 @@ pub fn wire(plan: &Plan) -> Vec<Wiring> {
     all
 }
 
-/// Makes a mailbox from one executor to another, or within one.
+/// Creates a mailbox from one executor to another, or within one.
 fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wiring) -> &mut Vec<Ends<T>>) {
     if from == to {
         kind(&mut all[from]).push(Ends::Both);
@@ -166,7 +168,7 @@ fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wirin
     }
 }
 
-/// Connects mailboxes of one kind, in their order.
+/// Connects the mailboxes of one kind, in order.
 async fn connect<T: Send + Weigh>(all: Vec<Ends<T>>, relief: &Rc<Notify>) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
     let (mut outlets, mut inlets) = (Vec::new(), Vec::new());
     for ends in all {
@@ -178,8 +180,8 @@ async fn connect<T: Send + Weigh>(all: Vec<Ends<T>>, relief: &Rc<Notify>) -> (Ve
 }
 
 impl Wiring {
-    /// Connects everything, on the executor's thread. `relief` is rung when a full mailbox of the roles with a tree has room
-    /// again.
+    /// Connects all mailboxes. Must be called on the executor's thread. `relief` is notified when a full mailbox has
+    /// room again; the link has its own.
     pub async fn connect(self, relief: &Rc<Notify>) -> Wired {
         let link_relief = Rc::new(Notify::default());
         let (mut to_replica, from_serve) = connect(self.to_replica, relief).await;
@@ -221,7 +223,7 @@ mod tests {
 
     use super::*;
 
-    /// What each executor of a layout is connected by.
+    /// Describes the mailboxes of each executor of a layout.
     fn wired(layout: &str, has_peers: bool) -> Vec<String> {
         let layout: Layout = layout.parse().unwrap();
         let plan = plan(&Machine::uniform(4), &Wishes { layout, has_peers, ..Wishes::default() }).unwrap();
@@ -232,7 +234,7 @@ mod tests {
         threads.into_iter().map(|thread| thread.join().expect("everything is connected")).collect()
     }
 
-    /// Each role here with those that it hears, in capitals if they live elsewhere.
+    /// Lists each role with the roles it receives from. Roles on other executors are in capitals.
     fn shape(wired: &Wired) -> String {
         fn from<T: Send>(name: &str, inlet: &Inlet<T>) -> String {
             if inlet.is_near() { name.to_owned() } else { name.to_uppercase() }

@@ -1,7 +1,6 @@
-//! From a host's name to a connection: every address of it in turn, within one time limit.
+//! Connects to a host by trying each of its addresses in order, within one timeout.
 //!
-//! Bound      each address gets an even share of what is left of the time, so that one that does not answer leaves some
-//!            for the next.
+//! Each address gets an equal share of the remaining time, so an unresponsive address leaves time for the next.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -15,23 +14,23 @@ use net::conn::{Connection, ConnectionOptions};
 use super::names::Names;
 use super::reason;
 
-/// How long both sides of a connection may take to agree on TLS, and on who they are.
+/// The timeout for the TLS handshake and for authentication.
 const AGREED_MAX: Duration = Duration::from_secs(5);
 
-/// Whom to dial.
+/// The host and port to connect to, and the timeout.
 pub(super) struct Call {
     pub(super) host: Box<str>,
     pub(super) port: u16,
     pub(super) timeout: Duration,
 }
 
-/// Connects.
+/// Resolves the host and connects to it.
 ///
 /// # Errors
-/// Why not, of the last address that was tried.
+/// The lookup failed, or the error of the last address tried.
 ///
 /// # Cancel safety
-/// Cancelled, there is no connection.
+/// If cancelled, no connection remains.
 pub(super) async fn dial(
     call: &Call,
     names: &Names,
@@ -41,7 +40,7 @@ pub(super) async fn dial(
     let deadline = Instant::now() + call.timeout;
     let too_late = async {
         sleep(call.timeout).await;
-        Err("its name was not looked up: timed out".into())
+        Err("cannot resolve the host name: timed out".into())
     };
     let addresses = future::or(names.resolve(&call.host, call.port), too_late).await?;
     let mut last = reason::TIMED_OUT.into();
@@ -59,13 +58,13 @@ pub(super) async fn dial(
     Err(last)
 }
 
-/// A resolver may show an IPv4 address as a part of IPv6, which a host without IPv6 cannot reach.
+/// Converts an IPv4-mapped IPv6 address to IPv4. A resolver may return one, and a host without IPv6 cannot reach it.
 fn canonical(mut address: SocketAddr) -> SocketAddr {
     address.set_ip(address.ip().to_canonical());
     address
 }
 
-/// Gives up when it takes too long.
+/// Runs `work` with a timeout of [`HANDSHAKE_TIMEOUT`].
 pub(super) async fn in_time<T>(work: impl Future<Output = Result<T, Box<str>>>) -> Result<T, Box<str>> {
     future::or(work, async {
         sleep(AGREED_MAX).await;

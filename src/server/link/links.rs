@@ -1,11 +1,14 @@
-//! Every connection to other members: what the replica asks for, and what becomes of it.
+//! Manages all connections to other members and executes the replica's commands for them.
 //!
-//! Flow       `take` (a turn's messages) -> sockets appended to -> each sends once, in the same turn -> `Drained`.
-//!            A socket, a dial or a port -> a task -> one `FromLink` message, which leaves at once.
-//! Invariant  a socket that is not in `sockets` says nothing and hears nothing: what the replica says of it was under way when
-//!            it ended. No borrow is held across an await.
-//! Bound      `accepted_max` connections opened by others. What the replica dials and sends is its own affair.
-//! Absent     any meaning of the bytes, and any decision to connect again.
+//! [`Links::take`] handles the replica's messages of one turn. It appends their bytes to the sockets, flushes each
+//! socket once in the same turn, and reports `Drained`. Each socket, outgoing connection attempt and listening port has
+//! a task, which sends `FromLink` messages immediately.
+//!
+//! Invariant: a socket that is not in `sockets` produces no messages, and commands for it are ignored, because they
+//! were in flight when it closed. No borrow is held across an await.
+//!
+//! Incoming connections are limited to `accepted_max`. The replica limits its own connections and sends, interprets the
+//! bytes, and decides when to reconnect.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -32,7 +35,7 @@ use crate::process::signals::Stop;
 use crate::task::log_throttle::Troubles;
 use crate::task::notify::Notify;
 
-/// How long what waits to be sent may take when the replica closes a connection.
+/// How long queued bytes may take to be sent after the replica closes a connection.
 pub const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// The link role.
@@ -40,64 +43,67 @@ pub struct Links {
     pub(super) settings: LinkSettings,
     from_replica: Inlet<ToLink>,
     pub(super) to_replica: Outlet<FromLink>,
-    /// Rung when the way to the replica has room again.
+    /// Notified when the mailbox to the replica has room again.
     relief: Rc<Notify>,
     pub(super) stop: Stop,
     pub(super) names: Names,
     pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
     sockets: RefCell<HashMap<SocketId, SocketState>>,
-    /// Sockets to which something was appended in this turn.
+    /// Sockets that had bytes appended in this turn.
     unsent: RefCell<Vec<Rc<Socket>>>,
-    /// The next connection that somebody opens.
+    /// The number of the next incoming connection.
     next_accepted: Cell<u64>,
-    /// Connections opened by others that still have a descriptor.
+    /// Incoming connections that still hold a file descriptor.
     crowd: Cell<usize>,
-    /// Somebody was turned away, and it was said.
+    /// Whether the warning about too many connections has been logged.
     is_crowded: Cell<bool>,
-    /// Of TLS.
+    /// Runs TLS handshakes.
     pub(super) handshakes: Handshakes,
-    /// Where members live.
+    /// The hosts of the current members.
     pub(super) hosts: RefCell<Box<[Box<str>]>>,
-    /// For tickets of ours. A KDC that hangs keeps nobody from being judged.
+    /// Calls that obtain our Kerberos tickets. Limited separately, so that a hung KDC does not block the verification
+    /// of peers.
     pub(super) tickets_asked: ThreadPool,
-    /// For those of others.
+    /// Calls that verify the Kerberos tickets of peers.
     pub(super) tickets_judged: ThreadPool,
-    /// Whose logins have failed.
+    /// Throttles the logging of failed logins.
     pub(super) refused: RefCell<Troubles>,
-    /// Connections that still have a descriptor.
+    /// All connections that still hold a file descriptor.
     alive: Cell<usize>,
-    /// Addresses that are listened on, by their ports.
+    /// The ports and addresses currently listened on.
     pub(super) listening: RefCell<Vec<(MemberPort, SocketAddr)>>,
-    /// Rung to close each port.
+    /// One per listening port. Notified to close it.
     pub(super) shut: RefCell<Vec<Rc<Notify>>>,
     pub(super) is_ended: Cell<bool>,
-    /// Rung when the replica has said that nothing follows.
+    /// Notified when the replica has sent `End`.
     pub ended: Rc<Notify>,
 }
 
 enum SocketState {
-    /// To be connected.
+    /// The connection is being established.
     Dialling(Rc<Dialling>),
     /// Connected.
     Open(Rc<Socket>),
 }
 
-/// A connection that is not there yet.
+/// An outgoing connection that is not established yet.
 #[derive(Default)]
 pub(super) struct Dialling {
-    /// Rung when it shall not be.
+    /// Notified to abort the attempt.
     hangup: Notify,
-    /// What was to be sent in the meantime.
+    /// Bytes that the replica sent in the meantime.
     waiting: RefCell<Vec<Bytes>>,
-    /// Rung for each of them.
+    /// Notified whenever bytes are added to `waiting`.
     spoken: Notify,
-    /// It stands, and the other side wants to know who we are: that is not given up for a last word.
+    /// Whether `Opened` was reported while authentication is still pending. A graceful close then does not abort the
+    /// attempt, so that the last message is still delivered.
     is_heard: Cell<bool>,
 }
 
 impl Links {
-    /// Without a connection, listening nowhere. What cannot be listened on stops the server through `stop`.
+    /// Creates the link role, without connections or listening ports. A port that cannot be bound later stops the
+    /// server through `stop`.
     pub fn new(settings: LinkSettings, ends: LinkEnds, stop: Stop) -> Links {
         let LinkEnds { from_replica, to_replica, relief } = ends;
         Links {
@@ -127,7 +133,8 @@ impl Links {
         }
     }
 
-    /// Has tasks look after the way to the replica, and from one that lives elsewhere.
+    /// Spawns the background tasks: resuming reads after backpressure, renewing tickets, and receiving from a replica
+    /// on another executor.
     pub fn spawn(self: &Rc<Self>) {
         glommio::spawn_local(Rc::clone(self).hear_relief()).detach();
         glommio::spawn_local(Rc::clone(self).keep_tickets()).detach();
@@ -136,12 +143,12 @@ impl Links {
         }
     }
 
-    /// Connections to other members.
+    /// Returns the number of connections to other members.
     pub fn connections(&self) -> usize {
         self.alive.get()
     }
 
-    /// Addresses that are listened on.
+    /// Returns the ports and addresses currently listened on.
     pub fn listening(&self) -> Vec<(MemberPort, SocketAddr)> {
         self.listening.borrow().clone()
     }
@@ -151,14 +158,14 @@ impl Links {
         self.alive.get() == 0
     }
 
-    /// Takes what a replica elsewhere says.
+    /// Receives the messages of a replica on another executor.
     async fn hear_far_replica(self: Rc<Self>) {
         while let Some(messages) = self.from_replica.receive().await {
             self.take(messages.into_iter());
         }
     }
 
-    /// Takes what the replica beside it has said in this turn. One that lives elsewhere is heard by a task.
+    /// Handles this turn's messages from a replica on the same executor. A task receives those from another executor.
     pub fn hear_near_replica(self: &Rc<Self>) {
         if self.from_replica.is_near()
             && let Some(messages) = self.from_replica.drain()
@@ -167,7 +174,7 @@ impl Links {
         }
     }
 
-    /// Reads on when the way to the replica has room again.
+    /// Resumes reading when the mailbox to the replica has room again.
     async fn hear_relief(self: Rc<Self>) {
         loop {
             self.relief.wait().await;
@@ -179,7 +186,7 @@ impl Links {
         }
     }
 
-    /// Carries out what the replica has said in a turn, and sends what the sockets take of it.
+    /// Executes the replica's commands of one turn, then sends as much as the sockets accept without blocking.
     pub fn take(self: &Rc<Self>, messages: impl Iterator<Item = ToLink>) {
         for message in messages {
             match message {
@@ -217,7 +224,7 @@ impl Links {
         let links = Rc::clone(self);
         glommio::spawn_local(async move {
             let connect = async {
-                // Nobody who has picked up waits for a ticket.
+                // Get the ticket before connecting, so that the peer does not have to wait for our KDC.
                 let proof = match links.proof(&call.host).await {
                     Ok(proof) => proof,
                     Err(reason) => return links.failed(id, reason),
@@ -233,7 +240,7 @@ impl Links {
         .detach();
     }
 
-    /// Connects, and speaks TLS if members do.
+    /// Connects, and performs the TLS handshake if TLS is enabled.
     async fn reach(&self, call: &Call) -> Result<Connection, Box<str>> {
         let connection = dial(call, &self.names, self.options(), &self.pool).await?;
         in_time(self.secure_dialled(&connection, &call.host)).await?;
@@ -244,10 +251,11 @@ impl Links {
         ConnectionOptions { keepalive: self.settings.keepalive }
     }
 
-    /// A connection that was dialled can be used; `received` has come already. The replica is told if it `is_news`.
+    /// Starts using an established outgoing connection. `received` holds bytes that were already read. If `is_news` is
+    /// set, `Opened` is reported to the replica.
     pub(super) fn stands(self: &Rc<Self>, id: SocketId, connection: Connection, received: Bytes, is_news: bool) {
         let Some(SocketState::Dialling(dialling)) = self.sockets.borrow_mut().remove(&id) else {
-            return; // Closed in the very moment in which it stood.
+            return; // The replica closed it just as it was established.
         };
         if is_news {
             self.to_replica.post(FromLink::Opened(id));
@@ -262,7 +270,7 @@ impl Links {
         self.to_replica.dispatch();
     }
 
-    /// The replica hears what came before the connection was its own.
+    /// Forwards bytes that were read before the connection was handed to the replica.
     pub(super) fn pass_on(&self, socket: &Socket, received: Bytes) {
         if !received.is_empty() {
             socket.note_unread(received.len());
@@ -271,7 +279,7 @@ impl Links {
         self.to_replica.dispatch();
     }
 
-    /// Has the replica speak first on a connection that stands; `None` when it has closed it.
+    /// Reports `Opened`, then waits for the first bytes that the replica sends.
     pub(super) async fn first_words(&self, id: SocketId, dialling: &Dialling) -> Bytes {
         dialling.is_heard.set(true);
         self.to_replica.post(FromLink::Opened(id));
@@ -289,14 +297,14 @@ impl Links {
         }
     }
 
-    /// Somebody has connected.
+    /// Handles an incoming connection.
     pub(super) fn welcome(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
         let Ok(connection) = accepted.bind(&self.pool) else { return };
         let from = connection.peer_addr();
         if self.crowd.get() >= self.settings.accepted_max {
             if !self.is_crowded.replace(true) {
                 let connections = self.crowd.get();
-                tracing::warn!(%from, connections, "too many connections of other members: new ones are closed");
+                tracing::warn!(%from, connections, "too many incoming connections on the member ports: closing new ones");
             }
             return;
         }
@@ -312,12 +320,12 @@ impl Links {
         self.start(id, connection, true);
     }
 
-    /// The name of another connection that somebody has opened.
+    /// Returns the id for the next incoming connection.
     pub(super) fn accepted_id(&self) -> SocketId {
         SocketId::accepted(self.next_accepted.replace(self.next_accepted.get() + 1))
     }
 
-    /// Somebody who was not let in yet counts no more.
+    /// Releases the slot of an incoming connection whose handshake has ended.
     pub(super) fn leave_crowd(&self) {
         self.crowd.set(self.crowd.get() - 1);
     }
@@ -338,7 +346,7 @@ impl Links {
         socket
     }
 
-    /// Reads until the socket ends, and ends it.
+    /// Reads from the socket until either side ends the connection, then closes it.
     async fn serve(&self, socket: &Socket) {
         loop {
             match socket.read(&self.blocks, || self.to_replica.is_full()).await {
@@ -386,7 +394,7 @@ impl Links {
         }
     }
 
-    /// Sends what turns have left.
+    /// Sends the bytes that the socket did not accept during a turn.
     async fn flush_rest(self: Rc<Self>, socket: Rc<Socket>) {
         let flushed = socket.connection.flush().await;
         socket.is_flushing.set(false);
@@ -403,7 +411,8 @@ impl Links {
         }
     }
 
-    /// Nothing can be sent any more. The reader shall find the end of what can still be read.
+    /// Handles a send error. The socket stays open for a short time, so that the reader can get what the peer already
+    /// sent.
     fn broken(&self, socket: &Rc<Socket>, error: &std::io::Error) {
         socket.note_broken(error);
         let socket = Rc::clone(socket);
@@ -419,7 +428,7 @@ impl Links {
             Some(SocketState::Open(socket)) => {
                 socket.close(finish);
                 if finish {
-                    // Its last words leave in this turn; what the socket doesn't take is left to its task.
+                    // Send the last bytes in this turn. The socket's task sends whatever does not fit.
                     drop(socket.flush());
                 }
             }
@@ -429,7 +438,7 @@ impl Links {
         }
     }
 
-    /// Nothing follows: closes everything, and what waits is sent first.
+    /// Handles `End`: flushes and closes all connections, and closes the ports.
     fn end(self: &Rc<Self>) {
         let ids: Vec<SocketId> = self.sockets.borrow().keys().copied().collect();
         ids.into_iter().for_each(|id| self.close(id, true));

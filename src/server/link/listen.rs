@@ -1,11 +1,12 @@
-//! The ports that other members connect to.
+//! Listens on the election port and the quorum port.
 //!
-//! Flow       look the own name up -> bind -> accept for ever; when that fails, the same again after a pause.
-//! Bound      what fails is tried again for `bind_retries` seconds, as long as nobody could connect in between. The first
-//!            pauses are short: the kernel takes the sockets of a killed server down behind its back, and its successor
-//!            may be faster.
+//! Each port has a task that resolves the member's own host name, binds, and accepts connections. After an error it
+//! starts over with backoff, for up to `bind_retries` seconds. An accepted connection resets that time. The first
+//! delays are short, because the kernel closes the sockets of a killed server asynchronously, and a restarted server
+//! may be faster.
 //!
-//! Unlike ZooKeeper's, the quorum port is open at all times: a member that is no leader closes who comes.
+//! Unlike in ZooKeeper, the quorum port is always open. A member that is not the leader closes the connections it gets
+//! there.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,15 +25,15 @@ use crate::start::port;
 use crate::task::clock;
 use crate::task::notify::Notify;
 
-/// Pause before the first further try, and the longest, to which it doubles.
+/// The first retry delay, which doubles up to the maximum.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Connections the kernel holds before they are accepted: members are few.
+/// The listen backlog. It can be small, because there are few members.
 const BACKLOG: i32 = 256;
 
 impl Links {
-    /// Opens the ports for other members, and has tasks look after them.
+    /// Spawns a task that listens on each member port.
     pub(super) fn listen(self: &Rc<Self>) {
         let election = self.settings.election.iter().map(|at| (MemberPort::Election, at));
         let quorum = self.settings.quorum.iter().map(|at| (MemberPort::Quorum, at));
@@ -55,7 +56,7 @@ impl Links {
     }
 }
 
-/// What a port is for, for logs.
+/// Returns the port's purpose, for log messages.
 fn name(member_port: MemberPort) -> &'static str {
     match member_port {
         MemberPort::Election => "elections",
@@ -63,10 +64,10 @@ fn name(member_port: MemberPort) -> &'static str {
     }
 }
 
-/// Accepts until it can't be done any more, and says why.
+/// Accepts connections, retrying after errors. Returns the last error once the retry time is used up.
 ///
 /// # Cancel safety
-/// Cancelled, a connection that arrives in that moment may be lost without being closed.
+/// If cancelled, a connection that arrives at the same time may be lost without being closed.
 async fn keep(links: &Rc<Links>, member_port: MemberPort, at: &Endpoint) -> io::Error {
     let patience = links.settings.bind_retries.map(|retries| PAUSE_MAX * retries);
     let mut pause = PAUSE_FIRST;
@@ -89,7 +90,7 @@ async fn keep(links: &Rc<Links>, member_port: MemberPort, at: &Endpoint) -> io::
     }
 }
 
-/// Somebody who could connect ends what was failing.
+/// Binds and accepts until an error occurs. Each accepted connection resets `failing_since`.
 async fn accept(
     links: &Rc<Links>,
     member_port: MemberPort,
@@ -105,19 +106,19 @@ async fn accept(
         let accepted = listener.accept_any().await?;
         *failing_since = None;
         links.welcome(member_port, accepted);
-        // Accepting again would not look at the ring as long as somebody waits.
+        // Without a yield, the ring would not be polled as long as connections are pending.
         clock::let_others_go().await;
     }
 }
 
-/// The first address of a name, as others will take that one, too.
+/// Resolves the endpoint. Uses the host's first address, because peers will pick that one too.
 async fn address(links: &Links, at: &Endpoint) -> io::Result<ListenAddress> {
     let Some(host) = &at.host else { return Ok(ListenAddress::Any { port: at.port }) };
     let addresses = links.names.resolve(host, at.port).await;
     Ok(ListenAddress::At(addresses.map_err(|reason| io::Error::other(String::from(reason)))?[0]))
 }
 
-/// An entry in the list of what is listened on, as long as it is.
+/// Keeps an address in `Links::listening` until dropped.
 struct Listed<'l>(&'l Links, (MemberPort, SocketAddr));
 
 impl<'l> Listed<'l> {

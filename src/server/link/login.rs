@@ -1,11 +1,13 @@
-//! Members that log in to each other (`quorum.auth.*`), before the replica hears anything.
+//! SASL authentication between members (`quorum.auth.*`).
 //!
-//! ```text
-//! quorum port     connected -> the dialler proves who it is -> everything else
-//! election port   connected -> the dialler's introduction -> the same -> everything else
-//! ```
-//! Invariant  of a connection that others have opened the replica hears when they are believed, or need not be.
-//! Bound      `dial::AGREED_MAX` for a connection, which counts among those that others have opened.
+//! On the quorum port, the connecting member authenticates first. On the election port, it sends its initial message
+//! and then authenticates.
+//!
+//! Invariant: the replica learns of an incoming connection only after the peer has authenticated, unless authentication
+//! is optional.
+//!
+//! The handshake is limited to `dial::HANDSHAKE_TIMEOUT`. Meanwhile, the connection counts towards the limit on
+//! incoming connections.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,33 +30,33 @@ use super::messages::{FromLink, MemberPort, SocketId};
 use super::reason;
 use crate::task::clock;
 
-/// How long somebody may be silent who then counts as one that does not log in.
+/// If authentication is optional, a peer that is silent for this long is assumed not to authenticate.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Bytes received at once: an introduction, or a packet.
+/// The maximum size of one read. Enough for an initial message or a SASL packet.
 const PIECE_LEN_MAX: usize = 8 << 10;
 
-/// How we prove who we are on one connection.
+/// The credentials with which this member authenticates on one connection.
 pub(super) enum Proof<'l> {
     Password(&'l str, &'l Secret),
     Ticket(Introduction),
 }
 
-/// What a connection has said so far.
+/// A connection during authentication, with the bytes received so far.
 pub(super) struct Talk<'c> {
     pub(super) links: &'c Links,
     connection: &'c Connection,
     received: BytesMut,
 }
 
-/// What stands at the start of what was received.
+/// The next item in the received bytes.
 pub(super) enum Next {
     Packet(Status, Vec<u8>),
-    /// Something else; or nothing, as the connection has ended.
+    /// Something other than a SASL packet, or the end of the connection.
     Other,
 }
 
 impl Talk<'_> {
-    /// Waits for more. `false`: there is none.
+    /// Waits for more bytes. Returns `false` at the end of the connection.
     async fn receive(&mut self) -> Result<bool, Box<str>> {
         let bytes = self.connection.receive_bytes(&self.links.blocks, PIECE_LEN_MAX).await;
         let bytes = bytes.map_err(|error| reason::of(&error))?;
@@ -82,26 +84,26 @@ impl Talk<'_> {
         self.connection.flush().await.map_err(|error| reason::of(&error))
     }
 
-    /// Shows that we know our password.
+    /// Authenticates to the peer with DIGEST-MD5.
     async fn prove(&mut self, user: &str, password: &Secret) -> Result<(), Box<str>> {
         self.say(Status::Underway, b"").await?;
-        let refused = || format!("it does not believe that we are {user}: see QuorumLearner in the login file").into();
+        let refused = || format!("the peer rejected our login as {user}: check QuorumLearner in the login file").into();
         let Next::Packet(Status::Underway, challenge) = self.next().await? else { return Err(refused()) };
         let cnonce = format!("{:016x}", random::bits());
         let (answer, expected) = digest_md5::answer(MEMBERS, &challenge, user, password.reveal(), &cnonce)
-            .ok_or("its login is not by DIGEST-MD5")?;
+            .ok_or("the peer does not use DIGEST-MD5")?;
         self.say(Status::Underway, answer.as_bytes()).await?;
         match self.next().await? {
             Next::Packet(Status::Done, proof) if proof == expected.as_bytes() => Ok(()),
-            Next::Packet(Status::Done, _) => Err("it does not know the password of its own user".into()),
+            Next::Packet(Status::Done, _) => Err("the peer failed to prove that it knows the password".into()),
             _ => Err(refused()),
         }
     }
 
-    /// Looks whether the other side knows one.
+    /// Authenticates the peer of an incoming connection.
     async fn judge(&mut self, login: &MemberLogin) -> Result<(), Box<str>> {
         let silence = async {
-            // Whoever need not log in may wait for us to speak.
+            // A peer that does not authenticate may be waiting for us to send first.
             match login.is_required {
                 true => future::pending().await,
                 false => sleep(SILENCE_MAX).await,
@@ -110,7 +112,7 @@ impl Talk<'_> {
         };
         let Next::Packet(_, first) = future::or(self.next(), silence).await? else {
             return match login.is_required {
-                true => Err("it does not log in: see quorum.auth.learnerRequireSasl there".into()),
+                true => Err("the peer does not authenticate: check quorum.auth.learnerRequireSasl on the peer".into()),
                 false => Ok(()),
             };
         };
@@ -121,17 +123,21 @@ impl Talk<'_> {
         match judged {
             Ok(last) => self.say(Status::Done, last.as_bytes()).await,
             Err(reason) => {
-                // It may be gone. What matters is why we do not believe it.
+                // The peer may be gone. Report why authentication failed, not the send error.
                 let _ = self.say(Status::Failed, b"").await;
                 Err(reason)
             }
         }
     }
 
-    /// Has the other side, which has begun with `first`, answer a challenge. Gives the proof that we know its password, too.
+    /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first`. Returns the token that proves that we
+    /// know the password too.
     async fn judge_password(&mut self, users: &BTreeMap<Box<str>, Secret>, first: &[u8]) -> Result<String, Box<str>> {
         if !first.is_empty() {
-            return Err("it shows a ticket of Kerberos, and QuorumServer in our login file has passwords".into());
+            return Err(
+                "the peer sent a Kerberos ticket, but QuorumServer in our login file is configured for passwords"
+                    .into(),
+            );
         }
         let exchange = Exchange::new(MEMBERS, random::nonce());
         self.say(Status::Underway, exchange.challenge().as_bytes()).await?;
@@ -139,11 +145,11 @@ impl Talk<'_> {
             Next::Packet(_, token) => exchange.judge(token, |user| users.get(user).map(Secret::reveal)),
             Next::Other => None,
         };
-        let refused = "it is no user of the section QuorumServer, or has another password";
+        let refused = "the user is not in the QuorumServer section of our login file, or the password is wrong";
         known.map(|known| known.token).ok_or_else(|| refused.into())
     }
 
-    /// Waits for the introduction with which a connection for elections begins, and takes it off what was received.
+    /// Waits for the initial message of an election connection, and removes it from the received bytes.
     async fn introduction(&mut self) -> Result<BytesMut, Box<str>> {
         loop {
             match split_initial(&self.received) {
@@ -159,7 +165,7 @@ impl Talk<'_> {
 }
 
 impl Links {
-    /// What we show a member at `host`, if members log in.
+    /// Returns our credentials for the member at `host`, or `None` if this member does not authenticate.
     pub(super) async fn proof(&self, host: &str) -> Result<Option<Proof<'_>>, Box<str>> {
         match self.settings.login.as_ref().and_then(|login| login.own.as_ref()) {
             Some(MemberProof::Password(user, password)) => Ok(Some(Proof::Password(user, password))),
@@ -168,7 +174,7 @@ impl Links {
         }
     }
 
-    /// Logs in on a connection that was dialled, and goes on with it.
+    /// Authenticates on an outgoing connection, then hands it to the replica.
     pub(super) async fn log_in(
         self: &Rc<Self>,
         id: SocketId,
@@ -195,7 +201,7 @@ impl Links {
                 self.stands(id, connection, received, !is_election);
             }
             Err(reason) => {
-                // The replica takes this port for reached, and says nothing.
+                // The replica already saw `Opened` for this connection, so it will not log the failure.
                 let peer = connection.peer_addr();
                 if is_election && self.is_news(peer, &reason) {
                     tracing::warn!("cannot log in to the election port of {peer}: {reason}; trying again");
@@ -205,12 +211,12 @@ impl Links {
         }
     }
 
-    /// Whether the log has not told of it lately.
+    /// Whether this failure should be logged, because it was not logged recently.
     fn is_news(&self, peer: SocketAddr, reason: &str) -> bool {
         self.refused.borrow_mut().on_failed(&peer.ip().to_string(), reason, clock::monotonic())
     }
 
-    /// Lets in who has connected, if it is believed.
+    /// Runs TLS and authentication on an incoming connection, and hands it to the replica if they succeed.
     pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection) {
         let from = connection.peer_addr();
         let mut talk = Talk { links: &self, connection: &connection, received: BytesMut::new() };
@@ -228,7 +234,7 @@ impl Links {
         let admitted = admitted.await;
         self.leave_crowd();
         if self.is_ended.get() {
-            return; // The replica hears nothing any more.
+            return; // The replica has stopped.
         }
         match admitted {
             Ok(received) => {
@@ -238,7 +244,7 @@ impl Links {
                 self.pass_on(&socket, received);
             }
             Err(reason) if self.is_news(from, &reason) => {
-                tracing::warn!(%from, "a member is not let in: {reason}")
+                tracing::warn!(%from, "rejected a connection on a member port: {reason}")
             }
             Err(_) => {}
         }

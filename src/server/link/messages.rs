@@ -1,42 +1,45 @@
-//! What the replica and the link role say to each other: bytes of connections between members, and their comings and
-//! goings. Which member is at the other end, and what the bytes mean, is the replica's affair.
+//! The messages between the replica and the link role: the bytes of member connections, and their opening and closing.
 //!
-//! Invariant  of one connection: `Accepted` or `Opened` first, then `Bytes`, then at most one `Closed`. A connection that
-//!            could not be made says `Closed` alone. Nothing follows a `Closed`, in either direction.
-//! Bound      [`UNREAD_MAX_BYTES`] of a connection are under way to the replica; more is not read from the socket before
-//!            the replica has said `Taken`. What waits to be sent is bounded by the replica, which waits for `Drained`.
-//! Crossing   what the replica says of a connection while its `Closed` is under way is for nobody, and not an error.
-//! Memory     bytes are slices of blocks of 256 KiB that all connections share, and a slice keeps its block: what outlives
-//!            the moment (a value in the tree, an entry that waits long) has to be a copy.
+//! Only the replica knows which member is at the other end and what the bytes mean.
+//!
+//! Invariant: each connection reports `Accepted` or `Opened` first, then `Bytes`, then at most one `Closed`. A failed
+//! connection attempt reports only `Closed`. Nothing follows `Closed` in either direction. Commands that cross a
+//! `Closed` in flight are ignored.
+//!
+//! At most [`UNREAD_MAX_BYTES`] per connection are in flight to the replica. The link reads more only after the replica
+//! sends `Taken`. The replica bounds outgoing bytes by waiting for `Drained`.
+//!
+//! Received bytes are slices of 256 KiB blocks that all connections share, and a slice keeps its whole block alive.
+//! Copy any data that is kept for long, such as a value in the tree or a queued entry.
 
 use bytes::Bytes;
 
 use crate::mailbox::Weigh;
 
-/// Bytes of one connection that may be under way to the replica.
+/// The maximum number of bytes per connection in flight to the replica.
 pub const UNREAD_MAX_BYTES: usize = 1 << 20;
 
-/// A connection to or from another member. Never used twice.
+/// Identifies a connection to or from another member. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SocketId(u64);
 
 impl SocketId {
-    /// The replica's `number`th, which it dials.
+    /// Returns the id of the replica's `number`th outgoing connection.
     pub const fn dialled(number: u64) -> SocketId {
         SocketId(number << 1 | 1)
     }
 
-    /// The link's `number`th, which somebody has opened to this member.
+    /// Returns the id of the link's `number`th incoming connection.
     pub const fn accepted(number: u64) -> SocketId {
         SocketId(number << 1)
     }
 
-    /// From its number.
+    /// The inverse of [`to_u64`](SocketId::to_u64).
     pub const fn from_u64(number: u64) -> SocketId {
         SocketId(number)
     }
 
-    /// As a number that no other connection has.
+    /// Returns the id as a number that is unique among all connections.
     pub const fn to_u64(self) -> u64 {
         self.0
     }
@@ -45,82 +48,82 @@ impl SocketId {
 /// A port that other members connect to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemberPort {
-    /// The third field of `server.N`.
+    /// The election port: the third field of `server.N`.
     Election,
-    /// The second.
+    /// The quorum port: the second field of `server.N`.
     Quorum,
 }
 
 /// From the replica to the link role.
 #[derive(Clone, Debug)]
 pub enum ToLink {
-    /// There is a replica that hears: open the ports for other members.
+    /// Open the member ports. The replica is ready for connections.
     Listen,
-    /// Resolve the host's name, connect, and say `Opened` or `Closed`.
+    /// Resolve the host, connect, and report `Opened` or `Closed`.
     Dial {
-        /// The connection's name from now on.
+        /// The id of the new connection.
         socket: SocketId,
-        /// What that port is for.
+        /// The kind of port to connect to.
         member_port: MemberPort,
-        /// Name or address.
+        /// A host name or IP address.
         host: Box<str>,
-        /// Port.
+        /// The port number.
         port: u16,
-        /// How long it may take, ms.
+        /// The connect timeout in ms.
         timeout_ms: u32,
     },
-    /// Send this behind what was sent before. Said of a connection that is still dialled, it waits until that stands.
+    /// Send bytes, after those sent earlier. If the connection is not established yet, they are queued.
     Send {
-        /// Where.
+        /// The connection.
         socket: SocketId,
-        /// What.
+        /// The bytes to send.
         bytes: Bytes,
     },
-    /// The replica has handled so many bytes: more may be read.
+    /// The replica has handled received bytes, so the link may read more.
     Taken {
-        /// Of which connection.
+        /// The connection.
         socket: SocketId,
-        /// How many.
+        /// The number of bytes handled.
         len: usize,
     },
-    /// Close. What was sent before goes out first if `finish`, as far as the peer takes it within a second. A dial is
-    /// given up, whatever waits.
+    /// Close a connection. With `finish`, queued bytes are sent first, for up to one second. A connection attempt is
+    /// aborted, and its queued bytes are dropped.
     Close {
-        /// Which.
+        /// The connection.
         socket: SocketId,
-        /// Whether what waits is sent first.
+        /// Whether to send queued bytes first.
         finish: bool,
     },
-    /// Where members live from now on, by whom certificates are compared.
+    /// The hosts of the current members. Peers' certificates are checked against them.
     Hosts(Box<[Box<str>]>),
-    /// Nothing follows: close everything.
+    /// The last message: close all connections and ports.
     End,
 }
 
 /// From the link role to the replica.
 #[derive(Clone, Debug)]
 pub enum FromLink {
-    /// Somebody has connected.
+    /// An incoming connection was accepted.
     Accepted {
-        /// The connection's name.
+        /// The id of the new connection.
         socket: SocketId,
-        /// To which port.
+        /// The port on which it was accepted.
         member_port: MemberPort,
-        /// Its address, for logs.
+        /// The peer's address, for logs.
         from: std::net::SocketAddr,
     },
-    /// A connection that was to be dialled stands.
+    /// An outgoing connection is established.
     Opened(SocketId),
-    /// Bytes have come.
+    /// Bytes were received.
     Bytes(SocketId, Bytes),
-    /// Everything that was to be sent has left: said after each turn in which something was sent, or when the socket has
-    /// taken the rest.
+    /// All queued bytes have been sent. Reported after each turn that sent something, or later, when the socket has
+    /// accepted the rest.
     Drained(SocketId),
-    /// The connection is gone, or was not made. Not said of one that the replica has closed.
+    /// The connection was lost or could not be established. Not reported for connections that the replica closed.
     Closed {
-        /// Which.
+        /// The connection.
         socket: SocketId,
-        /// Why, for logs.
+        /// The reason, for logs.
         reason: Box<str>,
     },
 }

@@ -1,13 +1,19 @@
-//! Link: the sockets to other members, of both ports. Moves bytes; knows no protocol.
+//! The link role: owns the sockets to other members, on the election port and the quorum port.
+//!
+//! It moves bytes and handles TLS and authentication. The replica interprets the bytes.
 //!
 //! ```text
-//! links      every connection: what the replica asks for, and what becomes of it
-//! socket     one connection that stands: its reading, sending and end
-//! dial       from a host's name to a connection        names     look-ups that nobody waits for in line
-//! listen     the ports that other members connect to   reason    why a connection is gone, in a few words
-//! secure     TLS between members                       login    who may be a member
-//! tickets    their tickets of Kerberos                 blocking calls on threads of their own
-//! messages   what the replica and this role say to each other
+//! links      all connections, and the replica's commands for them
+//! socket     one established connection: reading, sending and closing
+//! dial       connects to a host
+//! names      DNS lookups, off the executor
+//! listen     the ports that other members connect to
+//! reason     short descriptions of connection failures
+//! secure     TLS between members
+//! login      SASL authentication between members
+//! tickets    Kerberos authentication between members
+//! blocking   runs blocking calls on separate threads
+//! messages   the messages between the replica and this role
 //! ```
 
 mod dial;
@@ -27,36 +33,36 @@ pub use secure::LinkTls;
 
 use config::MemberLogin;
 
-/// Connections that others may have opened to this member at once: some ten per member of the largest ensembles, and
-/// few enough for the descriptors of a process that has clients.
+/// The maximum number of incoming connections. This allows about ten per member in the largest ensembles, and leaves
+/// enough file descriptors for clients.
 pub const ACCEPTED_MAX: usize = 1024;
 
-/// What the link role needs to know of the configuration.
+/// The configuration of the link role.
 #[derive(Clone, Debug)]
 pub struct LinkSettings {
-    /// Where elections are listened for.
+    /// The addresses of the election port.
     pub election: Vec<Endpoint>,
-    /// Where followers and observers are listened for.
+    /// The addresses of the quorum port, to which followers and observers connect.
     pub quorum: Vec<Endpoint>,
-    /// For how many seconds a port that cannot be listened on is tried again, about once a second
-    /// (`electionPortBindRetry`); `None` for ever.
+    /// For how many seconds a failed bind is retried, about once a second (`electionPortBindRetry`). `None` retries
+    /// forever.
     pub bind_retries: Option<u32>,
     /// SO_KEEPALIVE on every connection (`tcpKeepAlive`).
     pub keepalive: bool,
-    /// How members speak TLS; `None` when they do not.
+    /// TLS between members. `None` if disabled.
     pub tls: Option<LinkTls>,
-    /// How members log in to each other; `None` when they do not (`quorum.auth.*`).
+    /// Authentication between members (`quorum.auth.*`). `None` if disabled.
     pub login: Option<MemberLogin>,
-    /// Connections that others may have opened at once, [`ACCEPTED_MAX`] but in tests.
+    /// The maximum number of incoming connections. Always [`ACCEPTED_MAX`], except in tests.
     pub accepted_max: usize,
 }
 
-/// One of this member's own addresses.
+/// An address on which this member listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Name or address; `None` for every address of the host (`quorumListenOnAllIPs`).
+    /// A host name or IP address. `None` for all addresses of the host (`quorumListenOnAllIPs`).
     pub host: Option<Box<str>>,
-    /// Port; 0 for one that is free.
+    /// The port, or 0 for any free port.
     pub port: u16,
 }
 

@@ -1,7 +1,7 @@
-//! Names of hosts to addresses, by the system's resolver, which blocks.
+//! Resolves host names with the system's blocking resolver, on separate threads.
 //!
-//! Order      IPv4 before IPv6, as Java has it, so that a member listens where Java members look for it.
-//! Absent     a memory. Addresses of members change, and a name is looked up again whenever it is needed.
+//! IPv4 addresses come before IPv6, as in Java, so that a member listens where Java members expect it. Results are not
+//! cached, because the addresses of members can change.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
@@ -12,7 +12,7 @@ use super::reason;
 /// Concurrent calls to the resolver, or to Kerberos. A call can hang long after its caller has timed out.
 pub(super) const BLOCKING_CALLS_MAX: usize = 32;
 
-/// The look-ups of one executor.
+/// The resolver of one executor.
 #[derive(Debug)]
 pub(super) struct Names(ThreadPool);
 
@@ -23,13 +23,13 @@ impl Default for Names {
 }
 
 impl Names {
-    /// Addresses of `host`, which may be one itself, in brackets or not. There is at least one.
+    /// Returns at least one address for `host`. It may also be an IP address, with or without brackets.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The lookup failed or found no address.
     ///
     /// # Cancel safety
-    /// Cancelled, the look-up goes on for nobody.
+    /// If cancelled, the lookup keeps running and its result is discarded.
     pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Box<str>> {
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if let Ok(address) = host.parse::<IpAddr>() {
@@ -37,7 +37,7 @@ impl Names {
         }
         let host = host.to_owned();
         let found = self.0.run(move || look_up(&host, port)).await;
-        found.map_err(|error| format!("its name was not looked up: {error}"))?
+        found.map_err(|error| format!("cannot resolve the host name: {error}"))?
     }
 
     /// Returns the name that reverse DNS has for `address`, if that name also resolves to `address`.

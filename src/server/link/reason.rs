@@ -1,14 +1,14 @@
-//! Why a connection is gone or was not made, in a few words for logs.
+//! Short descriptions of why a connection was lost or could not be established, for logs.
 
 use std::io::{self, ErrorKind};
 
-/// The peer has ended its side.
+/// The peer closed its side of the connection.
 pub(super) const CLOSED_BY_PEER: &str = "closed by the peer";
 
-/// Nobody answered in time.
+/// The peer did not respond in time.
 pub(super) const TIMED_OUT: &str = "timed out";
 
-/// What the kernel's error means.
+/// Describes an I/O error.
 pub(super) fn of(error: &io::Error) -> Box<str> {
     match error.kind() {
         ErrorKind::ConnectionRefused => "refused".into(),
@@ -19,13 +19,13 @@ pub(super) fn of(error: &io::Error) -> Box<str> {
     }
 }
 
-/// Why a name has no address. The resolver's library says most of it as text alone.
+/// Describes a failed host name lookup. The resolver reports most causes only as text.
 pub(super) fn of_lookup(error: &io::Error) -> Box<str> {
     let text = error.to_string();
     let detail = text.strip_prefix("failed to lookup address information: ").unwrap_or(&text);
     let is_temporary = detail.contains("emporary") || error.raw_os_error().is_some();
     if is_temporary {
-        format!("its name could not be looked up: {detail}").into()
+        format!("cannot resolve the host name: {detail}").into()
     } else {
         format!("no such host name: {detail}").into()
     }
@@ -51,6 +51,6 @@ mod tests {
             |detail: &str| of_lookup(&io::Error::other(format!("failed to lookup address information: {detail}")));
         assert_eq!(&*lookup("Name or service not known"), "no such host name: Name or service not known");
         let down = lookup("Temporary failure in name resolution");
-        assert_eq!(&*down, "its name could not be looked up: Temporary failure in name resolution");
+        assert_eq!(&*down, "cannot resolve the host name: Temporary failure in name resolution");
     }
 }

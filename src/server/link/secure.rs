@@ -1,7 +1,7 @@
-//! TLS between members (`sslQuorum`, `portUnification`), before anything else is said.
+//! TLS between members (`sslQuorum`, `portUnification`). The handshake precedes all other traffic.
 //!
-//! Invariant  who dials shows a certificate too: each member is as much a client as a server.
-//! Bound      that of a login: both are one wait for whoever has connected.
+//! The connecting member also presents a certificate, so every member acts as both TLS client and TLS server. For an
+//! incoming connection, the handshake and SASL authentication share one timeout.
 
 use bytes::Bytes;
 use config::{MemberTls, ReverseDns};
@@ -16,17 +16,17 @@ use super::links::Links;
 use super::reason;
 use crate::security::certificates::Certificates;
 
-/// How members speak TLS.
+/// The TLS configuration for connections between members.
 #[derive(Clone, Debug)]
 pub struct LinkTls {
-    /// What the configuration says.
+    /// The configured TLS options.
     pub rules: MemberTls,
-    /// Who we are, and whom we trust.
+    /// This member's certificate and trust store.
     pub certificates: Certificates,
 }
 
 impl Links {
-    /// Speaks TLS on a connection to `host` that we have opened, if members do.
+    /// Performs the TLS handshake on an outgoing connection to `host`, if TLS is enabled.
     pub(super) async fn secure_dialled(&self, connection: &Connection, host: &str) -> Result<(), Box<str>> {
         let Some(tls) = self.settings.tls.as_ref().filter(|tls| tls.rules.dials) else { return Ok(()) };
         let address = connection.peer_addr().ip();
@@ -41,7 +41,8 @@ impl Links {
         }
     }
 
-    /// The same on one that others have opened. Gives what they have said without TLS, where they may.
+    /// Performs the TLS handshake on an incoming connection. If the peer uses plaintext and that is allowed, returns
+    /// the bytes already read.
     pub(super) async fn secure_accepted(&self, connection: &Connection) -> Result<Bytes, Box<str>> {
         let Some(tls) = &self.settings.tls else { return Ok(Bytes::new()) };
         let mut first = ReceiveBuffer::new(&self.pool);
@@ -51,7 +52,10 @@ impl Links {
         if first.bytes().first() != Some(&FIRST_BYTE) {
             return match tls.rules.takes_plain {
                 true => Ok(Bytes::copy_from_slice(first.bytes())),
-                false => Err("it does not speak TLS: see sslQuorum there, or set portUnification=true here".into()),
+                false => {
+                    Err("the peer does not use TLS: check sslQuorum on the peer, or set portUnification=true here"
+                        .into())
+                }
             };
         }
         let session = Session::server(tls.certificates.server(first.bytes())).map_err(|error| error.to_string())?;
@@ -91,8 +95,8 @@ impl Links {
         }
         let subject = name::of(&own).unwrap_or_default();
         Err(format!(
-            "TLS: its certificate names no member ({subject:?} at {address}); add the member's host to its subjectAltName, \
-             or set ssl.quorum.hostnameVerification=false"
+            "TLS: the peer's certificate names no member ({subject:?} at {address}); add the member's host to \
+                 its subjectAltName, or set ssl.quorum.hostnameVerification=false"
         )
         .into())
     }

@@ -1,12 +1,14 @@
-//! One connection to another member that stands: its reading, its sending, and its end.
+//! One established connection to another member: reading, sending and closing.
 //!
-//! Flow       `read` (its task) -> `FromLink::Bytes`, until somebody ends it;  `push` -> `flush`, at the end of a turn.
-//! Invariant  only an open socket says anything: whoever finds that the replica has closed it, or that it has said
-//!            `Closed`, keeps silent. One task at most sends, beside turns that send at once what the socket takes.
-//! Bound      `UNREAD_MAX_BYTES` are under way to the replica. No bound to what waits to be sent: see `messages`.
+//! The socket's task calls `read` in a loop, with at most `UNREAD_MAX_BYTES` in flight to the replica. `push` queues
+//! outgoing bytes, and `flush` sends them at the end of a turn. The replica bounds that queue.
 //!
-//! A send that fails does not end the connection: what the peer sent before it closed its side is still there to be read
-//! (a member that only knocks writes one message and closes). The reader learns of the end behind it.
+//! Invariant: nothing is reported for a socket after the replica has closed it or after `Closed`. A turn sends what the
+//! socket accepts immediately, and at most one task sends the rest.
+//!
+//! A failed send does not end the connection, because bytes that the peer sent before closing may still be unread. For
+//! example, a member that only asks to be called back writes one message and closes. The reader reports the end after
+//! those bytes.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -21,51 +23,51 @@ use super::messages::{SocketId, UNREAD_MAX_BYTES};
 use super::reason;
 use crate::task::notify::Notify;
 
-/// How long a connection that can't be sent to is read on.
+/// How long reading continues after a send has failed.
 pub(super) const BROKEN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A connection that stands.
+/// An established connection.
 pub(super) struct Socket {
     pub(super) id: SocketId,
     pub(super) connection: Connection,
     phase: Cell<Phase>,
-    /// Bytes under way to the replica.
+    /// Bytes in flight to the replica.
     unread: Cell<usize>,
-    /// The reader waits for the replica, not for the socket.
+    /// Whether the reader is waiting for the replica to catch up.
     is_full: Cell<bool>,
-    /// Rung when the reader shall look around.
+    /// Wakes the reader so that it rechecks its state.
     pub(super) bell: Notify,
-    /// Waits in the list of those that have something to send.
+    /// Whether the socket is in the list of sockets to flush in this turn.
     pub(super) is_listed: Cell<bool>,
-    /// A task sends what turns have left.
+    /// Whether a task is sending the bytes left over from earlier turns.
     pub(super) is_flushing: Cell<bool>,
-    /// Why nothing can be sent any more.
+    /// The reason of the first failed send.
     broken: RefCell<Option<Box<str>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Open,
-    /// By the replica, which hears nothing more.
+    /// Closed by the replica, which gets no more messages about it.
     Closed {
         finish: bool,
     },
-    /// By the peer, or as it broke.
+    /// Closed by the peer or by an error.
     Gone,
 }
 
-/// What came of reading once.
+/// The result of one read.
 pub(super) enum Heard {
-    /// Bytes, now under way.
+    /// Received bytes, now counted as in flight.
     Bytes(Bytes),
-    /// The replica has closed the socket. Whether what waits is sent first.
+    /// The replica closed the socket. `finish` is set if queued bytes are to be sent first.
     Closed { finish: bool },
-    /// The connection is gone, and why.
+    /// The connection was lost for the given reason.
     Gone(Box<str>),
 }
 
 impl Socket {
-    /// Of a connection with nothing under way.
+    /// Wraps a newly established connection.
     pub(super) fn new(id: SocketId, connection: Connection) -> Socket {
         Socket {
             id,
@@ -80,15 +82,15 @@ impl Socket {
         }
     }
 
-    /// Whether the replica may hear of it.
+    /// Whether events of this socket may still be reported to the replica.
     pub(super) fn is_open(&self) -> bool {
         self.phase.get() == Phase::Open
     }
 
-    /// Reads once. `is_choked`: the way to the replica is full.
+    /// Reads once. `is_choked` returns whether the mailbox to the replica is full.
     ///
     /// # Cancel safety
-    /// Cancelled, it has read nothing.
+    /// If cancelled, nothing has been read.
     pub(super) async fn read(&self, blocks: &Blocks, is_choked: impl Fn() -> bool) -> Heard {
         loop {
             if let Phase::Closed { finish } = self.phase.get() {
@@ -124,21 +126,21 @@ impl Socket {
         }
     }
 
-    /// Whatever broke it first is the reason.
+    /// Marks the connection as lost. An earlier send error takes precedence over `reason`.
     fn gone(&self, reason: Box<str>) -> Heard {
         self.phase.set(Phase::Gone);
         Heard::Gone(self.broken.borrow_mut().take().unwrap_or(reason))
     }
 
-    /// So many bytes are under way to the replica that were read before.
+    /// Counts bytes that were read during the handshake as in flight to the replica.
     pub(super) fn note_unread(&self, len: usize) {
         self.unread.set(self.unread.get() + len);
     }
 
-    /// The replica has handled so many bytes.
+    /// Records that the replica has handled `len` bytes.
     ///
     /// # Panics
-    /// When so many were not under way.
+    /// If fewer bytes were in flight.
     pub(super) fn taken(&self, len: usize) {
         let unread = self.unread.get();
         assert!(len <= unread, "the replica took {len} bytes of a connection that had given it {unread}");
@@ -146,34 +148,34 @@ impl Socket {
         self.relieve();
     }
 
-    /// There may be room on the way to the replica.
+    /// Wakes the reader if it is waiting for the replica to catch up.
     pub(super) fn relieve(&self) {
         if self.is_full.get() {
             self.bell.ring();
         }
     }
 
-    /// Appends to what is sent. Nothing, once that is in vain.
+    /// Queues bytes for sending. They are dropped if a send has already failed.
     pub(super) fn push(&self, bytes: Bytes) {
         if self.broken.borrow().is_none() {
             self.connection.outbox().raw_shared(bytes);
         }
     }
 
-    /// Sends what the socket takes at once. `None` when there is nothing to be done about the rest: a task is at it, or
-    /// nothing can be sent.
+    /// Sends what the socket accepts without blocking. Returns `None` if a task is already sending, or if a send has
+    /// failed.
     pub(super) fn flush(&self) -> Option<io::Result<Flushed>> {
         let is_idle = !self.is_flushing.get() && self.broken.borrow().is_none();
         is_idle.then(|| self.connection.try_flush())
     }
 
-    /// A send has failed.
+    /// Records a failed send.
     pub(super) fn note_broken(&self, error: &io::Error) {
         self.broken.borrow_mut().get_or_insert_with(|| reason::of(error));
         self.bell.ring();
     }
 
-    /// The replica closes it: nothing is said of it from here on.
+    /// Closes the socket on the replica's command. Nothing more is reported about it.
     pub(super) fn close(&self, finish: bool) {
         self.phase.set(Phase::Closed { finish });
         if !finish {

@@ -1,4 +1,4 @@
-//! Links over loopback, against each other and against peers that are blocking sockets.
+//! Tests of the link role over loopback, against another link and against plain blocking sockets.
 
 mod dialling;
 
@@ -25,16 +25,16 @@ use crate::mailbox::{Ends, Inlet, near};
 use crate::process::signals::{Reason, Stop};
 use crate::task::notify::Notify;
 
-/// Longer than anything takes here on a busy host.
+/// A timeout that is long enough even on a busy host.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Long enough for what should not come to have come.
+/// How long to wait before concluding that no message comes.
 const SILENCE: Duration = Duration::from_millis(150);
 
-/// More than the kernel holds for a connection whose peer doesn't read.
+/// More than the kernel buffers for a connection whose peer does not read.
 const FLOOD_BYTES: usize = 48 << 20;
 
-/// A link, and the test in the replica's place.
+/// A link role, with the test acting as its replica.
 struct Member {
     links: Rc<Links>,
     inlet: Inlet<FromLink>,
@@ -73,7 +73,7 @@ impl Member {
     async fn until(&self, what: impl Fn(&Links) -> bool) {
         let begun = Instant::now();
         while !what(&self.links) {
-            assert!(begun.elapsed() < PATIENCE, "it does not come to that");
+            assert!(begun.elapsed() < PATIENCE, "timed out waiting for the condition");
             sleep(Duration::from_millis(1)).await;
         }
     }
@@ -107,7 +107,7 @@ impl Member {
     }
 
     async fn hear(&mut self) -> FromLink {
-        self.hear_within(PATIENCE).await.expect("the link has something to say")
+        self.hear_within(PATIENCE).await.expect("the link sends a message")
     }
 
     async fn hear_within(&mut self, time: Duration) -> Option<FromLink> {
@@ -121,7 +121,7 @@ impl Member {
         self.heard.pop_front()
     }
 
-    /// The next that is not `Drained`.
+    /// Returns the next message other than `Drained`.
     async fn hear_else(&mut self) -> FromLink {
         loop {
             match self.hear().await {
@@ -150,7 +150,7 @@ impl Member {
         assert!(matches!(heard, FromLink::Opened(opened) if opened == socket), "{heard:?}");
     }
 
-    /// So many bytes, with thanks for each piece.
+    /// Receives `len` bytes, and acknowledges each piece with `Taken`.
     async fn hear_bytes(&mut self, of: SocketId, len: usize) -> Vec<u8> {
         let mut all = Vec::with_capacity(len);
         while all.len() < len {
@@ -162,7 +162,7 @@ impl Member {
                 other => panic!("{other:?} after {} of {len} bytes", all.len()),
             }
         }
-        assert_eq!(all.len(), len, "nobody has sent more");
+        assert_eq!(all.len(), len, "received more bytes than were sent");
         all
     }
 
@@ -178,7 +178,7 @@ impl Member {
     }
 }
 
-/// Two members and a connection between them: its name at the one that dialled, and at the other.
+/// Returns two connected members, each with its id for the connection. The first is the one that dialled.
 async fn pair() -> (Member, SocketId, Member, SocketId) {
     let (mut left, mut right) = (Member::listening().await, Member::listening().await);
     let dialled = left.dial(1, right.address(MemberPort::Quorum));
@@ -200,7 +200,7 @@ fn run<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
     });
 }
 
-/// Pieces of many lengths, and all of them together.
+/// Returns pieces of random lengths, and their concatenation.
 fn pieces(seed: u32, total_bytes: usize) -> (Vec<Bytes>, Vec<u8>) {
     let mut state = seed | 1;
     let mut next = move || {
@@ -223,7 +223,7 @@ fn pieces(seed: u32, total_bytes: usize) -> (Vec<Bytes>, Vec<u8>) {
     (pieces, all)
 }
 
-/// A listening socket that takes nobody in, and whose queue is full: the kernel drops whoever comes.
+/// Returns a listening socket whose backlog is full, so that the kernel drops new connection attempts.
 fn full_listener() -> (SocketAddr, OwnedFd, Vec<TcpStream>) {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
@@ -232,12 +232,12 @@ fn full_listener() -> (SocketAddr, OwnedFd, Vec<TcpStream>) {
     let mut queued = Vec::new();
     while let Ok(stream) = TcpStream::connect_timeout(&address, Duration::from_millis(200)) {
         queued.push(stream);
-        assert!(queued.len() < 10, "a queue of none is soon full");
+        assert!(queued.len() < 10, "a backlog of 0 should fill quickly");
     }
     (address, socket, queued)
 }
 
-/// A port that is taken, and on which nobody listens.
+/// Returns a port that is bound but not listening.
 fn deaf_port() -> (SocketAddr, OwnedFd) {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
@@ -327,7 +327,7 @@ fn nothing_is_said_of_a_connection_that_the_replica_has_closed() {
             left.send(dialled, vec![1; 100_000]);
             left.hear_drained(dialled).await;
             left.send(dialled, "more");
-            // Its bytes are in the socket, partly read or not.
+            // The bytes are in the socket, and may have been partly read.
             right.say([ToLink::Close { socket: accepted, finish }]);
             right.say([
                 ToLink::Taken { socket: accepted, len: 5 },
@@ -442,7 +442,7 @@ fn what_a_peer_sent_before_it_closed_arrives_though_nothing_can_be_sent_to_it() 
         let socket = member.hear_accepted().await;
         peer.write_all(b"knock").unwrap();
         drop(peer);
-        // The first is answered with a reset, and the second fails.
+        // The first send causes a reset, and the second fails.
         member.send(socket, "who is there?");
         sleep(Duration::from_millis(5)).await;
         member.send(socket, "who?");
@@ -453,7 +453,7 @@ fn what_a_peer_sent_before_it_closed_arrives_though_nothing_can_be_sent_to_it() 
     });
 }
 
-/// As long as members need not log in: who connects may wait for the first word.
+/// If authentication is optional, a connecting peer may wait for us to send first.
 #[test]
 fn who_need_not_log_in_may_be_silent() {
     run(|| async {
@@ -522,7 +522,7 @@ fn the_end_closes_everything_and_sends_what_waits() {
     });
 }
 
-/// Forty connections bring more than the mailbox between two executors holds, while nobody takes anything out of it.
+/// Forty connections deliver more than the mailbox between two executors holds, while the replica is not receiving.
 #[test]
 fn a_replica_elsewhere_that_is_slow_misses_nothing() {
     const PEERS: usize = 40;

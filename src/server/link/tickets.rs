@@ -1,13 +1,11 @@
-//! Members that show each other tickets of Kerberos (`quorum.auth.kerberos.servicePrincipal`).
+//! Kerberos authentication between members (`quorum.auth.kerberos.servicePrincipal`).
 //!
-//! ```text
-//! dialler   a ticket for the other's service, offer of the other -> choice, believed
-//! acceptor  whose ticket it is, which has to name a host of the member list as it is now
-//! ```
-//! The KDC, the keytab and the resolver are asked on threads of their own.
+//! The connecting member sends a ticket for the peer's service, receives the peer's offer of security layers, and
+//! replies with its choice. The accepting member checks that the ticket's principal names a host in the current member
+//! list. Calls to the KDC, the keytab and the resolver run on separate threads.
 //!
-//! Members connect when a leader fails, and may have done without that for days. Tickets are renewed all the same, so that nobody
-//! needs the KDC in that moment.
+//! Members may go for days without opening a connection, and then need one when the leader fails. Tickets are renewed
+//! in the background, so that an election does not depend on the KDC.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,11 +22,11 @@ use super::login::{Next, Talk};
 use super::reason::TIMED_OUT;
 use crate::task::clock;
 
-/// Between two looks at our tickets. They cost less than a millisecond, unless one is to be renewed.
+/// The interval between checks of our tickets. A check takes less than a millisecond unless a ticket has to be renewed.
 const PAUSE: Duration = Duration::from_secs(10);
 
 impl Links {
-    /// Has tickets for all members at hand, if they are shown.
+    /// Keeps a valid ticket for every member, if Kerberos is in use.
     pub(super) async fn keep_tickets(self: Rc<Self>) {
         let own = self.settings.login.as_ref().and_then(|login| login.own.as_ref());
         let Some(MemberProof::Ticket(ticket)) = own else { return };
@@ -39,7 +37,7 @@ impl Links {
                 if let Err(reason) = self.ticket(ticket, &host).await
                     && self.refused.borrow_mut().on_failed(&host, &reason, clock::monotonic())
                 {
-                    tracing::warn!("when the leader fails, {host} may be out of reach: {reason}");
+                    tracing::warn!("{host} may be unreachable if the leader fails: {reason}");
                 }
             }
         }
@@ -48,26 +46,26 @@ impl Links {
     /// Gets a ticket for the member at `host`.
     ///
     /// # Errors
-    /// Why there is none.
+    /// No ticket could be obtained in time.
     pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<Introduction, Box<str>> {
         let (ticket, host) = (ticket.clone(), host.to_owned());
         let begun = self.tickets_asked.run(move || {
             let begun = Introduction::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())
         });
-        let asked = async { Ok(begun.await.map_err(|error| format!("there is no ticket: {error}"))??) };
+        let asked = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
         in_time(asked).await.map_err(|reason| match &*reason {
-            TIMED_OUT => "there is no ticket: no KDC answers in time".into(),
+            TIMED_OUT => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
             _ => reason,
         })
     }
 }
 
 impl Talk<'_> {
-    /// Shows a ticket.
+    /// Authenticates to the peer with a ticket.
     pub(super) async fn show(&mut self, introduction: Introduction) -> Result<(), Box<str>> {
         let refused =
-            || "it does not believe our ticket: see its log, and whether its member list names our host".into();
+            || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
         self.say(Status::Underway, &introduction.ticket).await?;
         let Next::Packet(Status::Underway, offer) = self.next().await? else { return Err(refused()) };
         let choice = introduction.agree(&offer).map_err(|error| error.to_string())?;
@@ -78,10 +76,12 @@ impl Talk<'_> {
         }
     }
 
-    /// Looks whose ticket the other side shows, which has begun with `token`.
+    /// Verifies the Kerberos ticket of a peer whose first token was `token`.
     pub(super) async fn judge_ticket(&mut self, reader: &TicketReader, mut token: Vec<u8>) -> Result<(), Box<str>> {
         if token.is_empty() {
-            return Err("it logs in with a password, and QuorumServer in our login file is for Kerberos".into());
+            return Err(
+                "the peer uses a password, but QuorumServer in our login file is configured for Kerberos".into()
+            );
         }
         let mut exchange = Exchange::default();
         loop {
@@ -89,7 +89,7 @@ impl Talk<'_> {
             let judge = move || {
                 let answer = match exchange.step(&reader.keytab, &token) {
                     Ok(Answer::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {
-                        Err(format!("it is {peer}, which names no host of the member list"))
+                        Err(format!("principal {peer} names no host in the member list"))
                     }
                     answer => answer.map_err(|error| error.to_string()),
                 };
@@ -101,13 +101,13 @@ impl Talk<'_> {
                 Answer::Known(_) => return Ok(()),
                 Answer::Said(answer) => self.say(Status::Underway, &answer).await?,
             }
-            let Next::Packet(_, answer) = self.next().await? else { return Err("it has given up its login".into()) };
+            let Next::Packet(_, answer) = self.next().await? else { return Err("the peer abandoned its login".into()) };
             token = answer;
         }
     }
 }
 
-/// Whether a principal is that of a service on one of these hosts.
+/// Whether `principal` is a service principal of one of `hosts`.
 fn names_one_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
     let own = principal.split_once('@').and_then(|(name, _)| name.split_once('/')).map(|(_, host)| host);
     own.is_some_and(|own| {

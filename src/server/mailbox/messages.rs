@@ -1,9 +1,13 @@
-//! What roles say to each other.
+//! The messages between the serve, replica and log roles.
 //!
-//! Flow       serve -> `ToReplica` -> replica -> `ToLog` -> log -> `FromLog` -> replica -> `ToServe` -> serve.
-//! Invariant  the replica's messages to one core keep their order, so that whoever handles an answer has applied every
-//!            transaction that was committed before it was given.
-//! Absent     messages between serving cores: a survey goes through the replica. Accepted sockets travel by themselves.
+//! A write travels from serve to the replica ([`ToReplica`]), on to the log ([`ToLog`]), back to the replica
+//! ([`FromLog`]), and back to serve ([`ToServe`]).
+//!
+//! Invariant: the replica's messages to one core stay in order. A core that handles a reply has therefore applied every
+//! transaction committed before it.
+//!
+//! Serving cores do not send each other messages: a survey goes through the replica. Accepted sockets have their own
+//! mailboxes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +30,8 @@ use super::Weigh;
 use crate::serve::four_letter::facts::{Facts, SurveyId};
 use crate::serve::four_letter::word::Word;
 
-/// A connection, by the slot it has on its core. The generation tells it from earlier tenants of the slot.
+/// Identifies a connection by its slot on a serving core. The generation distinguishes it from earlier users of the
+/// slot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ConnId {
     /// Index into the core's connections.
@@ -35,91 +40,91 @@ pub struct ConnId {
     pub generation: u32,
 }
 
-/// Who waits for an answer, or holds a session: a connection of one serving core.
+/// Identifies a client connection across all serving cores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
-    /// Number of the serving core.
+    /// The index of the serving core.
     pub core: u16,
-    /// The connection on it.
+    /// The connection on that core.
     pub conn: ConnId,
 }
 
-/// A request that waits in its connection's queue for the replica's word.
+/// Identifies a request that waits in its connection's queue for the replica's response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Asked {
-    /// Whose it is.
+    /// The connection that sent the request.
     pub origin: Origin,
-    /// Which of the connection's it is: answers do not come in the order of requests, as refusals overtake commits.
+    /// The request's number within the connection. Needed because a rejection can overtake an earlier commit.
     pub ticket: u32,
 }
 
-/// A transaction that the disk holds, to be applied by every core.
+/// A committed transaction, to be applied by every serving core.
 #[derive(Debug)]
 pub struct Committed {
-    /// What happens.
+    /// The transaction.
     pub txn: Txn,
-    /// What preparing it here has computed for applying it.
+    /// Hashes computed while preparing it on this server, reused when applying it.
     pub hashes: Option<NodeHashes>,
-    /// Who asked; `None` when the server itself did.
+    /// The request to answer. `None` if no client of this server is waiting for it.
     pub asked: Option<Asked>,
-    /// When it has passed each stage.
+    /// When it passed each stage.
     pub stages: Stages,
 }
 
-/// When a transaction has come how far.
+/// The times at which a transaction passed each stage of the write path.
 #[derive(Clone, Copy, Debug)]
 pub struct Stages {
-    /// It was prepared here, or came from the leader.
+    /// When it was prepared here, or received from the leader.
     pub prepared: Instant,
-    /// This server's disk had it, or it was committed before.
+    /// When it became durable on this server, or when it was committed if that came first.
     pub synced: Instant,
-    /// A quorum had it.
+    /// When it was committed.
     pub committed: Instant,
 }
 
 impl Stages {
-    /// At the first one.
+    /// Sets all times to `prepared`.
     pub fn new(prepared: Instant) -> Stages {
         Stages { prepared, synced: prepared, committed: prepared }
     }
 }
 
-/// A write as the wire brought it.
+/// A client's write request, not yet decoded.
 #[derive(Debug)]
 pub struct Write {
-    /// Who asks.
+    /// The request to answer.
     pub asked: Asked,
-    /// The session that it belongs to.
+    /// The client's session.
     pub session: SessionId,
-    /// The client's number of it.
+    /// The client's request number.
     pub cxid: Xid,
-    /// What it asks.
+    /// The operation.
     pub op: OpCode,
-    /// The record behind the header, copied out of the receive buffer. Small values of its transaction point into it.
+    /// The request body, copied out of the receive buffer. Small values in the resulting transaction share its memory.
     pub body: Bytes,
-    /// Identities of the connection when it was received.
+    /// The connection's identities when the request was received.
     pub identities: Arc<[Identity]>,
-    /// When it was.
+    /// When the request was received.
     pub received: Instant,
 }
 
 /// From a serving core to the replica.
 #[derive(Debug)]
 pub enum ToReplica {
-    /// A write: committed or refused.
+    /// A write. Answered with `Committed` or `Refused`.
     Write(Write),
-    /// A new session: committed or refused.
+    /// Create a session. Answered with `Committed` or `Refused`.
     Open {
-        /// Who asks.
+        /// The request to answer.
         asked: Asked,
         /// Negotiated timeout.
         timeout_ms: i32,
         /// The last transaction that the client has seen.
         seen: Zxid,
     },
-    /// A session is presented by another connection: attached or refused.
+    /// Resume an existing session on a new connection. Answered with `Attached` or a rejection.
     Attach {
-        /// Who asks.
+        /// The new connection.
         origin: Origin,
         /// The session.
         session: SessionId,
@@ -127,146 +132,146 @@ pub enum ToReplica {
         timeout_ms: i32,
         /// The last transaction that the client has seen.
         seen: Zxid,
-        /// Whether the client knows the session's password.
+        /// Whether the client sent the session's correct password.
         is_password_right: bool,
     },
-    /// Its client ends a session: committed or refused.
+    /// The client closes its session. Answered with `Committed` or `Refused`.
     Close {
-        /// Who asks.
+        /// The request to answer.
         asked: Asked,
         /// The session.
         session: SessionId,
-        /// The client's number of the request.
+        /// The client's request number.
         cxid: Xid,
     },
-    /// Answer when everything that is committed now has been said.
+    /// A sync. Answered once all currently committed transactions have been announced.
     Sync {
-        /// Who asks.
+        /// The request to answer.
         asked: Asked,
-        /// Its session.
+        /// The client's session.
         session: SessionId,
-        /// The client's number of the request.
+        /// The client's request number.
         cxid: Xid,
-        /// The record behind the header.
+        /// The request body.
         body: Bytes,
         /// Identities of the connection.
         identities: Arc<[Identity]>,
     },
-    /// Somebody heard from a session.
+    /// The session's client is active, so its timeout restarts.
     Touch(SessionId),
-    /// A connection with a session is gone.
+    /// A connection that had a session has closed.
     Detach {
-        /// Which connection.
+        /// The connection.
         origin: Origin,
         /// Its session.
         session: SessionId,
     },
-    /// Ask everybody for what a word needs.
+    /// Start a survey: collect the data for a four-letter command from all roles.
     Ask(SurveyId, Word),
-    /// What a core was asked for, to be passed on.
+    /// A core's part of a survey, to be forwarded to the core that started it.
     Facts(SurveyId, Box<Facts>),
 }
 
 /// From the replica to a serving core.
 #[derive(Debug)]
 pub enum ToServe {
-    /// Apply this, tell watchers, and answer if it was asked here.
+    /// Apply this transaction, notify watchers, and reply if the request came from this core.
     Committed(Arc<Committed>),
-    /// Answer with this code when its turn comes.
+    /// Reply with an error, in request order.
     Refused {
         /// The connection.
         conn: ConnId,
-        /// Its request.
+        /// The request's number within the connection.
         ticket: u32,
-        /// Why.
+        /// The error code.
         code: Code,
     },
-    /// Never answer: its session is closing or gone.
+    /// Drop the request without a reply, because its session is closing or gone.
     Dropped {
         /// The connection.
         conn: ConnId,
-        /// Its request.
+        /// The request's number within the connection.
         ticket: u32,
     },
-    /// The session that its client ends was known to this server alone, and is no more. Answer when its turn comes.
+    /// A local session was closed, which needs no transaction. Reply in request order.
     Closed {
         /// The connection.
         conn: ConnId,
-        /// Its request.
+        /// The request's number within the connection.
         ticket: u32,
     },
-    /// Everything that was committed when it asked has been said.
+    /// A sync has completed: all transactions committed before it have been announced.
     Synced {
         /// The connection.
         conn: ConnId,
-        /// Its request.
+        /// The request's number within the connection.
         ticket: u32,
     },
-    /// The session that it presented is this connection's now.
+    /// The connection now owns the session.
     Attached {
         /// The connection.
         conn: ConnId,
         /// The session.
         session: SessionId,
     },
-    /// There is no such session, it is ending, or the password is wrong.
+    /// The session does not exist or is closing, or the password is wrong.
     Unknown {
         /// The connection.
         conn: ConnId,
         /// The session.
         session: SessionId,
     },
-    /// Close without an answer: the client has seen a state that this server does not have.
+    /// Close the connection without a reply, because the client has seen a later zxid than this server has.
     Ahead {
         /// The connection.
         conn: ConnId,
-        /// What the client has seen.
+        /// The last zxid that the client has seen.
         seen: Zxid,
     },
-    /// Close without an answer: the connection's session belongs to another one.
+    /// Close the connection without a reply, because it no longer owns its session.
     Kicked(ConnId),
-    /// The connection's session has expired: drop what comes, until its end is committed.
+    /// The connection's session has expired. Drop its requests until the session's close is committed.
     Expiring(ConnId),
-    /// The log has caught up: clients may be read again.
+    /// The log has caught up, so reading from clients may resume.
     Relief,
-    /// What this server is to clients from now on. Without a leader it closes their connections.
+    /// The server's mode has changed. If it has no leader, client connections are closed.
     Stands {
-        /// What.
+        /// The new mode.
         mode: Mode,
-        /// The configuration for `/zookeeper/config`: version, text and time, ms since 1970.
+        /// The contents of `/zookeeper/config`: version, text, and time in ms since 1970.
         config: Option<(Zxid, Arc<str>, i64)>,
     },
-    /// Another tree takes the place of this core's. Nobody is being served.
+    /// Replace this core's tree. No clients are being served.
     Replace(Arc<Tree>),
-    /// The same, said to a core that shares the replica's tree: it is there already.
+    /// The tree has been replaced. Sent instead of `Replace` to a core that shares the replica's tree.
     Replaced,
-    /// Gather what a word needs.
+    /// Collect this core's data for a four-letter command.
     Ask(SurveyId, Word),
-    /// A part of what was asked for.
+    /// One role's part of a survey that this core started.
     Facts(SurveyId, Box<Facts>),
-    /// The server stops and nothing follows: send what is left and close.
+    /// The last message: the server is stopping. Send the remaining replies and close the connections.
     End,
 }
 
-/// What a server is to its clients, in the words of four-letter words.
+/// The server's mode, as reported by four-letter commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// Alone.
+    /// A standalone server.
     Standalone,
-    /// A member without a leader: it serves nobody.
+    /// A member without a leader. It serves no clients.
     Idle,
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It follows, and votes.
+    /// A follower, which votes.
     Follower,
-    /// It observes.
+    /// An observer, which does not vote.
     Observer,
-    /// A member without a leader that serves those who only read.
+    /// A member without a leader that serves read-only clients.
     ReadOnly,
 }
 
 impl Mode {
-    /// As `srvr` and `mntr` say it.
+    /// Returns the name used by `srvr` and `mntr`.
     pub const fn name(self) -> &'static str {
         match self {
             Mode::Standalone => "standalone",
@@ -279,80 +284,81 @@ impl Mode {
     }
 }
 
-/// From the replica to the log. Carried out in the order in which it was said, but for reading, which holds nothing up.
+/// From the replica to the log. Messages are executed in order, except that reads do not delay later messages.
 #[derive(Debug)]
 pub enum ToLog {
     /// An encoded transaction.
     Entry {
         /// Its zxid.
         zxid: Zxid,
-        /// As the log keeps it.
+        /// The transaction in the log's format.
         bytes: Bytes,
     },
-    /// What one turn has encoded.
+    /// The transactions encoded in one turn.
     Entries(Entries),
-    /// A snapshot covers everything up to here: what is older may go.
+    /// A snapshot covers everything up to this zxid, so older log segments may be removed.
     PurgeBefore(u64),
-    /// Write the epochs down, and have what was staged take the place of log and snapshots if `adopt`: `Saved`.
+    /// Save the epochs, and optionally adopt the staged generation. Answered with `Saved`.
     Save {
-        /// What.
+        /// The epochs to save.
         epochs: Epochs,
-        /// Whether log and snapshot since `BeginState` are the state from now on.
+        /// Whether the snapshot and log written since `BeginState` replace the current ones.
         adopt: bool,
     },
-    /// Cut the log behind `last`, with every snapshot that goes further: `Truncated`. Everything said before is durable.
+    /// Truncate the log after `last`, and remove all later snapshots. All earlier entries are durable. Answered with
+    /// `Truncated`.
     Truncate {
-        /// The last to keep.
+        /// The last transaction to keep.
         last: Zxid,
-        /// Whether the tree in memory goes further, so that another is wanted.
+        /// Whether the tree in memory is past `last` and must be reloaded.
         reload: bool,
     },
-    /// What stands around a zxid in the log: `Located`.
+    /// Find the log entries around a zxid. Answered with `Located`.
     Locate {
-        /// For whom; comes back.
+        /// The learner's link, echoed in the response.
         link: LinkId,
-        /// What.
+        /// The zxid to look for.
         zxid: Zxid,
     },
-    /// Read what is durable above `after`, up to `upto`, as much as fits into [`READ_MAX_BYTES`]: `Read`.
+    /// Read up to [`READ_MAX_BYTES`] of durable entries in a range. Answered with `Read`.
     Read {
-        /// For whom; comes back.
+        /// The learner's link, echoed in the response.
         link: LinkId,
-        /// Not this.
+        /// The start of the range, exclusive.
         after: Zxid,
-        /// This too.
+        /// The end of the range, inclusive.
         upto: Zxid,
     },
-    /// A snapshot of a state that another member has, up to `zxid`, follows in pieces. It is written beside the present
-    /// state. One at a time; another one that was begun is dropped.
+    /// Start staging the leader's snapshot as a new generation, next to the current one. Any earlier staged generation
+    /// is discarded.
     BeginState {
-        /// What it holds.
+        /// The last transaction in the snapshot.
         zxid: Zxid,
     },
-    /// A piece of its body.
+    /// The next piece of the staged snapshot's body.
     State(Bytes),
-    /// The body is complete: make it durable with this metadata, and open an empty log behind it, which takes the
-    /// entries that follow: `StateReady`.
+    /// The body is complete. Make the snapshot durable, and open an empty log for the entries that follow. Answered
+    /// with `StateReady`.
     EndState {
-        /// As [`SnapshotWriter::finish`](storage::SnapshotWriter::finish) takes it.
+        /// The metadata for [`SnapshotWriter::finish`](storage::SnapshotWriter::finish).
         metadata: Vec<u8>,
     },
-    /// Drop what was staged, if anything was, and load what the disk has: `Reloaded`.
+    /// Discard any staged generation, and load the tree from disk. Answered with `Reloaded`.
     Reload,
-    /// Nothing follows.
+    /// The last message.
     End,
 }
 
-/// Encoded transactions, one behind the other: one allocation for many, as another core has to free it.
+/// Encoded transactions stored back to back. They share one allocation, because another core has to free it.
 #[derive(Debug, Default)]
 pub struct Entries {
     bytes: Vec<u8>,
-    /// Of each, with where it ends.
+    /// Each transaction's zxid and end offset.
     ends: Vec<(Zxid, usize)>,
 }
 
 impl Entries {
-    /// Adds what `encode` appends, and says how long that is.
+    /// Adds the entry that `encode` appends, and returns its length.
     pub fn push(&mut self, zxid: Zxid, encode: impl FnOnce(&mut Vec<u8>)) -> usize {
         let start = self.bytes.len();
         encode(&mut self.bytes);
@@ -360,12 +366,12 @@ impl Entries {
         self.bytes.len() - start
     }
 
-    /// Whether there are none.
+    /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Takes all, and leaves room for as many again.
+    /// Takes all entries, and reserves the same capacity for the next ones. Returns `None` if there are none.
     pub fn take(&mut self) -> Option<Entries> {
         if self.is_empty() {
             return None;
@@ -374,69 +380,69 @@ impl Entries {
         Some(std::mem::replace(self, Entries { bytes, ends }))
     }
 
-    /// Each by its zxid, in order.
+    /// Iterates over the entries and their zxids, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
         let mut start = 0;
         self.ends.iter().map(move |&(zxid, end)| (zxid, &self.bytes[std::mem::replace(&mut start, end)..end]))
     }
 }
 
-/// Bytes of entries in one answer to `ToLog::Read`, at most, but for a single longer one.
+/// The maximum size of the entries in one response to `ToLog::Read`. A single entry may exceed it.
 pub const READ_MAX_BYTES: usize = 1 << 20;
 
 /// From the log to the replica.
 #[derive(Debug)]
 pub enum FromLog {
-    /// Epochs are durable.
+    /// The epochs are durable.
     Saved {
-        /// Where snapshots belong from now on, when another state was adopted.
+        /// The new snapshot directory, if a staged generation was adopted.
         snapshot_dir: Option<PathBuf>,
     },
-    /// The log is cut.
+    /// The result of `Truncate`.
     Truncated {
-        /// What it ends with now; `None`: it could not be cut there, and nothing was changed.
+        /// The log's new last zxid. `None` if it could not be truncated there, in which case nothing was changed.
         kept: Option<Zxid>,
-        /// The tree at that place, when it was asked for.
+        /// The tree at that zxid, if a reload was requested.
         tree: Option<Box<Tree>>,
     },
-    /// What the log has.
+    /// The result of `Locate`.
     Located {
-        /// Who asked.
+        /// The link from the request.
         link: LinkId,
-        /// What.
+        /// What was found.
         located: Located,
     },
-    /// A part of the log.
+    /// The result of `Read`.
     Read {
-        /// Who asked.
+        /// The link from the request.
         link: LinkId,
-        /// Entries without a gap, oldest first; `None` when the log does not reach back so far any more.
+        /// Consecutive entries, oldest first. `None` if the start of the range has been purged.
         entries: Option<Vec<(Zxid, Bytes)>>,
     },
-    /// Another member's state is on disk, beside the present one, or could not be written: then nothing is staged.
+    /// The result of `EndState`.
     StateReady {
-        /// Whether it is.
+        /// Whether the staged snapshot is durable. If writing it failed, nothing is staged any more.
         is_ready: bool,
     },
-    /// What the disk has.
+    /// The result of `Reload`.
     Reloaded {
-        /// The tree, at the last entry of the log.
+        /// The tree as of the last log entry.
         tree: Box<Tree>,
     },
     /// A sync has succeeded.
     Durable {
-        /// Everything up to here survives a crash.
+        /// All transactions up to this one are durable.
         upto: Zxid,
-        /// Bytes of all entries up to here, since the start.
+        /// The total size of all entries synced since startup.
         synced_bytes: u64,
-        /// How long it took.
+        /// The duration of the sync.
         took: Duration,
-        /// Transactions in it.
+        /// The number of transactions in the sync.
         batch: u64,
-        /// Who waited for it.
+        /// Whether the thread blocked for the sync, or a task awaited it.
         wait: Wait,
     },
-    /// There may be room where there was none, or no longer be: look again.
+    /// The log's capacity for writes has changed. The replica should check it again.
     Room,
     /// A sync has failed. The server stops.
     Failed,
@@ -452,7 +458,7 @@ impl Weigh for ToReplica {
 }
 
 impl Weigh for ToServe {
-    /// A transaction weighs nothing: it is shared, and bounded where it is prepared.
+    /// Transactions are not counted, because they are shared and the replica already bounds them.
     fn weight_bytes(&self) -> usize {
         0
     }

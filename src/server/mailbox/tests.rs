@@ -1,4 +1,4 @@
-//! The bounds of mailboxes between executors, their order, and their end.
+//! Tests of mailbox bounds, message order and shutdown.
 
 use std::time::Duration;
 
@@ -40,13 +40,13 @@ async fn until_drained(outlet: &Outlet<Weighed>) {
 fn a_near_mailbox_gives_back_in_order_within_the_turn() {
     let (outlet, inlet) = near(Rc::default());
     (0..5).for_each(|number| outlet.post(Weighed(number, 1 << 30)));
-    assert!(!outlet.is_full(), "what is taken in the same turn never waits");
+    assert!(!outlet.is_full(), "a mailbox that is drained in the same turn is never full");
     let taken: Vec<usize> = inlet.drain().expect("they are there").map(|message| message.0).collect();
     assert_eq!(taken, [0, 1, 2, 3, 4]);
 }
 
-/// The receiver takes nothing until the sender says that it is full: that must happen at the named bound, and everything
-/// must arrive in order all the same.
+/// The receiver waits until the sender reports that it is full. That must happen at the documented bound, and all
+/// messages must still arrive in order.
 fn fills_up(weight_bytes: usize, per_batch: usize) {
     let (outlet, inlet) = Ends::<Weighed>::apart();
     let (filled, until_filled) = oneshot::channel();
@@ -141,7 +141,7 @@ fn a_mailbox_whose_receiver_has_ended_takes_everything_and_keeps_nothing() {
     );
 }
 
-/// A task may fall behind whoever posts, on one executor too.
+/// A receiving task can fall behind the sender even on the same executor.
 #[test]
 fn a_near_mailbox_that_a_task_empties_has_a_bound() {
     glommio::LocalExecutor::default().run(async {

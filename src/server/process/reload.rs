@@ -1,7 +1,9 @@
-//! Settings that change while the server runs: SIGHUP has the configuration read again.
+//! Reloads the configuration file on SIGHUP.
 //!
-//! Flow       signal -> file -> what has changed is logged -> [`Reloads`] -> each executor takes over what it can.
-//! Invariant  a file with a mistake changes nothing. What only a start can change is named, and stays as it is.
+//! The [`Reloader`] reads the file, logs the changes, and publishes the new configuration through [`Reloads`]. Each
+//! executor then applies the settings that concern it.
+//!
+//! Invariant: an invalid file changes nothing. Settings that need a restart keep their value, and a warning names them.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +13,7 @@ use config::{Config, Effective, LoadError, Loaded};
 
 use crate::security::audit;
 
-/// What a running server takes over: [`take_over`] has their fields.
+/// The settings that can change without a restart. [`apply_reloadable`] copies the matching fields.
 const RELOADED: [&str; 24] = [
     "maxClientCnxns",
     "maxCnxns",
@@ -39,7 +41,7 @@ const RELOADED: [&str; 24] = [
     "X509AuthenticationProvider.superUser",
 ];
 
-/// The old configuration with what a running server takes over from the new one.
+/// Returns `old` with the reloadable settings of `new`.
 fn take_over(old: &Config, new: &Config) -> Config {
     let mut config = old.clone();
     config.ensemble.session_timeout_min_ms = new.ensemble.session_timeout_min_ms;
@@ -59,7 +61,7 @@ fn take_over(old: &Config, new: &Config) -> Config {
     config
 }
 
-/// The last configuration that was read again, for whoever wants to hear of it.
+/// A shared handle to the most recently reloaded configuration.
 #[derive(Clone, Default)]
 pub struct Reloads(Arc<Mutex<State>>);
 
@@ -84,17 +86,17 @@ impl Reloads {
         state.waiting.drain(..).for_each(Waker::wake);
     }
 
-    /// What counts now, if that is another one than at the start.
+    /// Returns the current configuration, or `None` if it has not been reloaded since startup.
     pub fn latest(&self) -> Option<Arc<Config>> {
         self.state().config.clone()
     }
 
-    /// The same, as operators are shown it.
+    /// Like [`latest`](Reloads::latest), but returns the list of settings that is shown to operators.
     pub fn latest_settings(&self) -> Option<Arc<[Effective]>> {
         self.state().settings.clone()
     }
 
-    /// The next one behind number `seen`, which is 0 at first.
+    /// Waits for a reload newer than number `seen`, and updates `seen`. Start with 0.
     pub async fn next(&self, seen: &mut u64) -> Arc<Config> {
         poll_fn(|cx| {
             let mut state = self.state();
@@ -113,7 +115,7 @@ impl Reloads {
     }
 }
 
-/// Who reads the configuration again.
+/// Reads the configuration again and publishes the result.
 pub struct Reloader {
     load: Box<dyn Fn() -> Result<Loaded, LoadError> + Send>,
     config: Config,
@@ -122,42 +124,42 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// Of a server that has started with `loaded`; `load` reads the same file again.
+    /// Creates a reloader for a server that started with `loaded`. `load` reads the same file again.
     pub fn new(loaded: &Loaded, load: impl Fn() -> Result<Loaded, LoadError> + Send + 'static) -> Reloader {
         let Loaded { config, effective, .. } = loaded.clone();
         Reloader { load: Box::new(load), config, effective, reloads: Reloads::default() }
     }
 
-    /// Where executors hear of it.
+    /// Returns the handle through which executors receive reloads.
     pub fn reloads(&self) -> Reloads {
         self.reloads.clone()
     }
 
-    /// Reads it, and says what came of it.
+    /// Reopens the audit log, reloads the configuration, and logs the result.
     pub fn reload(&mut self) {
         let audit = self.config.local.audit.as_ref();
         if let Some(file) = audit.and_then(|audit| audit.file.as_ref())
             && let Err(error) = audit::open(file)
         {
-            tracing::error!(?file, "the audit log goes on in the old file: {error}");
+            tracing::error!(?file, "cannot reopen the audit log, still writing to the old file: {error}");
         }
         let Loaded { config, warnings, effective } = match (self.load)() {
             Ok(loaded) => loaded,
             Err(LoadError { problems, .. }) => {
                 problems.iter().for_each(|problem| tracing::error!("{problem}"));
-                return tracing::error!("the configuration was read again, and is wrong: everything stays as it is");
+                return tracing::error!("the reloaded configuration is invalid: keeping the current settings");
             }
         };
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let (now, later) = changes(&self.effective, &effective);
         now.iter().for_each(|change| tracing::info!("{change}"));
-        later.iter().for_each(|change| tracing::warn!("{change}: only a restart changes it"));
-        tracing::info!(taken_over = now.len(), for_a_restart = later.len(), "the configuration was read again");
+        later.iter().for_each(|change| tracing::warn!("{change}: takes effect only after a restart"));
+        tracing::info!(taken_over = now.len(), for_a_restart = later.len(), "configuration reloaded");
         if self.config.local.auth.sasl != config.local.auth.sasl {
-            tracing::info!("new logins by SASL go by what the login file and its settings say now");
+            tracing::info!("new SASL logins use the updated login file and settings");
         }
         self.config = take_over(&self.config, &config);
-        // What waits for a restart is told each time.
+        // Update only the reloadable settings, so that every reload warns again about those that need a restart.
         for setting in &mut self.effective {
             if let Some(new) = effective.iter().find(|new| new.key == setting.key && is_reloaded(&new.key)) {
                 *setting = new.clone();
@@ -171,7 +173,7 @@ fn is_reloaded(key: &str) -> bool {
     RELOADED.contains(&key) || key.starts_with("superUser.")
 }
 
-/// What a running server takes over, and what it does not.
+/// Describes the changed settings: first those that apply now, then those that need a restart.
 fn changes(old: &[Effective], new: &[Effective]) -> (Vec<String>, Vec<String>) {
     let value = |all: &[Effective], key: &str| {
         all.iter().find(|setting| setting.key == key).map_or("nothing".to_owned(), |setting| setting.value.clone())
@@ -197,7 +199,7 @@ mod tests {
         load(None, &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>()).unwrap()
     }
 
-    /// Each key is a setting, whose change arrives; nothing else does.
+    /// Every key in `RELOADED` is a real setting whose change is applied. No other setting is applied.
     #[test]
     fn every_reloaded_setting_arrives_and_no_other() {
         let dir = tempfile::TempDir::new().unwrap();

@@ -1,16 +1,15 @@
-//! Signals, and the server's own reasons to stop, as one thing a task can wait for.
+//! Signal handling, and [`Stop`], on which tasks wait for a signal or an internal reason to stop.
 //!
 //! ```text
-//! SIGTERM, SIGINT    the clean end; a second one ends the process at once, as who presses Ctrl-C twice expects
-//! SIGHUP             the configuration is read again. Without a file, or from a terminal, which closes, the clean end; ignored
-//!                    below nohup
-//! SIGQUIT            a thread dump in the log
-//! SIGUSR1, SIGUSR2   a line in the log: nobody who means another program ends this one
+//! SIGTERM, SIGINT    graceful shutdown; a second signal exits immediately
+//! SIGHUP             reloads the configuration; without a file, or on a terminal, graceful shutdown; ignored under nohup
+//! SIGQUIT            logs a thread dump
+//! SIGUSR1, SIGUSR2   logs a warning, so that a signal meant for another program does not kill the server
 //! ```
-//! The first three are as with a JVM, which dies of the last two. (SIGPIPE is ignored by both.)
 //!
-//! A thread of its own sleeps in the kernel until a signal comes, so that an idle server is not woken to look.
-//! Invariant  the first reason to stop wins.
+//! SIGTERM, SIGINT and SIGQUIT behave as in a JVM, which also ignores SIGPIPE. A JVM dies on SIGUSR1 and SIGUSR2.
+//!
+//! A dedicated thread blocks until a signal arrives, so an idle server does not poll. The first reason to stop wins.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
@@ -26,13 +25,13 @@ use crate::start::dump::ThreadDump;
 /// Why the server stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// An operator asked by signal: finish what is in flight, exit 0.
+    /// A signal was received. Requests in flight are completed, and the exit code is 0.
     Signal(&'static str),
-    /// Going on would break a promise: the disk failed. Nothing more is acknowledged.
+    /// The server cannot continue safely, for example after a disk failure. Nothing more is acknowledged.
     Fatal(String),
-    /// Other data take the place of these: the server starts again.
+    /// A restore is replacing the data, and the server will restart.
     Restored,
-    /// The data here cannot be served together with those of the other members.
+    /// This member's data conflicts with that of the other members.
     DataDirectory(String),
 }
 
@@ -42,15 +41,16 @@ struct State {
     waiting: Vec<Waker>,
 }
 
-/// A handle that any core may clone, wait on and set.
+/// A shared stop signal. Any thread may clone it, wait for it and set it.
 #[derive(Clone, Default)]
 pub struct Stop(Arc<Mutex<State>>);
 
 impl Stop {
-    /// A stop that signals set. Those that ask what the server does go to `dump`, and SIGHUP to the reloader if there is one.
+    /// Installs the signal handlers, and returns the `Stop` that they set. SIGQUIT goes to `dump`, and SIGHUP to
+    /// `reloader` if there is one.
     ///
     /// # Errors
-    /// When the handlers cannot be installed or no thread can be started.
+    /// The handlers cannot be installed, or their thread cannot be started.
     pub fn on_signals(dump: ThreadDump, mut reloader: Option<Reloader>) -> io::Result<Stop> {
         let stop = Stop::default();
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2])?;
@@ -65,9 +65,9 @@ impl Stop {
                     SIGQUIT => dump.tell(name),
                     SIGHUP if reloader.is_some() => reloader.iter_mut().for_each(Reloader::reload),
                     SIGUSR1 | SIGUSR2 => tracing::warn!(
-                        "{name} has no meaning here, and the server goes on: SIGTERM ends it, SIGQUIT logs what it does"
+                        "ignoring {name}: use SIGTERM to stop the server, or SIGQUIT to log a thread dump"
                     ),
-                    // Asked twice: do not wait for what is in flight. Nothing acknowledged is lost by it.
+                    // On a second signal, exit without waiting for requests in flight. No acknowledged write is lost.
                     _ if !setter.set(Reason::Signal(name)) => std::process::exit(128 + signal),
                     _ => {}
                 }
@@ -76,7 +76,7 @@ impl Stop {
         Ok(stop)
     }
 
-    /// Sets the reason and wakes everyone who waits. Says whether it was the first.
+    /// Sets the reason and wakes all waiters. Returns `false`, and changes nothing, if a reason was already set.
     pub fn set(&self, reason: Reason) -> bool {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if state.reason.is_some() {
@@ -89,7 +89,7 @@ impl Stop {
         true
     }
 
-    /// The reason, once there is one.
+    /// Returns the reason to stop, if one has been set.
     pub fn reason(&self) -> Option<Reason> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).reason.clone()
     }
@@ -97,7 +97,7 @@ impl Stop {
     /// Waits until there is a reason to stop.
     ///
     /// # Cancel safety
-    /// Dropping the wait loses nothing.
+    /// If cancelled, nothing is lost.
     pub async fn wait(&self) -> Reason {
         poll_fn(|cx| {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -113,7 +113,7 @@ impl Stop {
     }
 }
 
-/// Whether who started this process has made it deaf to a signal.
+/// Whether the process inherited `signal` as ignored, as under nohup.
 fn is_ignored(signal: i32) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());

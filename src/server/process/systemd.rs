@@ -1,9 +1,11 @@
-//! What a supervisor hears: that the start is done. systemd's protocol (`Type=notify`), which others speak too.
+//! Reports readiness to systemd (`Type=notify`), or to any service manager that uses the same protocol.
 //!
-//! Flow       `NOTIFY_SOCKET` -> a thread asks the desk until clients are served -> `READY=1` -> the thread ends.
-//! Invariant  ready is who serves. But who starts members one after another, and waits for each, must get to the next: so a member
-//!            that has no leader for [`LEADER_PATIENCE`] is ready as well.
-//! Absent     a watchdog: a disk that stands still for a minute is no reason to kill a server.
+//! If `NOTIFY_SOCKET` is set, a thread polls the server's mode until it serves clients, sends `READY=1`, and exits.
+//!
+//! A member that has had no leader for [`LEADER_TIMEOUT`] is also reported as ready. Otherwise a script that starts
+//! members one by one, and waits for each, would never reach a quorum.
+//!
+//! There is no watchdog, because a disk that stalls for a minute is no reason to kill the server.
 
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
@@ -20,12 +22,12 @@ use crate::serve::four_letter::word::Word;
 use crate::task::request_channel::Desk;
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
-/// How long a member may look for a leader before it counts as started.
+/// How long a member may look for a leader before it is reported as ready anyway.
 const LEADER_PATIENCE: Duration = Duration::from_secs(15);
-/// Between two looks at a member.
+/// The interval between checks of the server's mode.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Tells the supervisor, if there is one, once clients are served. The server does not wait for it.
+/// Notifies the service manager, if there is one, once clients are served. Returns immediately.
 pub fn tell_when_ready(desk: Desk<Word, Report>) {
     let Some(socket) = env::var_os(VARIABLE).filter(|name| !name.is_empty()) else { return };
     let started = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
@@ -35,16 +37,17 @@ pub fn tell_when_ready(desk: Desk<Word, Report>) {
         }
         if let Err(error) = send(&socket, b"READY=1") {
             tracing::warn!(
-                "the supervisor does not hear that the server is ready, and may end it: {VARIABLE}: {error}"
+                "cannot report readiness to the service manager, which may stop the server: {VARIABLE}: {error}"
             );
         }
     });
     if let Err(error) = started {
-        tracing::warn!("no thread to tell the supervisor that the server is ready: {error}");
+        tracing::warn!("cannot start the thread that reports readiness to the service manager: {error}");
     }
 }
 
-/// Waits until the server has started; `false` if it ends first. `mode` is heard when clients are let in, not before.
+/// Waits until the server is ready. Returns `false` if it stops first. `mode` does not complete before the client port
+/// is open.
 async fn is_up(mut mode: impl AsyncFnMut() -> Option<Mode>, patience: Duration) -> bool {
     let mut deadline = None;
     while let Some(mode) = mode().await {
@@ -57,7 +60,7 @@ async fn is_up(mut mode: impl AsyncFnMut() -> Option<Mode>, patience: Duration) 
     false
 }
 
-/// One datagram. A name that begins with `@` is one of Linux's, which is in no folder.
+/// Sends one datagram. A name that starts with `@` is a Linux abstract socket.
 fn send(socket: &OsStr, message: &[u8]) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -74,7 +77,10 @@ mod tests {
     fn a_member_is_up_when_it_has_a_leader_or_has_long_looked_for_one() {
         let up = |modes: &[Option<Mode>], patience| {
             let mut left = modes.iter().copied();
-            (future::block_on(is_up(async || left.next().expect("it has heard enough"), patience)), left.count())
+            (
+                future::block_on(is_up(async || left.next().expect("the mode is not polled again"), patience)),
+                left.count(),
+            )
         };
         let long = Duration::from_secs(60);
         assert_eq!(up(&[Some(Mode::Standalone), None], long), (true, 1));

@@ -1,7 +1,8 @@
-//! What the disk holds becomes true: it is announced to every serving core, in order.
+//! Announces committed transactions to every serving core, in order, and applies backpressure when the log falls
+//! behind.
 //!
-//! Invariant  nothing is prepared between the announcement of a transaction and its place in the tree that is prepared
-//!            against: this role applies it in the same breath, or the serving core beside it does in the same turn.
+//! Invariant: an announced transaction reaches the replica's tree before the next write is prepared. Either the replica
+//! applies it immediately, or the serving core on the same executor applies it in the same turn.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,11 +20,11 @@ use crate::mailbox::messages::{Committed, FromLog, Stages, ToLog, ToServe};
 use crate::metrics::{Counter, Latency, Summary};
 use crate::task::clock::Now;
 
-/// Transactions announced before other tasks get their turn.
+/// The number of transactions announced before yielding to other tasks.
 const ANNOUNCE_TURN_MAX: usize = 128;
 
 impl Replica {
-    /// The log's word.
+    /// Handles a message from the log role.
     pub fn on_log(&mut self, report: FromLog, now: Now) {
         match &report {
             FromLog::Durable { upto, synced_bytes, took, batch, wait } => {
@@ -37,7 +38,11 @@ impl Replica {
                 self.metrics.count(way, 1);
                 self.syncs.note(*upto, Sync { at: now.instant, took: *took });
                 if self.member.is_none() {
-                    assert!(*upto <= self.prepared, "the disk confirmed {upto}, prepared is only {}", self.prepared);
+                    assert!(
+                        *upto <= self.prepared,
+                        "the disk confirmed {upto}, but only {} was prepared",
+                        self.prepared
+                    );
                     self.durable = self.durable.max(*upto);
                     self.committed = self.durable;
                 }
@@ -50,8 +55,8 @@ impl Replica {
         }
     }
 
-    /// Announces what is committed, at most [`ANNOUNCE_TURN_MAX`] transactions; says whether there may be more. What
-    /// waited for room in the log goes on.
+    /// Resumes held requests, then announces up to [`ANNOUNCE_TURN_MAX`] committed transactions. Returns whether there
+    /// may be more.
     pub fn announce(&mut self, now: Now) -> bool {
         self.handle_held(now);
         self.look_behind();
@@ -61,7 +66,7 @@ impl Replica {
             && self.outstanding.front().is_some_and(|first| first.txn.zxid <= self.committed)
         {
             self.announce_first(now);
-            // Behind this transaction and before the next: what the client has asked for later may be in that.
+            // Answer syncs before announcing the next transaction, which may be a later request of the same client.
             self.tell_all_synced();
             count += 1;
         }
@@ -74,25 +79,26 @@ impl Replica {
         count == ANNOUNCE_TURN_MAX
     }
 
-    /// What is announced is applied to this tree in the same turn.
+    /// Prefetches the nodes of the transactions about to be announced, since they are applied to this tree in the same
+    /// turn.
     fn prefetch_due(&self) {
         let due = self.outstanding.iter().take(ANNOUNCE_TURN_MAX).take_while(|next| next.txn.zxid <= self.committed);
         self.tree.borrow().prefetch(due.filter_map(|next| next.txn.op.path()).map(str::as_bytes));
     }
 
     fn announce_first(&mut self, now: Now) {
-        let mut committed = self.outstanding.pop_front().expect("the caller has looked");
+        let mut committed = self.outstanding.pop_front().expect("the caller checked that there is one");
         self.find_asker(&mut committed);
         let txn = &committed.txn;
         assert!(txn.zxid > self.announced, "transactions are announced in order, once");
         self.announced = txn.zxid;
-        // Others may have it before our own disk has.
+        // A quorum may have committed it before our own disk has it.
         let sync = self.syncs.of(txn.zxid).unwrap_or(Sync { at: now.instant, took: Duration::ZERO });
         let stages = Stages { synced: sync.at, committed: now.instant, ..committed.stages };
         let on_disk = sync.at.saturating_duration_since(stages.prepared);
         self.metrics.time(Latency::StageSync, on_disk);
         self.metrics.time(Latency::StageQuorum, now.instant.saturating_duration_since(sync.at));
-        Arc::get_mut(&mut committed).expect("nobody else has seen it").stages = stages;
+        Arc::get_mut(&mut committed).expect("the transaction is not shared yet").stages = stages;
         let txn = &committed.txn;
         let waited_ms = on_disk.saturating_sub(sync.took).as_millis() as u64;
         self.metrics.time(Latency::LogWait, Duration::from_millis(waited_ms));
@@ -105,19 +111,19 @@ impl Replica {
             self.effects.clear();
             self.metrics.count(Counter::ChangesRemoved, self.prep.applied(txn.zxid));
         }
-        let (last, others) = self.serve.split_last().expect("somebody serves");
+        let (last, others) = self.serve.split_last().expect("there is at least one serving core");
         for core in others {
             core.post(ToServe::Committed(Arc::clone(&committed)));
         }
         last.post(ToServe::Committed(committed));
     }
 
-    /// How long a transaction took from its making on. What a member has missed and is told later does not count.
+    /// Records the latencies of a committed transaction. Transactions received while catching up are not measured.
     fn time_commit(&mut self, committed: &Committed, now: Now) {
         if !self.stands() {
             return;
         }
-        // Whole milliseconds are what is shown, and transactions that take the same are counted together.
+        // Round to whole milliseconds, as reported, so that equal latencies can be counted together.
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
         let (here_ms, made_ms) = (ms_since(committed.stages.prepared), (now.wall.to_i64() - committed.txn.time).max(0));
         let made_ms = made_ms.unsigned_abs();
@@ -138,21 +144,21 @@ impl Replica {
         }
     }
 
-    /// At a member that does not lead, who waits for a transaction is found when it is committed.
+    /// On a learner, matches a committed transaction with the local request that was forwarded for it.
     fn find_asker(&mut self, committed: &mut Arc<Committed>) {
         let (session, cxid) = (committed.txn.session, committed.txn.cxid);
         let Some(member) = self.member.as_mut() else { return };
         match member.clients.take_forwarded(session, cxid) {
             Ok(None) => {}
-            Ok(asked) => Arc::get_mut(committed).expect("nobody else has seen it").asked = asked,
+            Ok(asked) => Arc::get_mut(committed).expect("the transaction is not shared yet").asked = asked,
             Err(asked) => {
-                tracing::error!(%session, "the leader has passed over a client's request; closing its connection");
+                tracing::error!(%session, "the leader skipped a forwarded request; closing the client's connection");
                 self.tell(asked.origin.core, ToServe::Kicked(asked.origin.conn));
             }
         }
     }
 
-    /// Another tree takes the place of the present one, at every core.
+    /// Replaces the tree of the replica and of every serving core.
     pub(super) fn spread_tree(&mut self, tree: Tree) {
         let far = self.serve.iter().filter(|core| !core.is_near()).count();
         if far == 0 {
@@ -169,19 +175,19 @@ impl Replica {
         }
     }
 
-    /// The serving core beside this role has applied everything that was announced to it.
+    /// Called when the serving core on this executor has applied all announced transactions.
     pub fn on_applied(&mut self, upto: Zxid) {
         assert_eq!(upto, self.announced, "what is announced is applied in the same turn");
         self.metrics.count(Counter::ChangesRemoved, self.prep.applied(upto));
         self.open_if_applied();
     }
 
-    /// Sends what was said in this turn.
+    /// Sends the messages posted in this turn.
     pub fn dispatch(&mut self, now: Now) {
         self.end_member_turn(now);
         self.log.dispatch();
         if !self.force_sync && self.member.is_none() && self.durable < self.prepared {
-            // `forceSync=no`: what is in memory counts as durable. It survives a crash of nothing.
+            // With `forceSync=no`, a transaction in memory is treated as durable. Any crash can lose it.
             self.durable = self.prepared;
             self.committed = self.durable;
             self.unsynced_work.ring();
@@ -190,18 +196,18 @@ impl Replica {
         self.serve.iter().for_each(|core| core.dispatch());
     }
 
-    /// Whether so much is under way that the serving cores' requests have to wait.
+    /// Whether the log or a mailbox is so far behind that requests from serving cores must wait.
     pub fn is_choked(&self) -> bool {
         let is_link_full = self.member.as_ref().is_some_and(|member| member.link().is_full());
         self.is_behind() || self.log.is_full() || is_link_full || self.serve.iter().any(Outlet::is_full)
     }
 
-    /// Whether the log has to catch up before clients may be read on.
+    /// Whether the log must catch up before more is read from clients.
     fn is_behind(&self) -> bool {
         self.logged_bytes - self.synced_bytes > self.behind_bytes || !self.held.is_empty()
     }
 
-    /// Notes whether the log is behind. Whoever holds clients back for it is told when it no longer is.
+    /// Publishes whether the log is behind, and notifies the serving cores when it has caught up.
     fn look_behind(&self) {
         let is_behind = self.is_behind();
         if self.shared.log_is_behind() != is_behind {
@@ -212,14 +218,14 @@ impl Replica {
         }
     }
 
-    /// Whether everything that was said is on its way.
+    /// Whether all posted messages have been sent.
     pub fn is_drained(&self) -> bool {
         self.log.is_drained()
             && self.serve.iter().all(Outlet::is_drained)
             && self.member.as_ref().is_none_or(|member| member.link().is_drained())
     }
 
-    /// Nothing follows: every serving core, the link and the log are told so, behind everything else.
+    /// Sends `End` to every serving core, the link and the log, after all other messages.
     pub fn end(&mut self, now: Now) {
         self.serve.iter().for_each(|core| core.post(ToServe::End));
         self.member.iter().for_each(|member| member.link().post(ToLink::End));

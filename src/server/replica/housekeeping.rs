@@ -1,5 +1,7 @@
-//! Housekeeping: what happens by the clock or by count beside the requests, where the replica lives. Sessions expire, containers and TTL nodes
-//! are reaped, snapshots are written, the past is purged.
+//! Background tasks on the replica's executor.
+//!
+//! They expire sessions, delete expired containers and TTL nodes, write snapshots, purge old files, and save
+//! configuration changes.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -26,39 +28,40 @@ use crate::serve::settings::ServeSettings;
 use crate::task::clock::{self, Now};
 use crate::task::request_channel::Desk;
 
-/// Pause after a snapshot that failed: the disk may be full, and trying again at once would not empty it.
+/// The delay before retrying a failed snapshot. The disk may be full, so an immediate retry would not help.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
 
-/// A snapshot is due at the earliest when the log has grown by this part of what it will take: so a server writes at most
-/// two bytes of snapshots for each byte of log, however small `snapCount` is, and replays at a start what takes about as long
-/// as the snapshot before it.
+/// A snapshot is not due until the log has grown by the snapshot's estimated size divided by this.
+///
+/// The server therefore writes at most two snapshot bytes per log byte, however small `snapCount` is. At startup,
+/// replaying that much log takes about as long as loading the snapshot.
 const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
 
-/// Containers and TTL nodes looked at before other tasks get their turn.
+/// The number of containers and TTL nodes checked before yielding to other tasks.
 const SWEEP_NODES: usize = 256;
 
-/// What the tasks need.
+/// The shared state of the background tasks.
 pub struct Housekeeping {
-    /// How often, and how much.
+    /// The current configuration.
     config: RefCell<Arc<Config>>,
-    /// Who ends sessions and removes nodes, as transactions.
+    /// Gives access to the replica, which closes sessions and deletes nodes through transactions.
     roles: Rc<Roles>,
-    /// What snapshots are of.
+    /// The replica's tree.
     tree: Rc<RefCell<Tree>>,
-    /// What snapshots make superfluous.
+    /// The log, which is purged after snapshots.
     log: Rc<LogPort>,
-    /// Where they are: elsewhere when another state was adopted.
+    /// The snapshot directory. It changes when a new generation is adopted.
     snapshot_dir: Rc<RefCell<PathBuf>>,
-    /// Whether they may be touched.
+    /// Controls whether snapshots may be written or purged.
     snapshot_control: Rc<SnapshotControl>,
-    /// Transactions that were replayed at start: they count towards the next snapshot.
+    /// The number of transactions replayed at startup. They count towards the next snapshot.
     recovered_records: u64,
-    /// Who waits for a snapshot that begins from now on.
+    /// Requests that wait for the next snapshot to begin and complete.
     wanted: RefCell<Vec<oneshot::Sender<Option<PathBuf>>>>,
 }
 
 impl Housekeeping {
-    /// Starts the tasks around the replica of these roles. They end with the executor.
+    /// Spawns the background tasks for the replica in `roles`. They end with the executor.
     pub fn start(
         roles: &Rc<Roles>,
         settings: Rc<ServeSettings>,
@@ -86,7 +89,7 @@ impl Housekeeping {
         glommio::spawn_local(this.take_snapshots()).detach();
     }
 
-    /// Wakes at every multiple of the tick on the monotonic clock, as sessions' buckets end there.
+    /// Expires sessions at every multiple of the tick on the monotonic clock, which is where the expiry buckets end.
     async fn expire_sessions(self: Rc<Self>) {
         let tick = i64::from(self.config().ensemble.tick_time_ms);
         loop {
@@ -97,8 +100,8 @@ impl Housekeeping {
         }
     }
 
-    /// Writes changed members down where the next start reads them. Until then it would begin with those before, and learn
-    /// the change from the others.
+    /// Saves each new ensemble configuration for the next start. If the member restarts before that, it starts with the
+    /// old configuration and learns the new one from its peers.
     async fn keep_members(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else { return };
         let changed = Rc::clone(&self.roles.replica().members_changed);
@@ -109,15 +112,15 @@ impl Housekeeping {
             let path = file.clone();
             let written = pool.run(move || config::rewrite(&path, &text, names_client)).await;
             match written.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
-                Ok(list) => tracing::info!(list = %list.display(), "the members were written down"),
+                Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
                 Err(error) => {
-                    tracing::error!(file = %file.display(), "the members could not be written down: {error}");
+                    tracing::error!(file = %file.display(), "cannot save the new member list: {error}");
                 }
             }
         }
     }
 
-    /// Containers that have emptied and TTL nodes that are due, spread so that clients do not notice.
+    /// Deletes empty containers and expired TTL nodes, spaced out so that clients are not delayed.
     async fn reap(self: Rc<Self>) {
         let config = self.config();
         let settings = &config.ensemble.containers;
@@ -139,15 +142,17 @@ impl Housekeeping {
         }
     }
 
-    /// After so many transactions or bytes of log, drawn anew each time as ZooKeeper does, and not before the log is worth it:
-    /// ZooKeeper writes the whole tree again after `snapCount` transactions, however small they were. What only older
-    /// snapshots need goes behind one: nothing else makes anything superfluous.
+    /// Writes a snapshot after a number of transactions or log bytes, randomised each time as in ZooKeeper.
+    ///
+    /// Unlike ZooKeeper, which rewrites the whole tree after `snapCount` transactions however small they are, this also
+    /// waits until the log is large enough to justify a snapshot. Apart from startup, purging runs only after a
+    /// snapshot, because nothing else makes files obsolete.
     async fn take_snapshots(self: Rc<Self>) {
         self.purge().await;
         let mut purged = Instant::now();
         let due = Rc::clone(&self.roles.replica().snapshot_due);
         self.roles.replica().count_towards_snapshot(self.recovered_records, 0);
-        // How long what was replayed is, is not known: with enough transactions it counts as worth a snapshot.
+        // The size of the replayed log is unknown, so the transaction count alone can trigger the first snapshot.
         let mut is_worth_it = self.recovered_records > 0;
         loop {
             let config = self.config();
@@ -176,7 +181,7 @@ impl Housekeeping {
         Arc::clone(&self.config.borrow())
     }
 
-    /// Takes over settings that change: each counts from the next snapshot on.
+    /// Receives reloaded settings. They take effect from the next snapshot.
     async fn hear_reloads(self: Rc<Self>, reloads: Reloads) {
         let mut seen = 0;
         loop {
@@ -185,7 +190,7 @@ impl Housekeeping {
         }
     }
 
-    /// Has a snapshot written for whoever asks.
+    /// Triggers a snapshot for each request on the channel.
     async fn lend_snapshots(self: Rc<Self>, desk: Desk<(), Option<PathBuf>>) {
         let due = Rc::clone(&self.roles.replica().snapshot_due);
         loop {
@@ -197,7 +202,7 @@ impl Housekeeping {
 
     async fn take_snapshot(&self) -> bool {
         let work = self.snapshot_control.begin().await;
-        // Without an answer they hear that there is none.
+        // If the snapshot fails, these senders are dropped, which tells the requesters.
         let wanted = self.wanted.take();
         let started = Instant::now();
         self.roles.replica().snapshot_begins();
@@ -205,16 +210,17 @@ impl Housekeeping {
         let head = match snapshots::write(OsDisk::new(), &self.tree, &dir, &work).await {
             Ok(Some(head)) => head,
             Ok(None) if self.snapshot_control.is_lent() => {
-                tracing::info!("a snapshot was abandoned for a learner's; the next attempt is in {SNAPSHOT_RETRY:?}");
+                tracing::info!("abandoned a snapshot to send one to a learner; retrying in {SNAPSHOT_RETRY:?}");
                 return false;
             }
             Ok(None) => {
-                tracing::info!("a snapshot was abandoned: the tree is about to be replaced");
+                tracing::info!("abandoned a snapshot because the tree is about to be replaced");
                 return true;
             }
             Err(error) => {
                 tracing::error!(
-                    "no snapshot: {}; the log keeps everything, the next attempt is in {SNAPSHOT_RETRY:?}",
+                    "cannot write a snapshot: {}; the log still has all transactions, retrying in \
+                         {SNAPSHOT_RETRY:?}",
                     with_cause(&error)
                 );
                 return false;
@@ -225,12 +231,12 @@ impl Housekeeping {
         let mut replica = self.roles.replica();
         replica.metrics.note(Summary::Snapshot, took.as_millis() as u64);
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
-        // Who asked may have given up.
+        // The requester may have timed out.
         wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
         true
     }
 
-    /// Removes old snapshots and the log that only they need.
+    /// Removes old snapshots and the log segments that only they need.
     async fn purge(&self) {
         let config = self.config();
         let retention = &config.local.storage.retention;
@@ -243,7 +249,7 @@ impl Housekeeping {
     }
 }
 
-/// A number between half of `most` and `most`, so that the members of an ensemble do not write snapshots at once.
+/// Returns a random number between `most / 2` and `most`, so that members do not all write snapshots at the same time.
 fn draw(most: u64) -> u64 {
     let half = (most / 2).max(1);
     half + random::bits() % half

@@ -1,5 +1,7 @@
-//! The replica's way to the log. A server alone appends by itself when the log is on its executor: the shortest way of a write.
-//! Otherwise, and as a member of an ensemble, the replica posts what the log role is to do.
+//! The replica's interface to the log.
+//!
+//! A standalone server appends directly if the log is on the same executor, which is the fastest write path. Otherwise,
+//! and always in an ensemble, the replica posts messages to the log role.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,21 +15,22 @@ use crate::log::server_log::ServerLog;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Entries, ToLog};
 
-/// See the head of the file.
+/// Passes transactions and commands from the replica to the log.
 pub struct LogPort {
-    /// What is appended to directly.
+    /// The log, if it is appended to directly.
     log: Option<Rc<ServerLog>>,
     to_log: Outlet<ToLog>,
     shared: Arc<Shared>,
     record_len_max: usize,
-    /// Where an entry is encoded. Reused, so it allocates rarely.
+    /// A reused buffer for encoding entries.
     scratch: RefCell<Vec<u8>>,
-    /// What this turn has for the log role.
+    /// The entries of this turn that have not been posted yet.
     gathered: RefCell<Entries>,
 }
 
 impl LogPort {
-    /// To a log whose records may have this length, and which is appended to directly if it is given.
+    /// Creates the interface to a log with the given maximum record length. If `log` is given, it is appended to
+    /// directly.
     pub fn new(
         to_log: Outlet<ToLog>,
         log: Option<Rc<ServerLog>>,
@@ -37,8 +40,7 @@ impl LogPort {
         LogPort { log, to_log, shared, record_len_max, scratch: RefCell::default(), gathered: RefCell::default() }
     }
 
-    /// Hands a transaction over and says how long its entry is. The caller has seen that [`room`](LogPort::room)
-    /// is free.
+    /// Appends a transaction and returns its encoded length. The caller must have checked [`room`](LogPort::room).
     pub fn append(&self, txn: &mut Txn) -> usize {
         let Some(log) = &self.log else {
             let zxid = txn.zxid;
@@ -51,7 +53,7 @@ impl LogPort {
         scratch.len()
     }
 
-    /// A transaction as the log keeps it.
+    /// Encodes a transaction as a log entry.
     pub fn encode(&self, txn: &mut Txn) -> Bytes {
         let scratch = &mut *self.scratch.borrow_mut();
         scratch.clear();
@@ -59,13 +61,16 @@ impl LogPort {
         Bytes::copy_from_slice(scratch)
     }
 
-    /// Has the log role do something, behind what was handed over before. It leaves with the next
+    /// Posts a message to the log role, after all earlier entries. It is sent by the next
     /// [`dispatch`](LogPort::dispatch).
     ///
     /// # Panics
-    /// For an entry, if the log is appended to directly: one way would overtake the other.
+    /// If `message` is an entry and the log is appended to directly, because entries could then be reordered.
     pub fn post(&self, message: ToLog) {
-        assert!(self.log.is_none() || !matches!(message, ToLog::Entry { .. }), "entries have one way");
+        assert!(
+            self.log.is_none() || !matches!(message, ToLog::Entry { .. }),
+            "entries must not be posted to a log that is appended to directly"
+        );
         self.post_gathered();
         self.to_log.post(message);
     }
@@ -76,31 +81,33 @@ impl LogPort {
         }
     }
 
-    /// What the log does with the next write. Of a log that is posted to this is a moment old: what it cannot take then waits
-    /// there, neither lost nor acknowledged, until there is room.
+    /// Returns whether the log can take the next write.
+    ///
+    /// If the log is reached through its mailbox, the value may be slightly stale. A write that does not fit then waits
+    /// at the log until there is room, and is neither lost nor acknowledged.
     pub fn room(&self) -> Room {
         self.log.as_ref().map_or_else(|| self.shared.log_room(), |log| log.room())
     }
 
-    /// Whether the way to the log is full.
+    /// Whether the mailbox to the log is full.
     pub fn is_full(&self) -> bool {
         self.to_log.is_full()
     }
 
-    /// Whether everything that was handed over is on its way.
+    /// Whether all entries and messages have been sent.
     pub fn is_drained(&self) -> bool {
         self.gathered.borrow().is_empty() && self.to_log.is_drained()
     }
 
-    /// Sends what was handed over in this turn.
+    /// Sends this turn's entries and messages.
     pub fn dispatch(&self) {
         self.post_gathered();
         self.to_log.dispatch();
     }
 }
 
-/// A closeSession that lists more ephemerals than a record holds is written without the list, as ZooKeeper did before 3.6:
-/// applying it removes whatever the session owns then, which is the same.
+/// Encodes a transaction. If a closeSession's list of ephemerals does not fit in a record, the list is omitted, as in
+/// ZooKeeper before 3.6. Applying it then deletes all of the session's ephemerals, which has the same effect.
 fn encode_within(record_len_max: usize, txn: &mut Txn, out: &mut Vec<u8>) {
     let start = out.len();
     codec::txn::encode(txn, out);
@@ -119,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    /// ZOOKEEPER-4306: with enough ephemerals, the end of their session was a transaction that nobody could read.
+    /// ZOOKEEPER-4306: closing a session with many ephemerals produced a transaction too large to read back.
     #[test]
     fn the_end_of_a_session_fits_into_a_record() {
         let paths = (0..100).map(|number| format!("/ephemeral-{number}").into_boxed_str()).collect();

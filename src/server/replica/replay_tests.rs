@@ -1,4 +1,4 @@
-//! Captured transactions and snapshots against the tree: ZooKeeper's digests are the judge.
+//! Applies captured transactions and snapshots to the tree, and compares the result with ZooKeeper's digests.
 
 use codec::snapshot::{self, Decoder, Item, check_signature};
 use codec::{testdata, txn};
@@ -9,10 +9,10 @@ use tree::tree::{Tree, TreeOptions};
 
 use crate::replica::snapshots;
 
-/// Of a tree with nothing but the built-in nodes.
+/// The digest of a tree that has only the built-in nodes.
 const EMPTY_DIGEST: u64 = 0x51c6_d660;
 
-/// Of the path hash; any will do.
+/// Seed of the path hash. Any value works.
 const SEED: u64 = 7;
 
 const FILE_HEADER_LEN: usize = 16;
@@ -33,7 +33,7 @@ fn loaded(body: &[u8]) -> Tree {
     received(body).0
 }
 
-/// Loads a body as a leader's, and says what follows it.
+/// Loads a snapshot body as if received from a leader. Also returns the bytes after it.
 fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
     let (mut decoder, mut loader) = (Decoder::new(), TreeLoader::of(Source::Leader, SEED, TreeOptions::default(), 0));
     decoder.push(stream);
@@ -54,8 +54,8 @@ fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
     (tree, stream[body_len..].to_vec())
 }
 
-/// Path, data, ACL and stat of every node, and the sessions, by name. Without the node of the ensemble's configuration,
-/// which every server of those ensembles wrote for itself.
+/// Returns a sorted description of all sessions and of each node's path, data, ACL and stat. Skips `/zookeeper/config`,
+/// which each captured server wrote independently.
 fn contents(tree: &mut Tree) -> Vec<String> {
     let mut lists = std::collections::HashMap::new();
     let mut seen = Vec::new();
@@ -103,7 +103,7 @@ fn the_captured_stream_of_an_empty_server_is_an_empty_tree() {
     assert_eq!(tree.digest(), EMPTY_DIGEST);
 }
 
-/// A snapshot of any moment and all transactions again, those before it as well, come to the same tree.
+/// Replaying transactions over a snapshot that already contains them gives the same tree.
 #[test]
 fn all_transactions_again_over_a_captured_snapshot_change_nothing() {
     let expected = contents(&mut replayed());
@@ -120,7 +120,7 @@ fn all_transactions_again_over_a_captured_snapshot_change_nothing() {
     }
 }
 
-/// Our own snapshot of the replayed tree, in ZooKeeper's form, loads to the same tree.
+/// A snapshot of the replayed tree, encoded in ZooKeeper's format, loads to the same tree.
 #[test]
 fn what_is_encoded_loads_again() {
     let mut tree = replayed();

@@ -1,7 +1,7 @@
-//! Sessions: made, presented again, heard of, ended by their client or by silence.
+//! The session lifecycle: creating, resuming, renewing, closing and expiring sessions.
 //!
-//! Invariant  one connection owns a session; whoever presents it with its password becomes the owner, and the one
-//!            before is told to close. A session that is ending can be neither used nor presented.
+//! Invariant: one connection owns a session. A connection that presents the session's id and password becomes the
+//! owner, and the previous one is closed. A session that is closing can be neither used nor resumed.
 
 use ids::{SessionId, Xid, Zxid};
 use tree::request::Request;
@@ -29,7 +29,7 @@ impl Replica {
         self.order(&Request::CreateSession { timeout_ms }, &order, now);
     }
 
-    /// Gives a living session to `origin`, with a new timeout, if it has shown the password.
+    /// Makes `origin` the owner of an open session, with a new timeout. `proven` is `None` if the password was wrong.
     pub(super) fn attach(
         &mut self,
         origin: Origin,
@@ -50,7 +50,7 @@ impl Replica {
         self.tell(core, ToServe::Attached { conn, session });
     }
 
-    /// The session is used from elsewhere now: whoever had its connection is told.
+    /// Changes the owner of a session, and notifies the previous owner.
     pub(super) fn take_over(&mut self, session: SessionId, holder: Holder) {
         match self.owners.insert(session, holder).filter(|previous| *previous != holder) {
             Some(Holder::Here(Origin { core, conn })) => self.tell(core, ToServe::Kicked(conn)),
@@ -59,17 +59,19 @@ impl Replica {
         }
     }
 
-    /// Whether a client has seen what this server has not: it must find one that has.
+    /// Whether the client has seen a later zxid than this server has. It must then connect to another server.
     pub(super) fn is_ahead(&self, seen: Zxid) -> bool {
         seen.to_wire() > self.announced.max(self.settled()).to_wire()
     }
 
-    /// The beginning of the epoch before which everything is known to be applied here. No transaction has this zxid, but a
-    /// Java leader shows it to clients until something is written, and they present it to whoever they come to next.
+    /// Returns the first zxid of the current epoch if all earlier transactions are applied here, and zero otherwise.
+    ///
+    /// No transaction has this zxid. But a Java leader reports it to clients until the first write, and they present it
+    /// to the next server they connect to.
     fn settled(&self) -> Zxid {
         let Some(member) = &self.member else { return Zxid::ZERO };
-        // A member takes an epoch when its log holds everything before it. Clients of one in step are served when that is
-        // applied; one without a leader may show less than its log holds.
+        // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
+        // them, but one without a leader may not have.
         if self.stands() || self.outstanding.is_empty() {
             Zxid::new(member.peer().epochs().current, 0)
         } else {
@@ -77,20 +79,20 @@ impl Replica {
         }
     }
 
-    /// The connection is gone. The session lives on, without an owner, until it expires or is presented again.
+    /// Handles a closed connection. The session stays open without an owner until it expires or is resumed.
     pub(super) fn detach(&mut self, origin: Origin, session: SessionId) {
         if self.owners.get(&session) == Some(&Holder::Here(origin)) {
             self.owners.remove(&session);
         }
     }
 
-    /// Its client ends a session.
+    /// Closes a session at its client's request.
     pub(super) fn close_session(&mut self, asked: Asked, session: SessionId, cxid: Xid, now: Now) {
         let Asked { origin, ticket } = asked;
         if self.sessions.state(session) != SessionState::Open {
             return self.tell(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
         }
-        // From a connection that another one is taking the session from at this moment.
+        // Another connection has just taken over the session.
         if self.is_foreign(session, origin) {
             return self.tell(origin.core, ToServe::Kicked(origin.conn));
         }
@@ -102,12 +104,12 @@ impl Replica {
         self.order(&Request::CloseSession, &order, now);
     }
 
-    /// Somebody heard from `session`. One that is closing or gone is not brought back by it.
+    /// Restarts the timeout of `session`. Has no effect if it is closing or gone.
     pub(super) fn touch(&mut self, session: SessionId, now: Now) {
         self.tracker_of(session).touch(session, now.monotonic);
     }
 
-    /// Ends every session whose time is up. Without room on the disk none can end: they wait for it.
+    /// Closes every session that has timed out. While the log has no room, expiry is postponed.
     pub fn expire(&mut self, now: Now) {
         self.expire_local(now);
         if !self.leads() {
@@ -125,7 +127,7 @@ impl Replica {
             }
             self.expired.push_back(session);
         }
-        // A fleet that expires at once may be more than the log takes at once: the rest follows with the next tick.
+        // Many sessions expiring together may not fit in the log at once. The rest are closed at the next tick.
         while self.has_room()
             && let Some(session) = self.expired.pop_front()
         {

@@ -1,9 +1,10 @@
-//! Snapshots while serving: the tree at one zxid, encoded slice by slice between requests, and what is kept of the past.
+//! Writes and purges snapshots while the server is serving.
 //!
-//! Flow       enough transactions and log -> `write` (begin, slices, finish) -> purge -> wait.
-//! Invariant  a snapshot that fails costs nothing but itself: the log keeps what it would have covered, and the next
-//!            one is tried when there is reason to think it will work.
-//! Absent     the walk and its copy-on-write (`tree::snapshot`), the file (`storage::snapshot`).
+//! A snapshot is the tree at one zxid. It is encoded in slices between requests. The copy-on-write traversal is in
+//! `tree::snapshot`, and the file format in `storage::snapshot`.
+//!
+//! Invariant: a failed snapshot loses no data. The log keeps the transactions that it would have covered, and the
+//! snapshot is retried later.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -21,93 +22,100 @@ use super::log_port::LogPort;
 use crate::mailbox::messages::ToLog;
 use crate::task::notify::Notify;
 
-/// Nodes encoded before other tasks get their turn: some 50 us.
+/// The number of nodes encoded before yielding to other tasks. This takes about 50 us.
 const SLICE_NODES: usize = 128;
 
-/// A snapshot goes past the page cache, and every sync of the log waits for what is in the disk's own cache: so it is
-/// written at 25 MB/s at most, however fast the disk is. A larger value gets one rest: 100 MB/s for values of a megabyte.
+/// The writer pauses for `PAUSE` after this many bytes, which limits it to 25 MB/s on any disk.
+///
+/// Snapshots bypass the page cache, and every log sync waits for the disk's own cache to be flushed. A larger value
+/// causes only one pause, so 1 MB values are written at up to 100 MB/s.
 const REST_BYTES: usize = 256 * 1024;
 const REST: Duration = Duration::from_millis(10);
 
-/// Between two slices: every other task and the ring have their turn.
+/// The minimal sleep between slices, which lets other tasks run and the ring be polled.
 const BREATH: Duration = Duration::from_micros(1);
 
-/// Bytes of the metadata behind the body: zxid, digest, number of nodes.
+/// The length of the metadata after the body: zxid, digest and node count.
 pub const METADATA_LEN: usize = 24;
 
-/// Bytes of a node in a snapshot beside its path and data: their lengths, the ACL's key, the stat.
+/// The size of an encoded node without its path and data: their lengths, the ACL key and the stat.
 const NODE_LEN: u64 = 4 + 4 + 8 + 60;
 
-/// About how long a snapshot of the tree would be.
+/// Estimates the size of a snapshot of `tree`, in bytes.
 pub fn len_estimate(tree: &Tree) -> u64 {
     tree.approximate_data_size() + tree.node_count() as u64 * NODE_LEN
 }
 
-/// Whether snapshots may be written and purged, and whether that is happening. Whoever is about to replace the tree, or what
-/// is on disk below it, forbids it and waits until nobody is at work.
+/// Coordinates snapshot writing and purging with other users of the tree and its files.
+///
+/// Code that is about to replace the tree or its files suspends snapshots, and waits until the current work has
+/// stopped.
 #[derive(Default)]
 pub struct SnapshotControl {
     is_closed: Cell<bool>,
-    /// The tree is walked for somebody else.
+    /// Whether the tree is reserved for sending a snapshot to a learner.
     is_lent: Cell<bool>,
     is_busy: Cell<bool>,
-    /// How far the log on disk goes, at a member: it applies what a quorum has, which its own log may not have yet.
+    /// On a member, the last durable zxid of its own log. The tree can be ahead of it, because it has what a quorum
+    /// committed.
     durable: Cell<Option<Zxid>>,
     rose: Notify,
     opened: Notify,
-    /// Rung when nobody is at work any more.
+    /// Notified when snapshot work stops.
     pub ended: Notify,
 }
 
-/// Being at work on snapshots.
+/// Marks snapshot work as in progress until dropped.
 pub struct AtWork<'c>(&'c SnapshotControl);
 
 impl SnapshotControl {
-    /// Whether a snapshot is being written, or old ones are purged.
+    /// Whether a snapshot is being written, or old ones are being purged.
     pub fn is_writing(&self) -> bool {
         self.is_busy.get()
     }
 
-    /// A snapshot that is being written is dropped, soon, and none is begun or purged before [`allow`](SnapshotControl::allow).
+    /// Asks the snapshot in progress to stop, and suspends writing and purging until [`allow`](SnapshotControl::allow).
     pub fn abandon(&self) {
         self.is_closed.set(true);
         self.rose.ring();
     }
 
-    /// The own log on disk goes so far.
+    /// Records that this member's log is durable up to `upto`.
     pub fn set_durable(&self, upto: Zxid) {
         self.durable.set(Some(upto));
         self.rose.ring();
     }
 
-    /// The end of [`abandon`](SnapshotControl::abandon).
+    /// Resumes snapshots after [`abandon`](SnapshotControl::abandon).
     pub fn allow(&self) {
         self.is_closed.set(false);
         self.opened.ring();
     }
 
-    /// Asks for the tree, to walk it for a learner: a tree is walked once at a time, and whoever waits for it goes before the
-    /// disk. A snapshot that is being written is dropped, soon, and none is begun before [`give_back`](SnapshotControl::give_back).
-    /// False as long as somebody is still at work.
+    /// Reserves the tree for sending a snapshot to a learner. Returns `false` while local snapshot work is still in
+    /// progress.
+    ///
+    /// A tree supports one traversal at a time, and a learner has priority. The snapshot in progress is asked to stop,
+    /// and none starts until [`give_back`](SnapshotControl::give_back).
     pub fn lend(&self) -> bool {
         self.is_lent.set(true);
         self.rose.ring();
         !self.is_busy.get()
     }
 
-    /// The end of [`lend`](SnapshotControl::lend); nothing happens without one.
+    /// Releases the reservation made by [`lend`](SnapshotControl::lend), if there is one.
     pub fn give_back(&self) {
         if self.is_lent.replace(false) {
             self.opened.ring();
         }
     }
 
-    /// Whether the tree is walked, or about to be, for a learner.
+    /// Whether the tree is reserved for a learner.
     pub fn is_lent(&self) -> bool {
         self.is_lent.get()
     }
 
-    /// Waits until it is allowed, and is at work until what is returned is dropped. For one task.
+    /// Waits until snapshot work is allowed, and returns a guard for it. Only one task may call this.
     pub async fn begin(&self) -> AtWork<'_> {
         while self.is_closed.get() || self.is_lent.get() {
             self.opened.wait().await;
@@ -118,8 +126,9 @@ impl SnapshotControl {
 }
 
 impl AtWork<'_> {
-    /// Waits until the log on disk has everything up to `zxid`: a snapshot that went further would look, after a crash,
-    /// as if the log had lost its end. False when it was abandoned meanwhile.
+    /// Waits until the log is durable up to `zxid`. Returns `false` if the snapshot was abandoned meanwhile.
+    ///
+    /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
     async fn wait_for_log(&self, zxid: Zxid) -> bool {
         while self.0.durable.get().is_some_and(|durable| durable < zxid) && !self.is_abandoned() {
             self.0.rose.wait().await;
@@ -127,7 +136,7 @@ impl AtWork<'_> {
         !self.is_abandoned()
     }
 
-    /// Whether to stop.
+    /// Whether the work should stop.
     pub fn is_abandoned(&self) -> bool {
         self.0.is_closed.get() || self.0.is_lent.get()
     }
@@ -152,26 +161,26 @@ pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
     }
 }
 
-/// A tree as a snapshot's body, for whoever has nothing else to do.
+/// Encodes a tree as a snapshot body, for callers that have exclusive access to the tree.
 pub struct Body<'t> {
     tree: &'t mut Tree,
     encoder: Encoder,
-    /// What is encoded was given away.
+    /// Whether the encoder's bytes have already been returned.
     is_given: bool,
     is_done: bool,
 }
 
 impl Body<'_> {
-    /// Begins.
+    /// Starts a snapshot of `tree`.
     ///
     /// # Panics
-    /// If somebody else takes a snapshot of the tree.
+    /// If another snapshot of the tree is in progress.
     pub fn begin(tree: &mut Tree) -> (SnapshotHead, Body<'_>) {
         let head = tree.begin_snapshot();
         (head, Body { tree, encoder: Encoder::new(head.sessions), is_given: false, is_done: false })
     }
 
-    /// The next bytes; `None` at the end.
+    /// Returns the next slice of the body, or `None` at the end.
     pub fn next_slice(&mut self) -> Option<&[u8]> {
         if self.is_done {
             return None;
@@ -189,10 +198,11 @@ impl Body<'_> {
     }
 }
 
-/// Writes a snapshot of what `tree` holds now. Others are served meanwhile. Returns its head, or `None` if it was abandoned.
+/// Writes a snapshot of the current state of `tree`, yielding to other tasks as it goes. Returns its header, or `None`
+/// if it was abandoned.
 ///
 /// # Errors
-/// There is no snapshot. The tree is as if none had been begun.
+/// The file could not be written. The tree's snapshot is cancelled.
 pub async fn write<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
@@ -246,10 +256,10 @@ async fn write_body<D: Disk>(
     Ok(true)
 }
 
-/// Removes all snapshots in `dir` but the newest `kept`, and has the log do so with what only they needed. Nobody may write one
-/// meanwhile.
+/// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed. No snapshot
+/// may be written meanwhile.
 pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, log: &LogPort) {
-    // What is there is looked up each time: the log role may have removed some, or begun another directory.
+    // List the directory each time, because the log role may have removed snapshots or switched to another directory.
     let purged = match Snapshots::open(disk, dir).await {
         Ok(mut snapshots) => snapshots.purge(kept).await.map_err(|error| with_cause(&error)),
         Err(error) => Err(with_cause(&error)),
@@ -260,11 +270,11 @@ pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, log: &LogPort) {
             log.dispatch();
         }
         Ok(None) => {}
-        Err(error) => tracing::warn!("purging snapshots: {error}"),
+        Err(error) => tracing::warn!("cannot purge snapshots: {error}"),
     }
 }
 
-/// What stands behind the body.
+/// Encodes the metadata that follows the body.
 pub fn metadata(head: &SnapshotHead) -> [u8; METADATA_LEN] {
     let mut metadata = [0; METADATA_LEN];
     metadata[..8].copy_from_slice(&head.zxid.to_u64().to_be_bytes());
@@ -273,7 +283,7 @@ pub fn metadata(head: &SnapshotHead) -> [u8; METADATA_LEN] {
     metadata
 }
 
-/// Digest and number of nodes, as the metadata has them.
+/// Returns the digest and the node count from a snapshot's metadata.
 pub fn parse_metadata(metadata: &[u8]) -> Option<(u64, usize)> {
     let digest = u64::from_be_bytes(metadata.get(8..16)?.try_into().ok()?);
     let nodes = u64::from_be_bytes(metadata.get(16..24)?.try_into().ok()?);

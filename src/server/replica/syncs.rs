@@ -1,6 +1,6 @@
-//! When the disk confirmed what is not announced yet: tells a write's time on the disk from its time among the members.
+//! Remembers when unannounced transactions became durable, to split a write's latency into disk time and quorum time.
 //!
-//! Bound      no more than there are transactions on the disk that nobody has announced, and one.
+//! The number of entries is at most one more than the number of durable, unannounced transactions.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,26 +11,26 @@ use ids::Zxid;
 #[derive(Debug, Default)]
 pub struct Syncs(VecDeque<(Zxid, Sync)>);
 
-/// A sync that has ended.
+/// A completed sync of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sync {
-    /// When.
+    /// When it completed.
     pub at: Instant,
     /// How long it took.
     pub took: Duration,
 }
 
 impl Syncs {
-    /// Everything up to `upto` is on the disk since this one.
+    /// Records that `sync` made all transactions up to `upto` durable.
     pub fn note(&mut self, upto: Zxid, sync: Sync) {
-        // A log that was cut goes on below what it had.
+        // After a truncation, the log continues from a lower zxid.
         while self.0.back().is_some_and(|(last, _)| *last >= upto) {
             self.0.pop_back();
         }
         self.0.push_back((upto, sync));
     }
 
-    /// What brought `zxid` to the disk; `None` while nothing has. Transactions are asked about in their order.
+    /// Returns the sync that made `zxid` durable, or `None` if there is none yet. Must be called in zxid order.
     pub fn of(&mut self, zxid: Zxid) -> Option<Sync> {
         while self.0.front().is_some_and(|(upto, _)| *upto < zxid) {
             self.0.pop_front();
@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(found, [Some(at(1)), Some(at(1)), Some(at(2)), Some(at(2)), None]);
     }
 
-    /// A learner may come again and again, and be cut each time, before anything is announced.
+    /// A learner may reconnect and be truncated many times before anything is announced.
     #[test]
     fn what_was_cut_off_is_forgotten() {
         let mut syncs = Syncs::default();

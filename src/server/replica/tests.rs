@@ -1,4 +1,4 @@
-//! The replica by itself, over a log on a real disk.
+//! Tests of a standalone replica with a log on a real disk.
 
 use std::time::Instant;
 
@@ -55,6 +55,6 @@ fn a_wall_clock_that_jumps_expires_nobody() {
             assert_eq!(replica.outstanding(), 1, "expired at {wall}, {monotonic}");
         }
         replica.expire(now(TODAY - YEAR, 14_000));
-        assert_eq!(replica.outstanding(), 2, "its time is up, whatever the calendar says");
+        assert_eq!(replica.outstanding(), 2, "the session expires by the monotonic clock");
     });
 }

@@ -1,9 +1,10 @@
-//! The audit log: who has changed what, a line for each, with ZooKeeper's fields.
+//! The audit log: one line per audited operation, with the same fields as ZooKeeper's.
 //!
-//! Flow       [`Event`] -> its line -> the server's log, or a file of its own ([`open`]) that SIGHUP opens again for whoever rotates it.
-//! Invariant  a line is one event: what clients choose cannot begin another. In a file, whole lines only, and those of a batch are
-//!            written before its answers are sent.
-//! Absent     deciding what is worth a line, which `serve` does.
+//! Each [`AuditEvent`] is written to the server's log or to a separate file ([`open`]). SIGHUP reopens that file, for
+//! log rotation. The serve role decides which operations are audited.
+//!
+//! Invariant: one line is one event. Control characters in client-supplied values are escaped, so a client cannot forge
+//! a line. A file receives only whole lines, and the lines of a batch are written before its replies are sent.
 
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
@@ -21,45 +22,45 @@ use output::logging::AUDIT_TARGET;
 use crate::serve::four_letter::host;
 use crate::task::clock::Now;
 
-/// The same in the pattern of ZooKeeper's logback.xml.
+/// [`AUDIT_TARGET`] as abbreviated by the pattern in ZooKeeper's logback.xml.
 const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
 
-/// Whom the server runs as. Its list of users is read once, not by a core that has clients.
+/// The user that the server runs as. Looked up once, so that a serving core never has to read the user database.
 pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().0);
-/// Whether clients have been served.
+/// Whether the server has started serving clients.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
-/// The file, if there is one.
+/// The audit file, if one is configured.
 static FILE: Mutex<Option<File>> = Mutex::new(None);
 
-/// How something has ended.
+/// The result of an audited operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// Done.
+    /// The operation succeeded.
     Success,
-    /// Refused, or failed.
+    /// The operation was rejected or failed.
     Failure,
-    /// Begun: the end of a server says nothing after itself.
+    /// The operation was started. Used for a server stop, whose result cannot be logged.
     Invoked,
 }
 
-/// Something that is worth a line.
+/// One audited operation.
 #[derive(Clone, Debug)]
 pub struct Event<'e> {
-    /// Whose request it was, or whose end.
+    /// The session that sent the request, or that ended.
     pub session: Option<SessionId>,
-    /// The names by which a client is known, or the server's own.
+    /// The client's identities, or the server's user name.
     pub user: &'e str,
     /// The client's address.
     pub ip: Option<&'e str>,
-    /// By ZooKeeper's names.
+    /// The operation's name, as in ZooKeeper.
     pub operation: &'static str,
-    /// The node.
+    /// The path of the znode.
     pub znode: Option<&'e str>,
-    /// Of a new node.
+    /// The type of a newly created znode.
     pub znode_type: Option<&'static str>,
-    /// What the client wants it to be.
+    /// The ACL that the client requested.
     pub acl: Option<&'e str>,
-    /// How it has ended.
+    /// The result.
     pub outcome: Outcome,
 }
 
@@ -84,7 +85,7 @@ impl Event<'_> {
         all.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
 
-    /// `name=value`, with tabs between them.
+    /// Formats the fields as tab-separated `name=value` pairs.
     fn text(&self) -> String {
         let mut text = String::new();
         for (name, value) in self.fields() {
@@ -92,7 +93,7 @@ impl Event<'_> {
             let _ = write!(text, "{gap}{name}=");
             for letter in value.chars() {
                 let _ = match letter {
-                    // Also what some programs take for the end of a line.
+                    // Some programs treat these as line breaks too.
                     '\u{2028}' | '\u{2029}' => write!(text, "\\u{:04x}", u32::from(letter)),
                     _ if letter.is_control() => write!(text, "\\u{:04x}", u32::from(letter)),
                     _ => text.write_char(letter),
@@ -114,7 +115,7 @@ impl Event<'_> {
         serde_json::Value::Object(all).to_string()
     }
 
-    /// As the settings want it, with the end of the line.
+    /// Formats the event as text or JSON, with a trailing newline.
     fn line(&self, settings: &Audit, now: Millis) -> String {
         if settings.is_json {
             return self.json(now) + "\n";
@@ -123,12 +124,12 @@ impl Event<'_> {
     }
 }
 
-/// Lines on their way to the file.
+/// Lines buffered for the audit file.
 #[derive(Debug, Default)]
 pub struct Batch(String);
 
 impl Batch {
-    /// Adds a line; without a file it goes to the server's log at once.
+    /// Adds a line. If no audit file is configured, the line goes to the server's log immediately.
     pub fn add(&mut self, settings: &Audit, event: &Event<'_>) {
         if settings.file.is_some() {
             self.0 += &event.line(settings, Now::read().wall);
@@ -141,7 +142,7 @@ impl Batch {
         }
     }
 
-    /// Writes what was added.
+    /// Writes the buffered lines to the audit file.
     pub fn write(&mut self) {
         if self.0.is_empty() {
             return;
@@ -149,29 +150,29 @@ impl Batch {
         let mut file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Err(error)) = file.as_mut().map(|file| file.write_all(self.0.as_bytes())) {
             let lines = self.0.matches('\n').count();
-            tracing::error!(lines, "the audit log is not written: {error}");
+            tracing::error!(lines, "cannot write the audit log: {error}");
         }
         self.0.clear();
     }
 }
 
-/// Opens the file that the settings name, or opens it again after it was moved away.
+/// Opens the audit file, or reopens it after rotation.
 ///
 /// # Errors
-/// When that is not possible. Lines then go where they went before.
+/// The file cannot be opened. Lines then still go to the previous file.
 pub fn open(path: &Path) -> io::Result<()> {
     let new = OpenOptions::new().append(true).create(true).open(path)?;
     *FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some(new);
     Ok(())
 }
 
-/// Clients are served from now on.
+/// Records that the server has started serving clients.
 pub fn start(settings: &Audit) {
     HAS_STARTED.store(true, Ordering::Relaxed);
     say_of_server(settings, "serverStart", Outcome::Success);
 }
 
-/// The server ends, or could not start.
+/// Records that the server is stopping, or that it failed to start.
 pub fn end(settings: &Audit) {
     match HAS_STARTED.load(Ordering::Relaxed) {
         true => say_of_server(settings, "serverStop", Outcome::Invoked),

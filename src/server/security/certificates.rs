@@ -1,9 +1,10 @@
-//! TLS of a kind of port: what counts now, and what becomes of it when a store changes.
+//! The current TLS configuration of one kind of port, reloaded when its key store or trust store changes.
 //!
-//! Flow       a thread looks at the stores every [`PAUSE`] -> they differ -> read -> the next handshakes go by them.
-//! Invariant  stores that cannot be used change nothing. Connections that stand stay, and no ticket of theirs counts any more.
+//! A thread checks the stores every [`POLL_INTERVAL`]. After a change, new handshakes use the new contents. Established
+//! connections stay open, but their TLS session tickets become invalid. Stores that cannot be used are ignored.
 //!
-//! The content is compared, not the time or the name: secrets that are mounted into containers change behind symbolic links.
+//! The thread compares file contents instead of times or names, because secrets mounted into containers are replaced
+//! through symbolic links.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::security::revocations::Revocations;
 
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// A handle that any thread may clone.
+/// A shared handle to the current TLS configuration. Any thread may clone it.
 #[derive(Clone)]
 pub struct Certificates {
     now: Arc<Mutex<Now>>,
@@ -32,10 +33,10 @@ pub struct Certificates {
 struct Now {
     contents: Arc<Contents>,
     server: Arc<ServerConfig>,
-    /// For clients that exchange keys more slowly.
+    /// For clients that support only the slow key exchange groups.
     slow_server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// For chains that were presented on another port.
+    /// Verifies chains that were presented on another port.
     verifier: Arc<Clients>,
 }
 
@@ -44,7 +45,7 @@ impl Now {
         let (contents, rules) = (&stores.contents, &stores.rules);
         let [server, slow_server] =
             [false, true].map(|is_slow| settings::server(contents, rules, is_slow).map(Arc::new));
-        // Who looks at names compares them with more than the one that was dialled.
+        // Host names are verified by the caller, which accepts more names than the one it dialled.
         let client = Arc::new(settings::client(contents, rules, false)?);
         let verifier = Arc::new(Clients::new(&contents.trusted, client.crypto_provider(), true));
         Ok(Now { contents: Arc::clone(contents), server: server?, slow_server: slow_server?, client, verifier })
@@ -58,19 +59,20 @@ impl fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// By what the stores held when the configuration was read; from then on they are looked after. `of` says whose they are.
+    /// Starts with the stores as they were when the configuration was read, and watches them for changes. `of` names
+    /// the kind of port in logs and metrics.
     ///
     /// # Errors
-    /// As [`settings::server`]: the configuration has been checked, so that there are none.
+    /// As [`settings::server`]. None is expected, because the configuration has already been validated.
     pub fn start(stores: Stores, of: &'static str) -> Result<Certificates, SettingsError> {
         let now = Arc::new(Mutex::new(Now::new(&stores)?));
         expiry::record(of, &stores.contents);
         let certificates = Certificates { now, revocations: Revocations::start(stores.revocation) };
         let watched = certificates.clone();
         let watch = move || watched.watch(&stores, of);
-        // Without the thread the stores are those of the start.
+        // Without the thread, the stores loaded at startup stay in use.
         if let Err(error) = thread::Builder::new().name("certificates".into()).spawn(watch) {
-            tracing::warn!("stores that change will not be read again: {error}");
+            tracing::warn!("cannot start the thread that reloads changed TLS stores: {error}");
         }
         Ok(certificates)
     }
@@ -79,14 +81,14 @@ impl Certificates {
         self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For the next who connects, and begins with `hello`.
+    /// Returns the server configuration for an incoming connection whose first bytes are `hello`.
     pub fn server(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let is_slow = settings::is_slow(hello);
         let now = self.now();
         Arc::clone(if is_slow { &now.slow_server } else { &now.server })
     }
 
-    /// For the next to whom we connect.
+    /// Returns the client configuration for an outgoing connection.
     pub fn client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.now().client)
     }
@@ -117,7 +119,7 @@ impl Certificates {
     /// # Errors
     /// Why the chain is refused.
     pub async fn verify_client(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
-        let (own, intermediates) = chain.split_first().ok_or("it has presented no certificate")?;
+        let (own, intermediates) = chain.split_first().ok_or("the peer presented no certificate")?;
         let verifier = Arc::clone(&self.now().verifier);
         let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
         verified.map_err(|error| verify::explain(&error, "ssl."))?;
@@ -138,12 +140,10 @@ impl Certificates {
                 Ok(new) => {
                     expiry::record(of, &new.contents);
                     *self.now() = new;
-                    tracing::info!("the stores for {of} have changed: new connections go by them");
+                    tracing::info!("reloaded the TLS stores for {of}: new connections use them");
                 }
                 Err(error) => {
-                    tracing::error!(
-                        "the stores for {of} have changed and cannot be used, so the old ones count: {error}"
-                    );
+                    tracing::error!("cannot reload the TLS stores for {of}, keeping the previous ones: {error}");
                 }
             }
         }

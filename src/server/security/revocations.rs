@@ -1,10 +1,10 @@
-//! Checks whether certificates are revoked (`ssl.crl`, `ssl.ocsp`), on a thread of its own.
+//! Checks whether certificates are revoked (`ssl.crl`, `ssl.ocsp`), on a dedicated thread.
 //!
-//! After a handshake has accepted a chain, each certificate is checked with its OCSP responders, if those are enabled, and then with
-//! its revocation lists. A certificate whose status cannot be determined is refused.
+//! After a handshake has accepted a chain, each certificate is checked with its OCSP responders, if those are enabled,
+//! and then with its revocation lists. A certificate whose status cannot be determined is rejected.
 //!
-//! Addresses are only taken from certificates that a trusted authority has issued. All connections that need the same list share
-//! one fetch and its result. At most [`ASKED_MAX`] OCSP requests run at once.
+//! Addresses are only taken from certificates that a trusted authority has issued. All connections that need the same
+//! list share one fetch and its result. At most [`OCSP_REQUESTS_MAX`] OCSP requests run at once.
 
 mod fetch;
 
@@ -24,26 +24,26 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex as Turn, Semaphore};
 use tokio::time::timeout;
 
-/// How long a list counts without a look for a newer one.
+/// How long a cached list is used before a newer one is fetched.
 const FRESH: Duration = Duration::from_secs(60);
-/// Lists that are kept. Most authorities have one.
+/// The maximum number of cached lists. Most authorities have one.
 const LISTS_MAX: usize = 1000;
-/// Questions to responders that are under way together.
+/// The maximum number of concurrent OCSP requests.
 const ASKED_MAX: usize = 64;
-/// How long a newer list is waited for while the old one counts.
+/// How long to wait for a newer list before falling back to a cached one that is still valid.
 const SOON: Duration = Duration::from_secs(2);
-/// How long a list that could not be had is not asked for again.
+/// The delay before retrying a failed fetch.
 const REST: Duration = Duration::from_secs(2);
 
 /// A chain, the peer's role, the trust store, and the channel for the result.
 type Task = (Vec<CertificateDer<'static>>, Purpose, Arc<Contents>, oneshot::Sender<Result<(), String>>);
 
-/// The thread.
+/// A handle to the thread that checks revocations.
 #[derive(Clone, Debug)]
 pub struct Revocations(UnboundedSender<Task>);
 
 impl Revocations {
-    /// Starts it, where somebody is to be asked.
+    /// Starts the thread. Returns `None` if revocation checks are disabled.
     pub fn start(whom: Revocation) -> Option<Revocations> {
         if whom == Revocation::Ignored {
             return None;
@@ -54,12 +54,12 @@ impl Revocations {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             match runtime {
                 Ok(runtime) => runtime.block_on(serve(waiting, asks_responders)),
-                Err(error) => tracing::error!("nobody can be asked for revocations: {error}"),
+                Err(error) => tracing::error!("cannot start the revocation checker: {error}"),
             }
         };
-        // Without the thread its way is closed, and nobody is let in.
+        // Without the thread the channel is closed, so every check fails and every peer is rejected.
         if let Err(error) = thread::Builder::new().name("revocations".into()).spawn(work) {
-            tracing::error!("nobody can be asked for revocations: {error}");
+            tracing::error!("cannot start the revocation checker: {error}");
         }
         Some(Revocations(tasks))
     }
@@ -67,10 +67,10 @@ impl Revocations {
     /// Checks that no certificate of a client's chain is revoked.
     ///
     /// # Errors
-    /// One was, or nobody says.
+    /// A certificate is revoked, or its status cannot be determined.
     ///
     /// # Cancel safety
-    /// Cancelled, a list that is being fetched still comes, for whoever asks next.
+    /// If cancelled, a fetch in progress continues and its result is cached.
     pub async fn check(&self, chain: Vec<CertificateDer<'static>>, contents: Arc<Contents>) -> Result<(), String> {
         self.check_for(chain, Purpose::Client, contents).await
     }
@@ -84,7 +84,10 @@ impl Revocations {
     ) -> Result<(), String> {
         let (answer, answered) = oneshot::channel();
         let sent = self.0.send((chain, purpose, contents, answer));
-        let lost = || Err("nobody can be asked whether its certificate was revoked: see the log".to_owned());
+        let lost = || {
+            Err("cannot check whether its certificate is revoked: the revocation checker is not running, see the log"
+                .to_owned())
+        };
         if sent.is_err() { lost() } else { answered.await.unwrap_or_else(|_| lost()) }
     }
 }
@@ -101,30 +104,30 @@ async fn serve(mut waiting: UnboundedReceiver<Task>, asks_responders: bool) {
                 None
             };
             if let Some(judged) = future::or(judged, given_up).await {
-                // It may have gone in this very moment.
+                // The caller may have just stopped waiting.
                 drop(answer.send(judged));
             }
         });
     }
 }
 
-/// A list of an authority.
+/// The cache entry for one revocation list.
 #[derive(Default)]
 struct Known {
-    /// The last one that came, and when.
+    /// The last list fetched, and when.
     list: Mutex<Option<(Instant, Arc<List>)>>,
-    /// Held by who fetches a newer one. Why there was none, and since when.
+    /// The time and reason of the last failure. Locked during a fetch, so that only one runs at a time.
     failure: Turn<Option<(Instant, String)>>,
 }
 
 impl Known {
-    /// The list, if it still counts and came within this time.
+    /// Returns the cached list if it is still valid and younger than `age`.
     fn within(&self, age: Duration) -> Option<Arc<List>> {
         let list = self.list.lock().unwrap_or_else(PoisonError::into_inner).clone();
         list.filter(|(at, list)| at.elapsed() < age && list.is_valid(seconds())).map(|(_, list)| list)
     }
 
-    /// A new one, unless somebody else has fetched it meanwhile, or has just tried.
+    /// Fetches the list, unless another task has just fetched it or has just failed to.
     async fn fetch(&self, address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<List>, String> {
         let mut failure = self.failure.lock().await;
         if let Some(list) = self.within(FRESH) {
@@ -145,11 +148,11 @@ impl Known {
     }
 }
 
-/// By address and authority.
+/// The cached lists, by address and issuer.
 type Lists = HashMap<(Box<str>, CertificateDer<'static>), Arc<Known>>;
 
 struct Asker {
-    /// A place for each question; `None` if responders are not asked.
+    /// Limits concurrent OCSP requests. `None` if OCSP is disabled.
     responders: Option<Semaphore>,
     lists: Mutex<Lists>,
 }
@@ -164,14 +167,14 @@ impl Asker {
         for question in questions_for(chain, trusted, purpose, UnixTime::now()).map_err(|error| error.to_string())? {
             match self.ask(&question).await {
                 Ok(false) => {}
-                Ok(true) => return Err("its certificate was revoked, or that of its authority".to_owned()),
+                Ok(true) => return Err("its certificate, or that of an issuer, is revoked".to_owned()),
                 Err(why) => return Err(format!("cannot check whether its certificate is revoked: {why}")),
             }
         }
         Ok(())
     }
 
-    /// Whether a certificate was taken back.
+    /// Returns whether one certificate is revoked.
     async fn ask(&self, question: &Question) -> Result<bool, String> {
         let mut why = "it names no revocation list at an http: or file: address".to_owned();
         if let Some(places) = &self.responders {
@@ -187,14 +190,14 @@ impl Asker {
         for address in &question.lists {
             match self.list(address, &question.issuer).await.map(|list| list.has(question)) {
                 Ok(Some(is_revoked)) => return Ok(is_revoked),
-                Ok(None) => why = format!("{address}: is for other certificates"),
+                Ok(None) => why = format!("{address}: the list does not cover this certificate"),
                 Err(error) => why = format!("{address}: {error}"),
             }
         }
         Err(why)
     }
 
-    /// The list at an address. One that is not fresh serves if a newer one does not come soon.
+    /// Returns the list at `address`. A stale but valid list is used if a newer one does not arrive in time.
     async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<List>, String> {
         let key = (address.into(), issuer.clone());
         let known = {
@@ -208,7 +211,7 @@ impl Asker {
             return Ok(list);
         }
         let old = known.within(Duration::MAX);
-        // It goes on when nobody waits any more.
+        // Spawned, so that the fetch continues after the caller stops waiting.
         let new = tokio::spawn(async move { known.fetch(&key.0, &key.1).await });
         let new = async { new.await.unwrap_or_else(|error| Err(error.to_string())) };
         match old {

@@ -1,10 +1,12 @@
-//! Thread dump: what each executor does, told to the log because an operator has sent SIGQUIT. As with a JVM the server goes on.
+//! The thread dump: on SIGQUIT, logs what each executor is doing. As with a JVM, the server keeps running.
 //!
-//! Flow       an executor's thread enrols -> `tell` asks -> a task of each executor answers for its roles -> one line each,
-//!            with what the kernel says of the thread.
-//! Invariant  who asks waits for a second at most: an executor that does not answer is what somebody looks for, and has its
-//!            line too.
-//! Absent     stacks: an executor's tasks are states on the heap, not threads that wait somewhere.
+//! Each executor's thread registers itself. [`ThreadDump::log`] asks a task on each executor for the status of its
+//! roles, and logs one line per executor, with the kernel's state of the thread.
+//!
+//! The dump waits at most one second. An executor that does not respond still gets a line, since it is probably the one
+//! being looked for.
+//!
+//! There are no stack traces, because an executor's tasks are state machines on the heap.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -14,13 +16,13 @@ use std::{fs, io};
 
 use output::logging;
 
-/// How long an executor may take to answer. None should ever need a hundredth of it.
+/// How long an executor may take to respond. A healthy one needs less than a hundredth of this.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The kernel counts a thread's time in hundredths of a second, whatever its own clock does.
+/// The kernel reports a thread's CPU time in hundredths of a second, regardless of its timer frequency.
 const TICK_MS: u64 = 10;
 
-/// A handle that every executor has.
+/// A shared handle that collects thread dumps from all executors.
 #[derive(Clone, Default)]
 pub struct ThreadDump(Arc<Shared>);
 
@@ -32,7 +34,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// Dumps asked for so far.
+    /// The number of dumps requested so far.
     number: u64,
     enrolled: Vec<Enrolled>,
     waiting: Vec<Waker>,
@@ -41,18 +43,18 @@ struct State {
 struct Enrolled {
     thread: i32,
     roles: String,
-    /// What it has said to the present question.
+    /// The executor's response to the current request.
     answer: Option<String>,
 }
 
-/// An executor's place in the dump.
+/// An executor's registration with the thread dump.
 pub struct DumpEntry {
     dump: ThreadDump,
     index: usize,
 }
 
 impl ThreadDump {
-    /// Takes the calling thread in, as the executor of these roles.
+    /// Registers the calling thread as the executor of `roles`.
     pub fn enrol(&self, roles: String) -> DumpEntry {
         let mut state = self.state();
         state.enrolled.push(Enrolled { thread: rustix::thread::gettid().as_raw_pid(), roles, answer: None });
@@ -63,7 +65,7 @@ impl ThreadDump {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks every executor, and logs what they say. `signal` is why.
+    /// Asks every executor for its status and logs the responses. `signal` names the trigger.
     pub fn tell(&self, signal: &str) {
         let mut state = self.state();
         state.number += 1;
@@ -72,18 +74,19 @@ impl ThreadDump {
         let is_open = |state: &mut State| state.enrolled.iter().any(|executor| executor.answer.is_none());
         let heard = self.0.answered.wait_timeout_while(state, PATIENCE, is_open);
         let (state, _) = heard.unwrap_or_else(PoisonError::into_inner);
-        say(&format!("{signal}: what the server does, by executor ({} in all); it goes on", state.enrolled.len()));
+        say(&format!(
+            "{signal}: thread dump, by executor ({} in total); the server keeps running",
+            state.enrolled.len()
+        ));
         for Enrolled { thread, roles, answer } in &state.enrolled {
             let Scheduled { state, cpu, busy_ms } = Scheduled::read(*thread).unwrap_or_default();
-            let answer = answer.as_deref().unwrap_or("does not answer: it hangs, starts, or ends");
-            say(&format!(
-                "{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms busy since its start): {answer}"
-            ));
+            let answer = answer.as_deref().unwrap_or("no response: it is hung, starting or stopping");
+            say(&format!("{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"));
         }
     }
 }
 
-/// Whatever the log's level is: somebody has asked.
+/// Writes a line regardless of the log level, because the operator asked for it.
 fn say(line: &str) {
     if tracing::enabled!(tracing::Level::INFO) {
         tracing::info!("{line}");
@@ -93,7 +96,7 @@ fn say(line: &str) {
 }
 
 impl DumpEntry {
-    /// Answers every question with what `say` says then. For a task of its own.
+    /// Responds to every dump request with the result of `say`. Runs forever, so it needs its own task.
     pub async fn answer(self, say: impl Fn() -> String) {
         let mut answered = 0;
         loop {
@@ -104,7 +107,7 @@ impl DumpEntry {
         }
     }
 
-    /// The number of the next question.
+    /// Waits for a request newer than `answered`, and returns its number.
     async fn asked_after(&self, answered: u64) -> u64 {
         poll_fn(|cx| {
             let mut state = self.dump.state();
@@ -120,13 +123,13 @@ impl DumpEntry {
     }
 }
 
-/// What the kernel says of a thread.
+/// A thread's scheduler statistics from the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Scheduled {
     state: &'static str,
-    /// Where it runs, or ran last.
+    /// The CPU on which it runs or last ran.
     cpu: u32,
-    /// Time that it had a CPU.
+    /// Its total CPU time.
     busy_ms: u64,
 }
 
@@ -136,7 +139,7 @@ impl Scheduled {
         Scheduled::parse(&text).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// From proc(5)'s list of fields. The second is a name in brackets, which may hold anything.
+    /// Parses the fields listed in proc(5). The second is the name in parentheses, which may contain any character.
     fn parse(text: &str) -> Option<Scheduled> {
         let fields: Vec<&str> = text.rsplit_once(") ")?.1.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3).copied();
@@ -174,7 +177,7 @@ mod tests {
         let dump = ThreadDump::default();
         let _hangs = dump.enrol("log".to_owned());
         let place = dump.enrol("serve".to_owned());
-        // It lives as long as the test does.
+        // The thread runs until the test process exits.
         thread::spawn(move || future::block_on(place.answer(|| "works".to_owned())));
         dump.tell("SIGQUIT");
         dump.tell("SIGQUIT");

@@ -1,36 +1,36 @@
-//! Why a port cannot be listened on, with the next step.
+//! Advice for errors when listening on a port.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 
-/// What to say about `port` behind the kernel's reason.
+/// Returns a sentence to append to the bind error `source`, or an empty string if there is no advice.
 pub fn advice(port: u16, source: &io::Error) -> String {
     match source.kind() {
         ErrorKind::AddrInUse => match owner(port) {
             Some(Owner { process, name }) => {
-                format!(". Process {process} ({name}) has it: stop it, or configure another port")
+                format!(". Process {process} ({name}) is using it: stop that process, or configure another port")
             }
-            None => format!(". Who has it, says: sudo ss -ltnp 'sport = :{port}'"),
+            None => format!(". To find the process that is using it, run: sudo ss -ltnp 'sport = :{port}'"),
         },
         ErrorKind::PermissionDenied => {
-            ". Ports below 1024 need a right (AmbientCapabilities=CAP_NET_BIND_SERVICE in a systemd unit), or \
-             configure a higher one"
+            ". Ports below 1024 need a capability: set AmbientCapabilities=CAP_NET_BIND_SERVICE in the systemd \
+                 unit, or configure a higher port"
                 .to_owned()
         }
         ErrorKind::AddrNotAvailable => {
-            ". It has to be one of this host's addresses, which are shown by: ip address".to_owned()
+            ". The address must belong to this host. To list its addresses, run: ip address".to_owned()
         }
         _ => String::new(),
     }
 }
 
-/// A process that listens.
+/// A process that listens on a port.
 struct Owner {
     process: u32,
     name: String,
 }
 
-/// Who listens on `port`, if the kernel shows us: other users' processes it shows to root only.
+/// Finds the process that listens on `port`. Only root can see the sockets of other users' processes.
 fn owner(port: u16) -> Option<Owner> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
     let sockets: Vec<String> =
@@ -47,7 +47,7 @@ fn owner(port: u16) -> Option<Owner> {
     )
 }
 
-/// The sockets in one of the kernel's tables that listen on `port`, by their inodes.
+/// Returns the inodes of the sockets that listen on `port`, from a table such as /proc/net/tcp.
 fn listening(table: &str, port: u16) -> impl Iterator<Item = &str> {
     /// The state TCP_LISTEN.
     const LISTEN: &str = "0A";

@@ -1,4 +1,4 @@
-//! Executors that start and end together, in every arrangement of the link role.
+//! Tests that executors start and stop together, for every placement of the link role.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use tuning::{Machine, Wishes};
 use super::*;
 use crate::link::{ACCEPTED_MAX, Endpoint, LinkSettings};
 
-/// Longer than a start takes on a busy host.
+/// A startup timeout that is long enough even on a busy host.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn free_port() -> u16 {
@@ -21,13 +21,13 @@ fn connect(port: u16) -> TcpStream {
     loop {
         match TcpStream::connect(("127.0.0.1", port)) {
             Ok(stream) => return stream,
-            Err(error) => assert!(begun.elapsed() < PATIENCE, "nobody listens: {error}"),
+            Err(error) => assert!(begun.elapsed() < PATIENCE, "the server is not listening: {error}"),
         }
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// A server with a link starts, takes connections of members in, and stops.
+/// Starts a member with `layout`, connects to its member ports, and stops it.
 fn starts_and_stops(layout: &str) {
     let directory = tempfile::tempdir().unwrap();
     let ports = [free_port(), free_port()];
@@ -83,7 +83,7 @@ fn starts_and_stops(layout: &str) {
         assert_eq!(peer.read(&mut [0; 1]).unwrap(), 0, "{layout}: closed at the end");
     }
     server.join().unwrap().unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(2), "{layout}: somebody waited in vain, {:?}", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(2), "{layout}: shutdown ran into a timeout, {:?}", begun.elapsed());
 }
 
 #[test]

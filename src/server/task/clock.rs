@@ -1,4 +1,5 @@
-//! The two clocks, read together; the only place in the server that asks what time it is. And a way to let time pass.
+//! Reads the wall clock and the monotonic clock, and lets a task yield. This is the only place where the server reads
+//! them.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -6,38 +7,40 @@ use glommio::timer::sleep;
 use ids::Millis;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The two clocks at one moment.
+/// The wall clock and the monotonic clock, read together.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Wall clock, ms since 1970: for ctime and mtime only.
+    /// Wall clock in ms since 1970. Used only for ctime and mtime.
     pub wall: Millis,
-    /// Monotonic clock, ms: for everything that expires.
+    /// Monotonic clock in ms. Used for all timeouts.
     pub monotonic: Millis,
-    /// The same moment for measuring.
+    /// The same time at full precision, for measuring latencies.
     pub instant: Instant,
 }
 
 impl Now {
-    /// This moment.
+    /// Reads the clocks.
     pub fn read() -> Now {
         Now { wall: wall(), monotonic: monotonic(), instant: Instant::now() }
     }
 }
 
-/// Milliseconds since 1970. Before it, which only a host with a broken clock says, counts as 0.
+/// Returns milliseconds since 1970, or 0 if the host's clock is set to an earlier date.
 fn wall() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis::new(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Milliseconds of the clock that no one can set, since boot: nothing expires because an operator corrects the date.
+/// Returns milliseconds since boot. This clock cannot be set, so correcting the date expires nothing.
 pub fn monotonic() -> Millis {
     let now = clock_gettime(ClockId::Monotonic);
     Millis::new(now.tv_sec * 1000 + now.tv_nsec / 1_000_000)
 }
 
-/// Lets every other task and the ring have their turn. A bare yield would only let tasks that are already runnable go
-/// first: glommio looks at the ring when none is, or when its preemption timer fires.
+/// Lets all other tasks run and the io_uring be polled.
+///
+/// A plain yield would run only the tasks that are already runnable. glommio polls the ring only when no task is
+/// runnable, or when its preemption timer fires.
 pub async fn let_others_go() {
     sleep(Duration::from_micros(1)).await;
 }

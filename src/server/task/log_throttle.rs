@@ -1,30 +1,32 @@
-//! Troubles: what the log says of others with whom no connection comes about, and how often.
+//! Limits how often connection failures are logged, per address.
 //!
-//! Flow       it has failed -> `on_failed` -> whether that is worth a line;  one has come to a connection -> `on_reached`.
-//! Invariant  an address is told at once when it fails, and when it fails for another reason; the same again only after
-//!            pauses that double, up to [`PAUSE_MAX_MS`].
-//! Bound      [`ADDRESSES_MAX`] addresses: with more, all are forgotten, and told anew.
+//! [`LogThrottle::on_failed`] returns whether a failure should be logged. An address's first failure is logged
+//! immediately, as is a failure with a new reason. The same failure is logged again only after an interval that doubles
+//! up to [`PAUSE_MAX_MS`]. A successful connection resets the address.
+//!
+//! At most [`ADDRESSES_MAX`] addresses are tracked. Beyond that, all are forgotten and logged afresh.
 
 use std::collections::BTreeMap;
 
 use ids::Millis;
 
-/// Before the same is said of a member again, ms. Doubles every time.
+/// The first interval before the same failure of a member is logged again, in ms. It doubles each time.
 const PAUSE_OF_MEMBERS_MS: i64 = 5_000;
 
-/// The same for clients, of whom a whole fleet may have one trouble.
+/// The first interval for clients. It is longer, because a whole fleet may have the same problem.
 const PAUSE_OF_CLIENTS_MS: i64 = 60_000;
 
-/// See [`PAUSE_OF_MEMBERS_MS`].
+/// The longest interval, in ms.
 const PAUSE_MAX_MS: i64 = 600_000;
 
-/// Reasons of one address that are told before a pause has passed: some have the other side's own words in them.
+/// The maximum number of different reasons logged per address and interval. Needed because some reasons contain text
+/// from the peer.
 const REASONS_MAX: usize = 8;
 
-/// More than an ensemble has.
+/// The maximum number of tracked addresses. More than any ensemble has.
 const ADDRESSES_MAX: usize = 1_000;
 
-/// See the head of the file.
+/// Decides which connection failures to log, with exponential backoff per address.
 #[derive(Debug)]
 pub struct Troubles {
     by_address: BTreeMap<Box<str>, Trouble>,
@@ -33,24 +35,24 @@ pub struct Troubles {
 
 #[derive(Debug)]
 struct Trouble {
-    /// Told since the last pause began.
+    /// The reasons logged in the current interval.
     reasons: Vec<Box<str>>,
     pause_ms: i64,
     again_at: Millis,
 }
 
 impl Troubles {
-    /// Of other members.
+    /// Creates a throttle for failures of other members.
     pub fn of_members() -> Troubles {
         Troubles { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_MEMBERS_MS }
     }
 
-    /// Of clients.
+    /// Creates a throttle for failures of clients.
     pub fn of_clients() -> Troubles {
         Troubles { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_CLIENTS_MS }
     }
 
-    /// No connection has come about. Whether somebody should hear of it.
+    /// Records a failed connection, and returns whether it should be logged.
     pub fn on_failed(&mut self, address: &str, reason: &str, now: Millis) -> bool {
         let Some(trouble) = self.by_address.get_mut(address) else {
             let pause_ms = self.pause_first_ms;
@@ -73,7 +75,7 @@ impl Troubles {
         !is_told
     }
 
-    /// An address has answered: the next failure is news.
+    /// Records a successful connection, so that the address's next failure is logged immediately.
     pub fn on_reached(&mut self, address: &str) {
         self.by_address.remove(address);
     }
@@ -83,7 +85,7 @@ impl Troubles {
 mod tests {
     use super::*;
 
-    /// When a dial a second is worth a line, s.
+    /// Simulates one failure per second, and returns the seconds at which it is logged.
     fn told(troubles: &mut Troubles, reason: &str, seconds: std::ops::Range<i64>) -> Vec<i64> {
         seconds.filter(|second| troubles.on_failed("b:3888", reason, Millis::new(second * 1000))).collect()
     }
@@ -92,7 +94,7 @@ mod tests {
     fn it_is_said_at_once_and_then_ever_rarer() {
         let mut troubles = Troubles::of_members();
         assert_eq!(told(&mut troubles, "refused", 0..100), [0, 5, 15, 35, 75]);
-        assert_eq!(told(&mut troubles, "refused", 100..5000).last(), Some(&4835), "it does not fall silent");
+        assert_eq!(told(&mut troubles, "refused", 100..5000).last(), Some(&4835), "logging never stops entirely");
     }
 
     #[test]
@@ -100,8 +102,8 @@ mod tests {
         let mut troubles = Troubles::of_members();
         assert_eq!(told(&mut troubles, "refused", 0..8), [0, 5]);
         assert_eq!(told(&mut troubles, "timed out", 8..12), [8]);
-        assert!(told(&mut troubles, "refused", 12..15).is_empty(), "reasons that take turns are no flood");
-        // Nobody fills the log, or the memory, by finding ever new ones.
+        assert!(told(&mut troubles, "refused", 12..15).is_empty(), "alternating reasons do not flood the log");
+        // A peer cannot fill the log or the memory by varying the reason.
         let flood = (0..1000).filter(|nr| troubles.on_failed("b:3888", &nr.to_string(), Millis::new(15_000)));
         assert_eq!(flood.count(), REASONS_MAX);
         troubles.on_reached("b:3888");

@@ -1,29 +1,30 @@
-//! A mutex between tasks of one executor: whoever waits for it lets the others go on.
+//! An async mutex for the tasks of one executor. Other tasks keep running while one waits for it.
 //!
-//! Invariant  of all guards of a mutex one lives at a time; it is given back by dropping it, wherever its holder ends.
-//! Absent     fairness: whoever locks in a loop waits for something else in between. Libraries have a mutex that is fair, by
-//!            looking at the clock, and the simulator has to replay.
+//! At most one guard exists at a time, and dropping it unlocks the mutex.
+//!
+//! The mutex is not fair, so a task that locks in a loop must await something else in between. The fair mutexes in
+//! libraries read the clock, which would break the simulator's replay.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// The mutex.
+/// An async mutex that guards no data of its own.
 #[derive(Default)]
 pub struct Mutex {
     is_locked: Cell<bool>,
     waiting: RefCell<Vec<Waker>>,
 }
 
-/// Holding it.
+/// Holds the lock until dropped.
 #[must_use]
 pub struct MutexGuard<'m>(&'m Mutex);
 
 impl Mutex {
-    /// Waits until nobody holds it.
+    /// Waits until the mutex is free, and locks it.
     ///
     /// # Cancel safety
-    /// Safe.
+    /// If cancelled, the mutex is not locked.
     pub async fn lock(&self) -> MutexGuard<'_> {
         poll_fn(|context| {
             if !self.is_locked.replace(true) {

@@ -1,13 +1,13 @@
-//! A bell between tasks of one executor: many may ring it, one waits for it.
+//! Lets tasks of one executor wake a single waiting task.
 //!
-//! Invariant: a ring that comes before the wait is not lost; several rings before it count as one.
-//! Absent: fairness and a count. Whoever waits looks at the state it guards.
+//! Invariant: a notification that arrives before the wait is not lost. Several such notifications are merged into one,
+//! so the woken task must check the state it is waiting for.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// The bell. Shared by `Rc`.
+/// A wake-up flag with many notifiers and one waiter. Shared through `Rc`.
 #[derive(Default)]
 pub struct Notify {
     rung: Cell<bool>,
@@ -15,7 +15,7 @@ pub struct Notify {
 }
 
 impl Notify {
-    /// Wakes the waiting task, or lets the next wait return at once.
+    /// Wakes the waiting task, or makes the next wait return immediately.
     pub fn ring(&self) {
         self.rung.set(true);
         let waiting = self.waiting.borrow_mut().take();
@@ -24,15 +24,15 @@ impl Notify {
         }
     }
 
-    /// Whether it was rung since the last time that somebody asked or waited.
+    /// Returns whether a notification is pending, and clears it.
     pub fn take(&self) -> bool {
         self.rung.replace(false)
     }
 
-    /// Waits for a ring.
+    /// Waits for a notification.
     ///
     /// # Cancel safety
-    /// Dropping the wait loses nothing: the next one sees the ring.
+    /// If cancelled, the notification stays pending for the next wait.
     pub async fn wait(&self) {
         poll_fn(|cx| {
             if self.take() {
@@ -58,6 +58,6 @@ mod tests {
         bell.ring();
         future::block_on(bell.wait());
         let pending = future::block_on(future::poll_once(bell.wait()));
-        assert!(pending.is_none(), "two rings before a wait are one");
+        assert!(pending.is_none(), "two notifications before a wait are merged");
     }
 }

@@ -1,7 +1,8 @@
-//! The desk: where threads that have no role ask one of the roles something.
+//! A channel through which ordinary threads send requests to a role on an executor.
 //!
-//! Flow       `ask` on any thread -> the role's task takes the question up with `next` -> its answer.
-//! Bound      [`WAITING_MAX`] questions wait. Who asks gives up by himself.
+//! Any thread may call [`RequestChannel::request`]. One task of the role receives the requests with
+//! [`RequestChannel::next`] and replies. At most [`QUEUE_LEN_MAX`] requests are queued. The caller applies its own
+//! timeout.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -12,21 +13,21 @@ use futures_channel::oneshot;
 
 const WAITING_MAX: usize = 64;
 
-/// Somebody waits for this.
+/// A request and the sender for its reply.
 #[derive(Debug)]
 pub struct Question<Q, A> {
-    /// What he wants.
+    /// The request.
     pub asked: Q,
-    /// Where the answer goes.
+    /// The sender for the reply.
     pub answer: oneshot::Sender<A>,
 }
 
-/// A handle that any thread may clone.
+/// A request channel with requests of type `Q` and replies of type `A`. Any thread may clone it.
 pub struct Desk<Q, A>(Arc<Mutex<State<Q, A>>>);
 
 struct State<Q, A> {
     waiting: VecDeque<Question<Q, A>>,
-    /// The role's task.
+    /// Wakes the receiving task.
     waker: Option<Waker>,
 }
 
@@ -47,12 +48,12 @@ impl<Q, A> Desk<Q, A> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The answer; `None` when the server ends, or too many ask.
+    /// Sends a request and waits for the reply. Returns `None` if the server is stopping or the queue is full.
     pub async fn ask(&self, asked: Q) -> Option<A> {
         let (answer, answered) = oneshot::channel();
         {
             let mut state = self.state();
-            // Nobody waits for these any more.
+            // Drop requests whose callers have stopped waiting.
             state.waiting.retain(|question| !question.answer.is_canceled());
             if state.waiting.len() == WAITING_MAX {
                 return None;
@@ -63,7 +64,7 @@ impl<Q, A> Desk<Q, A> {
         answered.await.ok()
     }
 
-    /// The next question. For one task.
+    /// Waits for the next request. Only one task may call this.
     pub async fn next(&self) -> Question<Q, A> {
         poll_fn(|cx| {
             let mut state = self.state();

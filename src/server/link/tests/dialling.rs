@@ -1,4 +1,4 @@
-//! Dialling: why it fails, names, and being closed meanwhile.
+//! Tests of outgoing connections: failures, host names, and closing during the attempt.
 
 use super::*;
 
@@ -26,7 +26,7 @@ fn a_dial_that_fails_says_why() {
         assert!(begun.elapsed() >= Duration::from_millis(100));
         let socket = member.dial_for(4, full, Duration::ZERO);
         assert_eq!(member.hear_reason(socket).await, "timed out");
-        // Of none of them there is anything left.
+        // None of these connections exists any more.
         for number in 1..5 {
             member.send(SocketId::dialled(number), "nobody hears");
             member.say([ToLink::Close { socket: SocketId::dialled(number), finish: true }]);

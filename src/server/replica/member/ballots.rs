@@ -1,11 +1,14 @@
-//! Ballots: the election port. Carries notifications between the protocol and the connections that the switchboard wants.
+//! The election port: carries notifications between the Zab peer and the connections that the switchboard manages.
 //!
-//! Flow       bytes -> initial message -> switchboard; then notifications -> the protocol.  The protocol's notification ->
-//!            switchboard -> the one connection to its addressee.
-//! Invariant  what a peer sends is heard only on the connection that the switchboard has chosen for it. A notification that
-//!            makes no sense is dropped, one that has an impossible length costs the connection, as does one that stays
-//!            half a message, and saying nothing at the beginning.
-//! Absent     who dials whom (`zab::switchboard`), and what a vote means (`zab::election`).
+//! An incoming connection starts with an initial message, which goes to the switchboard. The notifications after it go
+//! to the Zab peer. Outgoing notifications pass through the switchboard, which picks the one connection to the
+//! recipient.
+//!
+//! Invariant: a peer's notifications are accepted only on the connection that the switchboard chose for it. An invalid
+//! notification is dropped. The connection is closed if a length is invalid, or if the initial message or the rest of a
+//! message does not arrive in time.
+//!
+//! `zab::switchboard` decides which member connects to which, and `zab::election` interprets the votes.
 
 use std::collections::BTreeMap;
 
@@ -26,34 +29,34 @@ use crate::task::clock::Now;
 /// One connection of the election port.
 #[derive(Debug, Default)]
 pub struct ElectionConnection {
-    /// Received and not understood yet.
+    /// Bytes received but not yet parsed.
     received: BytesMut,
-    /// The peer has said who it is, or we have dialled it.
+    /// Whether the peer is identified: it sent its initial message, or we dialled it.
     pub is_introduced: bool,
-    /// Since when it has to say who it is, or the rest of a message.
+    /// Since when we have been waiting for the initial message, or for the rest of a message.
     pub owes_since: Option<Millis>,
-    /// For logs.
+    /// The peer's address, for logs.
     name: Box<str>,
-    /// A dial under way is to this member.
+    /// The member being dialled, until the connection is established.
     dialled: Option<Sid>,
 }
 
-/// All of them.
+/// All connections of the election port.
 pub type ElectionConnections = BTreeMap<SocketId, ElectionConnection>;
 
-/// Who dials whom in this ensemble.
+/// Creates the switchboard for this ensemble.
 pub fn switchboard(me: Sid, config: &EnsembleConfig, now: Millis) -> Switchboard {
     let mut switchboard = Switchboard::new(me, DialTiming::default());
     let mut out = Vec::new();
     switchboard.on_config(config, None, now, &mut out);
-    assert!(out.is_empty(), "the first configuration closes nothing and proposes nobody");
+    assert!(out.is_empty(), "the initial configuration causes no switchboard actions");
     switchboard
 }
 
 impl Replica {
-    /// The protocol has something to say to a member.
+    /// Sends a notification to a member.
     pub(super) fn notify(&mut self, to: Sid, notification: Notification, now: Now) {
-        // Nobody must elect a member that is about to go.
+        // A member that is stopping must not be elected.
         if self.member_mut().is_stopping {
             return;
         }
@@ -70,7 +73,7 @@ impl Replica {
         self.switch(now, |switchboard, clock, out| switchboard.on_tick(clock, out));
     }
 
-    /// Tells the switchboard something, and does what it wants done.
+    /// Passes an input to the switchboard and executes the resulting actions.
     pub(super) fn switch(
         &mut self,
         now: Now,
@@ -89,7 +92,7 @@ impl Replica {
         let member = self.member_mut();
         match action {
             SwitchboardAction::Dial { sid, address } => {
-                tracing::debug!(member = sid.to_u64(), "dialling for elections");
+                tracing::debug!(member = sid.to_u64(), "connecting to an election port");
                 let socket = member.connections.next_id();
                 let name = format!("{}:{}", address.host, address.port).into();
                 let ballot = ElectionConnection {
@@ -125,18 +128,18 @@ impl Replica {
                 }
             }
             SwitchboardAction::Reachability { sid, is_reachable } => {
-                tracing::debug!(member = sid.to_u64(), is_reachable, "for elections");
+                tracing::debug!(member = sid.to_u64(), is_reachable, "election port reachability changed");
                 self.tell_peer(now, |peer, clock, out| peer.on_reachable(sid, is_reachable, clock, out));
             }
         }
     }
 
-    /// Somebody has connected to the election port.
+    /// Handles an incoming connection on the election port.
     pub(super) fn on_ballot_accepted(&mut self, socket: SocketId, name: Box<str>, now: Now) {
         let member = self.member_mut();
         let ballot = ElectionConnection { name, owes_since: Some(member.now(now)), ..ElectionConnection::default() };
         member.ballots.insert(socket, ballot);
-        // In the order in which they have come.
+        // Socket ids are in arrival order, so the first is the oldest.
         let mut mute = member.ballots.iter().filter(|(_, ballot)| !ballot.is_introduced).map(|(socket, _)| *socket);
         if let Some(oldest) = mute.next()
             && mute.count() >= MUTE_MAX
@@ -145,7 +148,7 @@ impl Replica {
         }
     }
 
-    /// A dial has come to a connection.
+    /// Handles an established outgoing connection.
     pub(super) fn on_ballot_opened(&mut self, socket: SocketId, now: Now) {
         let ballot = self.member_mut().ballots.get_mut(&socket);
         if let Some(ballot) = ballot
@@ -157,15 +160,15 @@ impl Replica {
         }
     }
 
-    /// What was written has left.
+    /// Called when all queued bytes of a connection have been sent.
     pub(super) fn on_ballot_drained(&mut self, socket: SocketId, now: Now) {
         self.switch(now, |switchboard, _, out| switchboard.on_written(conn_of(socket), out));
     }
 
-    /// The connection is gone, or was not made.
+    /// Handles a connection that was lost or could not be established.
     pub(super) fn on_ballot_closed(&mut self, socket: SocketId, reason: &str, now: Now) {
         let Some(ballot) = self.member_mut().ballots.remove(&socket) else { return };
-        tracing::debug!(peer = &*ballot.name, "a connection of the election port is gone");
+        tracing::debug!(peer = &*ballot.name, "an election connection was closed");
         match ballot.dialled {
             Some(sid) => {
                 self.tell_unreached(sid, MemberPort::Election, &ballot.name, reason, now);
@@ -175,7 +178,7 @@ impl Replica {
         }
     }
 
-    /// Bytes have come.
+    /// Handles received bytes.
     pub(super) fn on_ballot_bytes(&mut self, socket: SocketId, bytes: &Bytes, now: Now) {
         let member = self.member_mut();
         member.link.post(ToLink::Taken { socket, len: bytes.len() });
@@ -183,7 +186,7 @@ impl Replica {
         ballot.received.extend_from_slice(bytes);
         if let Err(problem) = self.hear_ballots(socket, now) {
             if let Some(ballot) = self.member_mut().ballots.get(&socket) {
-                tracing::error!(peer = &*ballot.name, "closing a connection of the election port: {problem}");
+                tracing::error!(peer = &*ballot.name, "closing an election connection: {problem}");
             }
             return self.close_ballot(socket, now);
         }
@@ -195,16 +198,16 @@ impl Replica {
         }
     }
 
-    /// Somebody does not speak as members do, or not at all.
+    /// Closes a connection whose peer is silent or violates the protocol.
     pub(super) fn close_ballot(&mut self, socket: SocketId, now: Now) {
         let member = self.member_mut();
         let Some(ballot) = member.ballots.remove(&socket) else { return };
-        tracing::debug!(peer = &*ballot.name, "closing a connection of the election port");
+        tracing::debug!(peer = &*ballot.name, "closing an election connection");
         member.link.post(ToLink::Close { socket, finish: false });
         self.switch(now, |switchboard, clock, out| switchboard.on_closed(conn_of(socket), clock, out));
     }
 
-    /// Everything that is whole.
+    /// Handles all complete messages in the connection's buffer.
     fn hear_ballots(&mut self, socket: SocketId, now: Now) -> Result<(), String> {
         while let Some(ballot) = self.member_mut().ballots.get_mut(&socket) {
             if !ballot.is_introduced {
@@ -232,7 +235,7 @@ impl Replica {
 
     fn introduce(&mut self, socket: SocketId, message: InitialMessage, now: Now) -> Result<(), String> {
         let id = message.sid;
-        let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is no server's id"))?;
+        let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;
         self.switch(now, |switchboard, clock, out| {
             switchboard.on_accepted(conn_of(socket), sid, advertised, clock, out);
         });
@@ -244,14 +247,14 @@ impl Replica {
         let Some(from) = switchboard.sid_of(conn_of(socket)) else { return };
         switchboard.on_heard(conn_of(socket));
         let Some(notification) = decode_notification(body).ok().and_then(|socket| to_notification(&socket)) else {
-            return tracing::debug!(from = from.to_u64(), "a notification that makes no sense");
+            return tracing::debug!(from = from.to_u64(), "ignoring an invalid notification");
         };
-        tracing::debug!(from = from.to_u64(), state = ?notification.state, vote = ?notification.vote, round = notification.round, "heard");
+        tracing::debug!(from = from.to_u64(), state = ?notification.state, vote = ?notification.vote, round = notification.round, "received a notification");
         self.tell_peer(now, |peer, clock, out| peer.on_notification(from, &notification, clock, out));
         self.look_whether_looking(now);
     }
 
-    /// The switchboard keeps connections while there is an election.
+    /// Tells the switchboard whether an election is running. It keeps its connections open while one is.
     pub(super) fn look_whether_looking(&mut self, now: Now) {
         let member = self.member_mut();
         let is_looking = member.peer.election().state() == PeerState::Looking;

@@ -1,9 +1,14 @@
-//! Changing members: a client's reconfig request at the leader, and what every member does when others are in force.
+//! Dynamic reconfiguration: validates a reconfig request on the leader, and applies a new configuration on every
+//! member.
 //!
-//! Flow       request -> `next_members` -> the text of the next configuration -> a transaction like any other -> the protocol
-//!            says when it is in force (`follow_members`) -> connections, `conf` and the files for the next start follow.
-//! Invariant  refusals are ZooKeeper's, in its order (`PrepRequestProcessor`).
-//! Absent     moving this member's own addresses while it runs: they count from its next start.
+//! `next_config` computes the text of the new configuration, which is then committed like any other transaction. When
+//! Zab reports that it has taken effect, `on_config_change` updates the connections, the output of `conf`, and the
+//! files for the next start.
+//!
+//! Invariant: requests are rejected with the same errors, and in the same order, as in ZooKeeper's
+//! `PrepRequestProcessor`.
+//!
+//! A change to this member's own addresses takes effect only at its next start.
 
 use std::sync::Arc;
 
@@ -18,14 +23,14 @@ use crate::link::messages::ToLink;
 use crate::replica::Replica;
 use crate::task::clock::Now;
 
-/// Any configuration may be changed, says a client with this.
+/// The version with which a client accepts any current configuration.
 const ANY_VERSION: i64 = -1;
 
 impl Replica {
-    /// What the members will be, if they may change now.
+    /// Validates a reconfig request, and returns the text of the new configuration.
     ///
     /// # Errors
-    /// The code that the client gets.
+    /// The error code for the client.
     pub(in super::super) fn next_members(&mut self, request: &ReconfigRequest<'_>) -> Result<String, Code> {
         if !self.settings.reconfig_enabled {
             return Err(Code::ReconfigDisabled);
@@ -47,13 +52,13 @@ impl Replica {
         };
         let next = change.apply(current, version.to_u64(), member.voters_min).map_err(|error| refuse(&error))?;
         if !member.peer.has_quorum_of(&next) {
-            tracing::warn!("a change of members is refused: no quorum of the new ones is connected and up to date");
+            tracing::warn!("reconfig rejected: no quorum of the new configuration is connected and up to date");
             return Err(Code::NewConfigNoQuorum);
         }
         Ok(next.to_text())
     }
 
-    /// Other members are in force, or proposed.
+    /// Handles a change of the committed or the proposed configuration.
     pub(super) fn follow_members(
         &mut self,
         committed: Arc<EnsembleConfig>,
@@ -75,42 +80,42 @@ impl Replica {
 }
 
 fn refuse(error: &ChangeError) -> Code {
-    tracing::warn!("a change of members is refused: {error}");
+    tracing::warn!("reconfig rejected: {error}");
     Code::BadArguments
 }
 
 impl super::Member {
-    /// The members in force, as the next start should find them, and whether they say where this one's clients connect.
+    /// Returns the configuration text to save for the next start, and whether it includes this member's client address.
     pub fn written_members(&self) -> (Arc<str>, bool) {
         let own = self.config.member(self.me);
         (Arc::clone(&self.config_text), own.is_some_and(|own| own.client.is_some()))
     }
 
-    /// The link learns where members live.
+    /// Sends the hosts of the current members to the link role.
     pub fn tell_hosts(&self) {
         let addresses = self.config.members().values().flat_map(|member| &member.addresses);
         let hosts = addresses.map(|address| address.host.clone()).collect();
         self.link.post(ToLink::Hosts(hosts));
     }
 
-    /// Lines for the operator.
+    /// Logs a configuration change.
     fn tell_change(&self, next: &EnsembleConfig) {
         let sids = |config: &EnsembleConfig| -> Vec<u64> { config.members().keys().map(|sid| sid.to_u64()).collect() };
         let version = Zxid::from_u64(next.version());
-        tracing::info!(%version, members = ?sids(next), voters = next.voters().len(), "members are in force");
+        tracing::info!(%version, members = ?sids(next), voters = next.voters().len(), "a new member list is in effect");
         match (next.member(self.me), self.config.member(self.me)) {
             (None, Some(_)) => {
                 tracing::warn!("this member was removed: it follows without a vote, and may be stopped");
             }
             (Some(next), _) if next.addresses != self.own.addresses => {
-                tracing::warn!("this member's own addresses were changed: they count from its next start");
+                tracing::warn!("this member's own addresses were changed: they take effect at its next start");
             }
             _ => {}
         }
     }
 }
 
-/// The configuration that a recovered tree shows.
+/// Returns the configuration stored in a recovered tree.
 pub fn seen_members(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
     let node = tree.get(CONFIG)?;
     let data = node.data()?;

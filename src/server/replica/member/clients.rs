@@ -1,4 +1,6 @@
-//! What clients here wait for, and which of their sessions the leader has to hear of. Gone as a whole with the connections.
+//! Tracks the pending requests of this member's clients, and the session activity to report to the leader.
+//!
+//! All of it is discarded when the client connections are closed.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -7,12 +9,12 @@ use ids::{SessionId, Xid, Zxid};
 
 use crate::mailbox::messages::{Asked, Origin};
 
-/// A connection that has presented a session, and waits for the leader's word.
+/// A connection that wants to resume a session, and waits for the leader to revalidate it.
 #[derive(Clone, Copy, Debug)]
 pub struct Attaching {
     /// The connection.
     pub origin: Origin,
-    /// What its client wants, ms.
+    /// The session timeout for this connection, in ms.
     pub timeout_ms: i32,
 }
 
@@ -28,42 +30,44 @@ pub enum SyncWaiter {
 /// The requests and sessions of this member's clients.
 #[derive(Default)]
 pub struct Clients {
-    /// Requests that the leader has, oldest first in each session; `None`: nobody waits for the answer.
+    /// Forwarded requests per session, oldest first. `None` if no client waits for the result.
     forwarded: HashMap<SessionId, VecDeque<(Xid, Option<Asked>)>>,
-    /// Syncs that the leader has, oldest first.
+    /// Syncs forwarded to the leader, oldest first.
     pub forwarded_syncs: VecDeque<SyncWaiter>,
-    /// Syncs that wait until what was committed is announced.
+    /// Syncs that wait until the given zxid is announced.
     pub syncs: VecDeque<(Zxid, SyncWaiter)>,
-    /// Connections that have presented a session.
+    /// Connections that wait for the revalidation of a session.
     pub revalidating: HashMap<SessionId, VecDeque<Attaching>>,
-    /// Timeouts of sessions whose connections are here, ms.
+    /// The timeouts of the sessions connected to this member, in ms.
     pub timeouts: HashMap<SessionId, i32>,
-    /// The same of those heard of since the last word to the leader.
+    /// Sessions that were active since the last report to the leader, with their timeouts.
     pub touched: HashMap<SessionId, i32>,
 }
 
 impl Clients {
-    /// Sessions heard of since the last time, for the leader.
+    /// Takes the sessions that were active since the last call, to report them to the leader.
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let mut touched: Vec<(SessionId, i32)> = self.touched.drain().collect();
         touched.sort_unstable_by_key(|(session, _)| session.to_i64());
         touched
     }
 
-    /// The leader gets a request whose answer is for `asked`.
+    /// Records a forwarded request, whose reply goes to `asked`.
     pub fn wait_for(&mut self, session: SessionId, cxid: Xid, asked: Option<Asked>) {
         self.forwarded.entry(session).or_default().push_back((cxid, asked));
     }
 
-    /// Whether the leader has a request.
+    /// Whether any forwarded request is pending.
     pub fn wait(&self) -> bool {
         !self.forwarded.is_empty()
     }
 
-    /// Who waits for a transaction, if it is a client here.
+    /// Removes the forwarded request that matches a transaction, and returns where to reply. Returns `None` if no local
+    /// client waits for it.
     ///
     /// # Errors
-    /// A request before it got no transaction, which no leader may do: the client cannot be answered any more.
+    /// An earlier request of the session got no transaction, which violates the protocol. The client can no longer be
+    /// answered in order.
     pub fn take_forwarded(&mut self, session: SessionId, cxid: Xid) -> Result<Option<Asked>, Asked> {
         let Some(waiting) = self.forwarded.get_mut(&session) else { return Ok(None) };
         let Some(at) = waiting.iter().position(|(waiting, _)| *waiting == cxid) else { return Ok(None) };
@@ -77,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// Requests of a session that the leader has, oldest first.
+    /// Returns the cxids of a session's forwarded requests, oldest first.
     #[cfg(test)]
     pub fn forwarded(&self, session: SessionId) -> Vec<i32> {
         self.forwarded.get(&session).into_iter().flatten().map(|(cxid, _)| cxid.to_i32()).collect()

@@ -1,10 +1,11 @@
-//! QuorumConnections: the connections of the quorum port, as bytes and as packets.
+//! The connections of the quorum port: converts between their bytes and packets.
 //!
-//! Flow       bytes -> `QuorumConnection::receive` -> `next_packet` (while the protocol takes them) | `take_raw` (a snapshot's body);
-//!            packet -> `send` -> the turn's bytes -> `flush`.
-//! Invariant  a packet is handed over once, in order. Bytes are owned up to (`Taken`) when they are handled, so that a peer
-//!            is not read faster than it is heard.
-//! Absent     the election port (`ballots`).
+//! Incoming bytes go to `QuorumConnection::receive`. They are read with `next_packet`, or with `take_raw` while a
+//! snapshot is being received. Outgoing packets are encoded by `send`, and passed to the link by `flush` at the end of
+//! the turn.
+//!
+//! Invariant: each packet is returned once, in order. Bytes are acknowledged to the link (`Taken`) only after they are
+//! handled, so a peer is never read faster than its packets are processed.
 
 use std::collections::HashMap;
 
@@ -19,66 +20,66 @@ use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
 use crate::task::log_throttle::Troubles;
 
-/// Payloads from this size on are sent from where they lie.
+/// Payloads of at least this size are sent without copying.
 const SHARED_LEN_MIN: usize = 8 * 1024;
 
-/// One connection.
+/// One connection of the quorum port.
 #[derive(Debug)]
 pub struct QuorumConnection {
-    /// What the protocol calls it.
+    /// The connection's id in the Zab peer.
     pub link: LinkId,
-    /// Who is at the other end, once it has said so.
+    /// The peer's server id, once known.
     pub sid: Option<Sid>,
-    /// For logs.
+    /// The peer's address, for logs.
     pub name: Box<str>,
-    /// Which side the peer is on.
+    /// Whether the peer is a learner or the leader.
     pub direction: Direction,
-    /// Somebody has connected, and has not said hello since.
+    /// When an incoming connection was accepted, as long as the peer has not identified itself.
     pub mute_since: Option<Millis>,
-    /// It was there to be sent on: a dial has come to something.
+    /// Whether the connection was ever established.
     pub has_stood: bool,
-    /// When the leader at the other end was last told that this member lives, though it has not come to its pings.
+    /// When we last sent the leader an unsolicited pong, because we could not process its pings.
     pub vouched_at: Millis,
-    /// Its bytes are no packets at the moment.
+    /// Whether the incoming bytes are currently a snapshot stream instead of packets.
     pub is_raw: bool,
     decoder: Decoder,
-    /// Received and not looked at.
+    /// Bytes received but not yet examined.
     fresh: BytesMut,
-    /// Being looked at: whole packets are slices of it.
+    /// The bytes being decoded. Complete packets are slices of this buffer.
     current: Bytes,
     untaken: usize,
     out: Vec<u8>,
     ready: Vec<Bytes>,
 }
 
-/// All of them.
+/// All connections of the quorum port.
 #[derive(Debug)]
 pub struct QuorumConnections {
     limits: Limits,
     by_socket: HashMap<SocketId, QuorumConnection>,
     by_link: HashMap<LinkId, SocketId>,
-    /// Who cannot be connected to, on either port.
+    /// Throttles the logging of failed connection attempts, for both member ports.
     pub unreached: Troubles,
-    /// With something to send in this turn.
+    /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
     next: u64,
 }
 
 impl QuorumConnections {
-    /// None yet.
+    /// Creates an empty set of connections.
     pub fn new(limits: Limits) -> QuorumConnections {
         let (by_socket, by_link, unreached) = (HashMap::new(), HashMap::new(), Troubles::of_members());
         QuorumConnections { limits, by_socket, by_link, unreached, dirty: Vec::new(), next: 1 }
     }
 
-    /// A name for a connection to be dialled.
+    /// Returns the id for a new outgoing connection.
     pub fn next_id(&mut self) -> SocketId {
         let id = SocketId::dialled(self.next);
         self.next += 1;
         id
     }
 
-    /// A connection of the quorum port.
+    /// Adds a connection.
     pub fn add(&mut self, id: SocketId, link: LinkId, direction: Direction, name: Box<str>) {
         let socket = QuorumConnection {
             link,
@@ -100,24 +101,25 @@ impl QuorumConnections {
         self.by_link.insert(link, id);
     }
 
-    /// It is gone.
+    /// Removes a connection and returns it.
     pub fn remove(&mut self, id: SocketId) -> Option<QuorumConnection> {
         let socket = self.by_socket.remove(&id)?;
         self.by_link.remove(&socket.link);
         Some(socket)
     }
 
-    /// The connection of a link.
+    /// Returns the socket of a link.
     pub fn of(&self, link: LinkId) -> Option<SocketId> {
         self.by_link.get(&link).copied()
     }
 
-    /// A connection.
+    /// Returns the connection with this socket id.
     pub fn get_mut(&mut self, id: SocketId) -> Option<&mut QuorumConnection> {
         self.by_socket.get_mut(&id)
     }
 
-    /// Those on which nobody has said hello, the longest ago first, and since when.
+    /// Returns the incoming connections whose peers have not identified themselves, oldest first, with their accept
+    /// times.
     pub fn mute(&self) -> Vec<(Millis, SocketId)> {
         let mute = self.by_socket.iter().filter_map(|(id, socket)| Some((socket.mute_since?, *id)));
         let mut mute: Vec<(Millis, SocketId)> = mute.collect();
@@ -125,7 +127,7 @@ impl QuorumConnections {
         mute
     }
 
-    /// Encodes a packet into the turn's bytes.
+    /// Encodes a packet, to be sent at the end of the turn.
     pub fn send(&mut self, link: LinkId, packet: &PeerPacket) {
         let Some(id) = self.by_link.get(&link) else { return };
         let socket = self.by_socket.get_mut(id).expect("links have connections");
@@ -139,7 +141,7 @@ impl QuorumConnections {
         }
     }
 
-    /// Bytes that are no packet.
+    /// Queues bytes that are not a packet, such as a piece of a snapshot.
     pub fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
         let Some(id) = self.by_link.get(&link) else { return };
         let socket = self.by_socket.get_mut(id).expect("links have connections");
@@ -150,7 +152,7 @@ impl QuorumConnections {
         socket.ready.push(bytes);
     }
 
-    /// Posts the turn's bytes.
+    /// Posts this turn's outgoing bytes to the link role.
     pub fn flush(&mut self, link: &Outlet<ToLink>) {
         for id in std::mem::take(&mut self.dirty) {
             let Some(socket) = self.by_socket.get_mut(&id) else { continue };
@@ -169,17 +171,18 @@ impl QuorumConnection {
         }
     }
 
-    /// Bytes have come.
+    /// Adds received bytes.
     pub fn receive(&mut self, bytes: &Bytes) {
         self.untaken += bytes.len();
-        // Copied, because it lies in a block that all connections receive into, and entries stay for long.
+        // Copy them, because they are part of a block that all connections share, and entries can be kept for a long
+        // time.
         self.fresh.extend_from_slice(bytes);
     }
 
-    /// The next packet, if a whole one has come.
+    /// Returns the next packet, or `None` if it is not complete yet.
     ///
     /// # Errors
-    /// What came is none; the line says what is wrong.
+    /// The bytes are not a valid packet. The message describes the problem.
     pub fn next_packet(&mut self) -> Result<Option<PeerPacket>, String> {
         loop {
             if self.current.len() >= self.decoder.needed_len() {
@@ -189,7 +192,7 @@ impl QuorumConnection {
                     return quorum::from_raw(raw, self.direction).map(Some).map_err(|error| with_cause(&error));
                 }
             }
-            // A packet under way is put together once it can be whole, not with every piece of it.
+            // Join the buffers only once the packet can be complete, to avoid a copy for every piece.
             if self.fresh.is_empty() || self.current.len() + self.fresh.len() < self.decoder.needed_len() {
                 return Ok(None);
             }
@@ -209,12 +212,12 @@ impl QuorumConnection {
         };
     }
 
-    /// Whether a part of a packet has come, and the rest has not.
+    /// Whether an incomplete packet is buffered.
     pub fn is_partial(&self) -> bool {
         !self.current.is_empty() || !self.fresh.is_empty()
     }
 
-    /// Everything that has come and is no packet.
+    /// Takes all buffered bytes without decoding them.
     pub fn take_raw(&mut self) -> Bytes {
         if !self.fresh.is_empty() {
             self.join();
@@ -222,17 +225,18 @@ impl QuorumConnection {
         std::mem::take(&mut self.current)
     }
 
-    /// What followed the raw bytes.
+    /// Puts back the bytes that followed the snapshot stream.
     pub fn put_back(&mut self, rest: Bytes) {
-        assert!(self.current.is_empty() && self.fresh.is_empty(), "it was taken from there");
+        assert!(self.current.is_empty() && self.fresh.is_empty(), "the buffers were emptied by take_raw");
         self.current = rest;
     }
 
-    /// Bytes handled since this was last asked.
+    /// Returns the number of bytes handled since the last call.
     pub fn take_handled(&mut self) -> usize {
         std::mem::take(&mut self.untaken)
     }
 }
 
-/// Connections of each port on which that is still to come. Members need a moment each; who is the longest there goes.
+/// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
+/// connection is closed first.
 pub(super) const MUTE_MAX: usize = 64;

@@ -1,7 +1,9 @@
-//! Facts: what operators are told about an ensemble. The leader's record of each member, for `mntr`, and a line in the log
-//! whenever one of them changes; how often and how long this member looks for a leader, is brought up to date, and serves nobody.
+//! Ensemble status and metrics for operators.
 //!
-//! Invariant  what is shown decides nothing: who counts is the protocol's affair.
+//! The leader tracks the state of each member for `mntr`, and logs every change. Each member also measures how often
+//! and how long it is in an election, syncs with its leader, or is unavailable.
+//!
+//! This is for reporting only. The protocol makes no decisions from it.
 
 use std::collections::BTreeMap;
 
@@ -16,29 +18,29 @@ use crate::replica::Replica;
 use crate::serve::four_letter::facts::{EnsembleFacts, MemberFacts, MemberState};
 use crate::task::clock::Now;
 
-/// How long a member may lack something before it is shown as lagging, ms.
+/// How long a member may be behind before it is reported as lagging, in ms.
 const LAGGING_AFTER_MS: i64 = 500;
 
-/// Pause between two looks for changes, ms.
+/// The interval between checks for changes, in ms.
 const LOOK_EVERY_MS: i64 = 100;
 
-/// What was said last about each member, and since when this one is what it is, by the clock that nobody sets.
+/// The last logged state of each member, and the monotonic start times of this member's current phases.
 #[derive(Debug, Default)]
 pub struct Record {
     states: BTreeMap<Sid, MemberState>,
-    /// Learners that are being brought up to date, and whether by a snapshot.
+    /// The learners being synced, and whether each gets a snapshot.
     syncing: BTreeMap<Sid, bool>,
     looked_ms: i64,
     elects_since: Option<Millis>,
-    /// Clients are not served.
+    /// Since when no clients have been served.
     idles_since: Option<Millis>,
-    /// Its leader has said how it will be brought up to date.
+    /// When the leader started syncing this member with DIFF, TRUNC or SNAP.
     syncs_since: Option<Millis>,
     leads_since: Option<Millis>,
 }
 
 impl Record {
-    /// Without a leader nobody is served.
+    /// Starts timing unavailability if the member has no leader.
     pub(super) fn stand(&mut self, standing: Standing, now: Millis) {
         if matches!(standing, Standing::Idle | Standing::Between) {
             self.leads_since = None;
@@ -52,7 +54,7 @@ fn ms_between(since: Millis, now: Millis) -> u64 {
 }
 
 impl Member {
-    /// The leader's record of every other member; empty elsewhere.
+    /// Returns the status of every other member. Empty unless this member is the leader.
     fn members(&self) -> Vec<MemberFacts> {
         if !matches!(self.standing, Standing::Leading { .. }) {
             return Vec::new();
@@ -62,11 +64,11 @@ impl Member {
         let handler_of = |sid| self.peer.handlers().map(|(_, handler)| handler).find(|handler| handler.sid == sid);
         let members = self.config.members();
         let listed = members.iter().filter(|(sid, _)| **sid != self.me).map(|(sid, spec)| (*sid, spec.is_observer));
-        // Who is to join follows already, and an operator wants to know how far it is.
+        // Include learners that are not members yet, so that an operator can see their progress before a reconfig.
         let joiners = self.peer.handlers().map(|(_, handler)| (handler.sid, handler.is_observer));
         let facts = listed.chain(joiners.filter(|(sid, _)| !members.contains_key(sid))).map(|(sid, is_observer)| {
             let Some(handler) = handler_of(sid) else { return MemberFacts::down(sid, is_observer) };
-            // An observer acknowledges nothing: what it was sent is what is known.
+            // An observer sends no ACKs, so use the last zxid sent to it.
             let last = if is_observer { handler.sent } else { handler.acked.max(handler.last.min(handler.sent)) };
             let lag_zxids = lag(last, history.last());
             let lag_ms = handler.behind_ms(self.clock);
@@ -88,7 +90,7 @@ impl Member {
 }
 
 impl Replica {
-    /// For `mntr`. `None` on a standalone server.
+    /// Returns the ensemble status for `mntr`, or `None` on a standalone server.
     pub(in super::super) fn ensemble_facts(&self, now: Millis) -> Option<EnsembleFacts> {
         let member = self.member.as_ref()?;
         Some(EnsembleFacts {
@@ -103,7 +105,7 @@ impl Replica {
         })
     }
 
-    /// Counts what has happened, and for how long.
+    /// Updates the metrics for a protocol event.
     pub(super) fn note_news(&mut self, news: &News) {
         let Some(member) = self.member.as_mut() else { return };
         let (record, now) = (&mut member.record, member.looked);
@@ -128,13 +130,13 @@ impl Replica {
         }
     }
 
-    /// Whenever a learner begins to be brought up to date, or is.
+    /// Samples the number of syncs in progress. Called whenever one starts or ends.
     fn note_in_flight(&mut self, is_snap: bool) {
         let count = self.member_mut().record.syncing.values().filter(|other| **other == is_snap).count();
         self.metrics.note(if is_snap { Summary::SnapsInFlight } else { Summary::DiffsInFlight }, count as u64);
     }
 
-    /// Counts what a leader says.
+    /// Updates the metrics for a received packet.
     pub(super) fn note_packet(&mut self, packet: &Packet) {
         let Some(member) = self.member.as_mut() else { return };
         match packet {
@@ -146,7 +148,7 @@ impl Replica {
         }
     }
 
-    /// Clients are served from now on.
+    /// Records the durations that end when the member starts serving clients.
     pub(super) fn note_serving(&mut self, mode: Mode) {
         let Some(member) = self.member.as_mut() else { return };
         let (record, now) = (&mut member.record, member.looked);
@@ -172,7 +174,7 @@ impl Replica {
         }
     }
 
-    /// Tells the log who has changed, and how.
+    /// Logs the members whose state has changed since the last check.
     pub(super) fn look_at_members(&mut self, now: Now) {
         let member = self.member_mut();
         let now_ms = now.monotonic.to_i64();
@@ -214,7 +216,8 @@ impl Replica {
     }
 }
 
-/// Zxids between two places; across epochs those of the later one, as the earlier one's end is not known here.
+/// Returns the number of transactions from `last` to `end`. Across epochs, only those of the later epoch are counted,
+/// because the end of the earlier one is unknown.
 fn lag(last: Zxid, end: Zxid) -> u64 {
     if last.epoch() == end.epoch() { end.to_u64().saturating_sub(last.to_u64()) } else { u64::from(end.counter()) }
 }

@@ -1,11 +1,14 @@
-//! Handing over: clients keep their connections while one leader of our kind follows another.
+//! Leadership handover between Ringkeeper members, during which clients keep their connections.
 //!
-//! Flow       `leave`, or an epoch that ends -> `pause`: requests wait -> `keep_clients`: the leader is gone, and the next
-//!            is on its way -> this member takes its stand -> what waited goes on.
-//! Invariant  a session is held by one member at any time: a leader tells the one that had it when it is used from
-//!            elsewhere (`dismiss`). So the next leader can take each member's word for its clients (`claim_sessions`).
-//! Absent     who leads next, and when: the protocol's affair. If that goes wrong clients' connections are closed as
-//!            whenever a leader is lost.
+//! A handover starts when the leader stops (`leave`) or its zxid counter runs out. Members hold their clients'
+//! requests. When the old leader is gone, `keep_clients` preserves the local sessions' state. The held requests resume
+//! once the member has joined the new epoch.
+//!
+//! Invariant: one member owns a session at any time, because the leader notifies the previous owner when a session
+//! moves (`dismiss`). The next leader can therefore trust each member's list of its sessions (`claim_sessions`).
+//!
+//! Zab decides who leads next and when. If the handover fails, client connections are closed, as after any loss of the
+//! leader.
 
 use codec::quorum::PeerPacket;
 use ids::SessionId;
@@ -17,8 +20,8 @@ use crate::replica::{Holder, Replica};
 use crate::task::clock::Now;
 
 impl Replica {
-    /// Gives a leadership up before a planned stop, to another member if one can take it. What clients here ask for
-    /// meanwhile waits, and is forwarded then.
+    /// Gives up leadership before a planned stop, handing it over if another member can take it. Local requests are
+    /// held meanwhile, and then forwarded to the new leader.
     pub fn leave(&mut self, now: Now) {
         if self.member.is_some() && self.leads() {
             self.member_mut().is_stopping = true;
@@ -26,23 +29,23 @@ impl Replica {
         }
     }
 
-    /// Whether clients' requests wait for another leader.
+    /// Whether client requests are waiting for a new leader.
     pub fn is_handing_over(&self) -> bool {
         self.is_paused() || (self.member.is_some() && !self.leads() && !self.held.is_empty())
     }
 
-    /// Whether clients' requests wait, whoever leads.
+    /// Whether client requests are held because of a handover.
     pub(in super::super) fn is_paused(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.is_paused)
     }
 
-    /// The leader that this member was, or had, is gone. Everything that it was asked for is answered.
+    /// Keeps the local clients after the old leader has stepped down. All requests sent to it have been answered.
     pub(super) fn keep_clients(&mut self) {
         self.owners.retain(|_, holder| matches!(holder, Holder::Here(_)));
         self.expired.clear();
         let member = self.member.as_mut().expect("only members have leaders");
         member.opens_at = None;
-        // A leader tracks its sessions itself; from now on it tells another.
+        // A former leader tracked these sessions itself. From now on it must report them to the new leader.
         for session in self.owners.keys() {
             if let Some(timeout_ms) = self.sessions.timeout_ms(*session) {
                 member.clients.timeouts.entry(*session).or_insert(timeout_ms);
@@ -50,7 +53,7 @@ impl Replica {
         }
     }
 
-    /// Tells a new leader whose clients were kept here, before anything else is said of them.
+    /// Reports the sessions kept on this member to the new leader, before any of their requests.
     pub(super) fn claim_sessions(&mut self) {
         let member = self.member_mut();
         let Standing::Learning { link, .. } = member.standing else { return };
@@ -61,7 +64,7 @@ impl Replica {
         }
     }
 
-    /// A learner of our kind has lost a session to somebody else.
+    /// Tells a Ringkeeper learner that one of its sessions has moved to another member.
     pub(in super::super) fn dismiss(&mut self, link: LinkId, session: SessionId) {
         let member = self.member_mut();
         if member.is_of_our_kind(link) {
@@ -69,7 +72,7 @@ impl Replica {
         }
     }
 
-    /// A session is used from elsewhere: its connection here is of no use.
+    /// Closes the local connection of a session that has moved to another member.
     pub(super) fn on_dismissed(&mut self, session: SessionId) {
         self.member_mut().clients.timeouts.remove(&session);
         if let Some(Holder::Here(Origin { core, conn })) = self.owners.remove(&session) {
@@ -79,7 +82,7 @@ impl Replica {
 }
 
 impl super::Member {
-    /// Whether a learner is one of us.
+    /// Whether the learner on `link` is a Ringkeeper server.
     pub(super) fn is_of_our_kind(&self, link: LinkId) -> bool {
         self.peer.handlers().any(|(other, handler)| other == link && handler.is_ringkeeper)
     }

@@ -1,12 +1,17 @@
-//! Hearing: what the link role says, taken apart by connection and packet.
+//! Handles messages from the link role, and dispatches the packets of each connection.
 //!
-//! Flow       `on_link` -> the connection's bytes -> packets, while whoever has to handle them takes them -> `Taken`.
-//! Invariant  a packet that cannot be handled now stays where it is, and its connection is not read on. A peer that sends
-//!            what makes no sense is cut off with a line that says what it was.
-//! Life       bytes are a sign of it, though the packet is not whole yet: a large one would pass for silence. A leader whose
-//!            pings stand behind one, or behind what the log has no room for, is told that this member lives.
-//! Bound      [`MUTE_MAX`] connections at each port on which nobody has said who they are, [`MUTE_MAX_MS`] each, or what
-//!            `quorumCnxnTimeoutMs` says.
+//! `on_link` adds received bytes to their connection. Packets are then decoded and handled for as long as their
+//! consumer can take them, and the bytes are acknowledged with `Taken`.
+//!
+//! Invariant: a packet that cannot be handled yet stays buffered, and its connection is not read further. A peer that
+//! sends an invalid packet is disconnected, and the reason is logged.
+//!
+//! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
+//! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited
+//! pongs.
+//!
+//! Each port allows [`UNIDENTIFIED_MAX`] unidentified connections. They time out after [`IDENTIFY_TIMEOUT_MS`] on the
+//! quorum port, and after `quorumCnxnTimeoutMs` on the election port.
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::{Millis, Sid};
@@ -19,15 +24,15 @@ use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::replica::Replica;
 use crate::task::clock::Now;
 
-/// How long somebody who has connected to the quorum port may take to say who they are, ms; and a message of the election
-/// port to become whole. They are short. At the election port `quorumCnxnTimeoutMs` says how long first words may take.
+/// How long a peer on the quorum port may take to identify itself, in ms. Also the timeout for completing a message on
+/// the election port, except the initial one, which uses `quorumCnxnTimeoutMs`. All these messages are short.
 pub(super) const MUTE_MAX_MS: i64 = 10_000;
 
-/// Between two words to a leader whose pings this member has not come to, ms: well below any leader's patience.
+/// The minimum interval between unsolicited pongs, in ms. Well below any leader's timeout.
 const VOUCH_PAUSE_MS: i64 = 100;
 
 impl Replica {
-    /// What the link role says.
+    /// Handles messages from the link role.
     pub fn on_link(&mut self, messages: impl Iterator<Item = FromLink>, now: Now) {
         for message in messages {
             self.on_link_message(message, now);
@@ -90,7 +95,12 @@ impl Replica {
                     let peer = connection.sid.map(Sid::to_u64);
                     match connection.sid.filter(|_| !connection.has_stood) {
                         Some(sid) => self.tell_unreached(sid, MemberPort::Quorum, &connection.name, &reason, now),
-                        None => tracing::info!(peer, address = &*connection.name, reason = &*reason, "a link is gone"),
+                        None => tracing::info!(
+                            peer,
+                            address = &*connection.name,
+                            reason = &*reason,
+                            "a quorum connection was closed"
+                        ),
                     }
                     self.forget_transfers(connection.link);
                     self.tell_peer(now, |peer, clock, out| peer.on_closed(connection.link, clock, out));
@@ -103,7 +113,7 @@ impl Replica {
         self.member_mut().connections.get_mut(socket).map(|connection| connection.link)
     }
 
-    /// A member cannot be connected to. Others that were dialled are none of the operator's business.
+    /// Logs a failed connection attempt, with throttling. Servers outside the current configuration are not logged.
     pub(super) fn tell_unreached(&mut self, sid: Sid, member_port: MemberPort, address: &str, reason: &str, now: Now) {
         let member = self.member_mut();
         let clock = member.now(now);
@@ -117,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// Closes connections on which nobody has said in time who they are.
+    /// Closes connections whose peers did not identify themselves, or complete an election message, in time.
     pub(super) fn drop_mute(&mut self, now: Now) {
         let member = self.member_mut();
         let clock = member.now(now).to_i64();
@@ -138,23 +148,24 @@ impl Replica {
         }
     }
 
-    /// Nobody has said hello on it. Whoever does that may do it often: it is no line that an operator has to see.
+    /// Closes an unidentified quorum connection. Logged only at debug level, because a peer that does this may do it
+    /// often.
     fn close_mute(&mut self, socket: SocketId, now: Now) {
         let member = self.member_mut();
         let Some(connection) = member.connections.remove(socket) else { return };
-        tracing::debug!(peer = &*connection.name, "closing a connection of the quorum port: nobody says hello");
+        tracing::debug!(peer = &*connection.name, "closing a quorum connection: the peer did not identify itself");
         member.link.post(ToLink::Close { socket, finish: false });
         self.tell_peer(now, |peer, clock, out| peer.on_closed(connection.link, clock, out));
     }
 
-    /// Goes on with connections whose packets had to wait.
+    /// Retries the connections whose packets had to wait.
     pub(super) fn hear_all(&mut self, now: Now) {
         for socket in std::mem::take(&mut self.member_mut().blocked) {
             self.hear_connection(socket, now);
         }
     }
 
-    /// Handles what has come on a connection, as far as it may be handled now.
+    /// Handles the buffered input of a connection, until it is used up or must wait.
     fn hear_connection(&mut self, id: SocketId, now: Now) {
         loop {
             if self.is_blocked(id) {
@@ -201,7 +212,8 @@ impl Replica {
         self.vouch(id, now);
     }
 
-    /// What has come on a connection cannot be handled yet: its peer lives all the same, and so does this member.
+    /// Keeps a connection alive while its input cannot be handled. The peer is not treated as silent, and if it is our
+    /// leader, it gets a pong.
     fn vouch(&mut self, id: SocketId, now: Now) {
         let Some(link) = self.link_of(id) else { return };
         self.tell_peer(now, |peer, clock, _| peer.on_deaf(link, clock));
@@ -217,7 +229,7 @@ impl Replica {
         }
     }
 
-    /// Whether a connection's next packet has to wait: for the protocol, or for room in the log.
+    /// Whether a connection's next packet must wait, for the protocol or for room in the log.
     fn is_blocked(&mut self, id: SocketId) -> bool {
         let Some(connection) = self.member_mut().connections.get_mut(id) else { return false };
         let (link, direction, is_raw) = (connection.link, connection.direction, connection.is_raw);
@@ -230,28 +242,28 @@ impl Replica {
         match direction {
             Direction::FromLeader => !self.has_log_room(),
             Direction::FromLearner => {
-                // Requests that come while the last of the history is being applied wait for the moment.
+                // Requests wait until the new leader has applied its history.
                 let is_opening = self.member_mut().opens_at.is_some();
-                // What clients here ask for waits for another leader; what learners have forwarded does not.
+                // During a handover, local requests are held but forwarded ones are still processed.
                 let is_held = !self.held.is_empty() && !self.is_paused();
                 is_opening || (self.leads() && (self.lacks_room() || is_held || self.log.is_full()))
             }
         }
     }
 
-    /// A peer that sends what makes no sense.
+    /// Disconnects a peer that sent an invalid packet.
     fn cut_off(&mut self, link: LinkId, problem: &str, now: Now) {
         let member = self.member_mut();
         let Some(socket) = member.connections.of(link) else { return };
         let Some(connection) = member.connections.remove(socket) else { return };
         let peer = connection.sid.map(Sid::to_u64);
-        tracing::error!(peer, address = &*connection.name, "cutting off a member that sent {problem}");
+        tracing::error!(peer, address = &*connection.name, "disconnecting a member that sent {problem}");
         member.link.post(ToLink::Close { socket, finish: false });
         self.forget_transfers(link);
         self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
     }
 
-    /// The protocol closes a link.
+    /// Closes a link at the protocol's request.
     pub(super) fn close_link(&mut self, link: LinkId, reason: &CloseReason) {
         let member = self.member_mut();
         let Some(socket) = member.connections.of(link) else { return };
@@ -270,7 +282,7 @@ impl Replica {
         self.forget_transfers(link);
     }
 
-    /// Reaches for the leader's quorum port.
+    /// Connects to the leader's quorum port.
     pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId, now: Now) {
         let member = self.member_mut();
         let address = member.config.member(to).and_then(|spec| spec.addresses.first()).cloned();
@@ -313,7 +325,7 @@ impl Replica {
         }
     }
 
-    /// Whether a learner is up to date, so that its clients' requests count.
+    /// Whether the learner on `link` is up to date, so that it may forward requests.
     fn serves(&mut self, link: LinkId) -> bool {
         self.member_mut().peer.handlers().any(|(other, handler)| other == link && handler.is_serving)
     }
@@ -332,7 +344,7 @@ impl Replica {
                     txn.op.adopt_large_data();
                     self.member_mut().staged = Some(txn);
                 }
-                Err(error) => return self.cut_off(link, &format!("a transaction that is none: {error}"), now),
+                Err(error) => return self.cut_off(link, &format!("a malformed transaction: {error}"), now),
             }
         }
         self.tell_peer(now, |peer, clock, out| peer.on_packet(link, packet, clock, out));

@@ -1,8 +1,9 @@
-//! Leading: what a leader does for the clients of its learners. Their writes are ordered with its own, their sessions
-//! tracked here alone.
+//! The leader's handling of its learners' clients. It orders their writes together with its own, and tracks all their
+//! sessions.
 //!
-//! Invariant  every forwarded request gets a transaction, a refusal's too: the learner knows its answer by nothing else.
-//!            A session is used from where it was last presented; from elsewhere its requests are refused.
+//! Invariant: every forwarded write produces a transaction, even if it is rejected, because the learner has no other
+//! way to get the result. A session belongs to the member where it was last resumed. Its requests from other members
+//! are rejected.
 
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use futures_channel::oneshot;
@@ -23,11 +24,11 @@ use crate::metrics::Counter;
 use crate::replica::{Holder, Order, Replica};
 use crate::task::clock::Now;
 
-/// Between two lines about writes that are refused for the sake of Java members, ms.
+/// The minimum interval between warnings about writes rejected to protect Java members, in ms.
 const SPARED_EVERY_MS: i64 = 60_000;
 
 impl Member {
-    /// Whether a learner is not of our kind, or a member is not here to say of which it is: it may come back as another.
+    /// Whether any learner is a ZooKeeper server, or any member is disconnected and could come back as one.
     fn may_have_java_neighbours(&self) -> bool {
         let is_ours = |sid: &Sid| self.peer.handlers().any(|(_, handler)| handler.sid == *sid && handler.is_ringkeeper);
         self.peer.handlers().any(|(_, handler)| !handler.is_ringkeeper)
@@ -36,7 +37,7 @@ impl Member {
 }
 
 impl Replica {
-    /// Everything committed is applied: from here on this replica decides. Sessions get their full timeout anew.
+    /// Starts ordering writes, once all committed transactions are applied. Every session gets its full timeout again.
     pub(super) fn begin_to_lead(&mut self) {
         assert!(self.outstanding.is_empty(), "a leader begins with everything applied");
         let now = self.member_mut().looked;
@@ -49,7 +50,7 @@ impl Replica {
         tracing::info!(sessions = self.sessions.len(), "leading");
     }
 
-    /// A learner's client was heard of.
+    /// Handles a learner's report of active sessions.
     pub(super) fn on_touched(&mut self, link: LinkId, touched: Vec<(SessionId, i32)>, now: Now) {
         for (session, _) in touched {
             self.sessions.touch(session, now.monotonic);
@@ -60,7 +61,7 @@ impl Replica {
         }
     }
 
-    /// A learner asks whether a session that came to it lives.
+    /// Answers a learner that asks whether a session is still valid.
     pub(super) fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, now: Now) {
         self.metrics.count(Counter::Revalidations, 1);
         let is_valid = self.leads() && self.sessions.renew(session, timeout_ms, now.monotonic);
@@ -70,9 +71,10 @@ impl Replica {
         self.member_mut().connections.send(link, &PeerPacket::Revalidated { session, is_valid });
     }
 
-    /// A learner's client asks for something.
+    /// Handles a request forwarded by a learner.
     pub(super) fn on_request(&mut self, link: LinkId, request: &ForwardedRequest, now: Now) {
-        // The learner will lose its leader in a moment. One that cannot be asked to pause would go on for ever.
+        // Drop the request, because the learner is about to lose this leader. A Java learner cannot be paused, and
+        // would keep a handover from finishing.
         if !self.leads() || (self.is_paused() && !self.member_mut().is_of_our_kind(link)) {
             return;
         }
@@ -80,7 +82,8 @@ impl Replica {
         match OpCode::from_wire(request.opcode) {
             Some(OpCode::Sync) => self.tell_peer(now, |peer, _, out| peer.on_sync(link, out)),
             Some(OpCode::CreateSession) => self.open_for(link, request, now),
-            // ZooKeeper takes a close from anywhere, and so ends sessions that were taken elsewhere before it came.
+            // ZooKeeper accepts a close from any member, so a late close can end a session that has moved. We reject
+            // it.
             Some(OpCode::CloseSession) if self.is_elsewhere(session, link) => {
                 self.refuse_forwarded(Code::SessionMoved, request, now);
             }
@@ -94,7 +97,8 @@ impl Replica {
         }
     }
 
-    /// Whether a session is not used over this link. What nobody has used since this member leads is taken by who uses it.
+    /// Whether the session is owned by a member other than `link`. If it has no owner in this term yet, `link` becomes
+    /// the owner.
     fn is_elsewhere(&mut self, session: SessionId, link: LinkId) -> bool {
         *self.owners.entry(session).or_insert(Holder::There(link)) != Holder::There(link)
     }
@@ -117,7 +121,7 @@ impl Replica {
             if self.is_elsewhere(session, link) {
                 return self.refuse_forwarded(Code::SessionMoved, request, now);
             }
-            // The learner's next ping says so too, but the session may end before it comes.
+            // The learner's next ping reports this too, but the session might expire before then.
             self.sessions.touch(session, now.monotonic);
         }
         let Some(op) = op.filter(|op| op.is_write()) else {
@@ -152,7 +156,7 @@ impl Replica {
         self.order(decoded, &order, now);
     }
 
-    /// Has a write refused that would stop members of ZooKeeper for good, if there may be some.
+    /// If `request` would permanently crash ZooKeeper members and the ensemble may have some, makes `prep` reject it.
     pub(in super::super) fn look_at_neighbours(&mut self, request: &Request<'_>, now: Now) {
         let Some(member) = &self.member else { return };
         let Some(path) = stops_java(&self.tree.borrow(), request) else { return };
@@ -162,12 +166,13 @@ impl Replica {
             self.spared_java_at = Some(now.monotonic);
             tracing::warn!(
                 path,
-                "refusing a write that would stop members of ZooKeeper for good; it is possible when all members are Ringkeeper's and here"
+                "rejecting a write that would permanently crash ZooKeeper members; it is allowed once all \
+                     members run Ringkeeper and are connected"
             );
         }
     }
 
-    /// A sync of a client here is through when everything that was proposed before it is.
+    /// Handles a local client's sync. It completes when all earlier proposals have been announced.
     pub(in super::super) fn sync_here(&mut self, asked: Asked) {
         let upto = self.prepared;
         self.tell_synced_behind(upto, SyncWaiter::Client(asked));

@@ -1,8 +1,10 @@
-//! Learning: what a follower or observer does for its clients. Writes, syncs and sessions go to the leader; answers come
-//! back with the commits, known by session and cxid, or as words of their own.
+//! How a follower or observer serves its clients.
 //!
-//! Invariant  a request that was forwarded is answered when its transaction is applied here, so that whoever is answered
-//!            reads it here. When the leader is lost nobody knows what became of it: the client's connection is closed.
+//! Writes, syncs and session requests are forwarded to the leader. The result of a write arrives as a committed
+//! transaction, matched by session and cxid. Syncs and revalidations have their own reply packets.
+//!
+//! Invariant: a forwarded write is answered only after its transaction is applied on this member, so the client can
+//! read its own write. If the leader is lost, the outcome is unknown, and the client's connection is closed.
 
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
@@ -16,7 +18,7 @@ use crate::mailbox::messages::{Asked, Origin, ToReplica, ToServe, Write};
 use crate::replica::{Holder, Replica};
 
 impl Member {
-    /// Clients' connections are closed: nobody waits for anything.
+    /// Discards all pending requests, because the client connections are being closed.
     pub(super) fn forget_clients(&mut self) {
         self.opens_at = None;
         self.is_paused = false;
@@ -37,12 +39,12 @@ impl Member {
         self.forward(ForwardedRequest { session, cxid: Xid::new(0), opcode, body, identities: Some(Vec::new()) });
     }
 
-    /// Whether this member has handed over in order to stop, and clients here still wait for answers of the next leader.
+    /// Whether this member is stopping after a handover, and its clients still wait for results from the new leader.
     pub(in super::super) fn awaits_leader(&self) -> bool {
         self.is_stopping && self.clients.wait()
     }
 
-    /// Asks the leader to make a session, which a client here waits for or has already.
+    /// Asks the leader to create a session: a new one that a client waits for, or a local one being upgraded.
     pub(super) fn forward_session(&mut self, session: SessionId, timeout_ms: i32, asked: Option<Asked>) {
         self.clients.timeouts.insert(session, timeout_ms);
         self.clients.wait_for(session, Xid::new(0), asked);
@@ -52,10 +54,10 @@ impl Member {
 }
 
 impl Replica {
-    /// A client's request, at a member that does not lead.
+    /// Forwards a client's request to the leader.
     pub(in super::super) fn forward(&mut self, message: ToReplica) {
         if !self.stands() || !self.accepting {
-            return; // Its connection is being closed.
+            return; // The client's connection is being closed.
         }
         match message {
             ToReplica::Write(write) => self.forward_write(write),
@@ -98,19 +100,23 @@ impl Replica {
                 let identities = Some(identities.to_vec());
                 member.forward(ForwardedRequest { session, cxid, opcode, body, identities });
             }
-            // Another connection here may have the session by now, and goes on to be heard of.
+            // Another local connection may own the session by now, and its activity must still be reported.
             ToReplica::Detach { origin, session } => {
                 if self.owners.get(&session) == Some(&Holder::Here(origin)) {
                     self.owners.remove(&session);
                     self.member_mut().clients.timeouts.remove(&session);
                 }
             }
-            ToReplica::Touch(_) | ToReplica::Ask(..) | ToReplica::Facts(..) => unreachable!("handled before"),
+            ToReplica::Touch(_) | ToReplica::Ask(..) | ToReplica::Facts(..) => {
+                unreachable!("these messages are handled in `handle`")
+            }
         }
     }
 
-    /// Whoever presents a session ends the connection that has it here, before the leader is asked: what that one still has
-    /// to say is older than what its client may have said elsewhere, and behind the question it would count again.
+    /// Closes the local connection that owns `session`, before the leader is asked to revalidate it.
+    ///
+    /// That connection's unread requests are older than those the client may have sent through another member. If they
+    /// were forwarded after the revalidation, the leader would accept them out of order.
     fn take_from_connection(&mut self, session: SessionId) {
         self.member_mut().clients.timeouts.remove(&session);
         if let Some(Holder::Here(before)) = self.owners.remove(&session) {
@@ -135,7 +141,7 @@ impl Replica {
         });
     }
 
-    /// A client here was heard of, at a member that does not lead.
+    /// Records a session's activity on a learner, for the next report to the leader.
     pub(in super::super) fn note_touch(&mut self, session: SessionId) {
         let member = self.member_mut();
         if let Some(timeout_ms) = member.clients.timeouts.get(&session) {
@@ -143,7 +149,7 @@ impl Replica {
         }
     }
 
-    /// The leader's word about a session that was presented here.
+    /// Handles the leader's reply to a revalidation.
     pub(super) fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
         let member = self.member_mut();
         let Some(waiting) = member.clients.revalidating.get_mut(&session) else { return };
@@ -160,7 +166,8 @@ impl Replica {
         self.tell(core, ToServe::Attached { conn, session });
     }
 
-    /// The oldest sync that was forwarded is through: everything committed before it has come.
+    /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been
+    /// received.
     pub(super) fn on_synced(&mut self) {
         if let Some(waiter) = self.member_mut().clients.forwarded_syncs.pop_front() {
             self.tell_synced_behind(self.committed, waiter);

@@ -1,11 +1,14 @@
-//! Local sessions: known to this server alone, made and ended without a transaction. With `localSessionsEnabled` all new
-//! ones are, and whatever the settings those of a member that serves read-only.
+//! Local sessions, which only this server knows. They are created and closed without a transaction.
 //!
-//! Flow       handshake -> tracked here, answered at once;  writes -> the leader, as anybody's;  the first ephemeral -> a
-//!            createSession with the same id goes before it, and from then on everybody knows the session.
-//! Invariant  a session is tracked here or by the leader, never by both. Only the leader's can own ephemerals.
-//! Absent     moves: another server does not know such a session, and tells its client that it has expired. Here it
-//!            outlives a loss of the leader, for a client that comes back in time.
+//! All new sessions are local with `localSessionsEnabled`, and in read-only mode. The handshake is answered
+//! immediately, and writes go to the leader as usual. If upgrading is enabled, the first ephemeral create is preceded
+//! by a createSession with the same id, which makes the session global.
+//!
+//! Invariant: a session is tracked either locally or by the leader, never both. Only global sessions can own
+//! ephemerals.
+//!
+//! A local session cannot move: any other server reports it as expired. On this server it survives a loss of the
+//! leader, if the client reconnects in time.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -22,22 +25,22 @@ use crate::metrics::Counter;
 use crate::replica::{Holder, Order, Replica};
 use crate::task::clock::Now;
 
-/// How long a leader remembers that a session has ended, ms. A learner that lags may still send writes of it, which must
-/// not pass for those of a local session.
+/// How long a leader remembers a closed global session, in ms. A lagging learner may still forward its writes, which
+/// must not be mistaken for those of a local session.
 const ENDED_MS: i64 = 600_000;
 
-/// What a member knows of sessions that are not everybody's.
+/// A member's local sessions, and the recently closed global ones.
 pub struct Locals {
     rule: LocalSessions,
     tick_ms: i64,
     tracker: SessionTracker,
-    /// Sessions that everybody knew and that have ended, oldest first.
+    /// Recently closed global sessions, oldest first.
     ended: VecDeque<(Millis, SessionId)>,
     is_ended: HashSet<SessionId>,
 }
 
 impl Locals {
-    /// None yet.
+    /// Creates an empty set.
     pub fn new(rule: LocalSessions, tick_ms: i64) -> Locals {
         let (ended, is_ended) = (VecDeque::new(), HashSet::new());
         Locals { rule, tick_ms, tracker: SessionTracker::new(tick_ms), ended, is_ended }
@@ -51,14 +54,14 @@ impl Locals {
         self.tracker.state(session) == SessionState::Open
     }
 
-    /// Read-only service is over: what is left of its sessions may stay if there are local ones otherwise, too.
+    /// Called when read-only mode ends. Its sessions are kept only if local sessions are enabled.
     pub fn end_read_only(&mut self) {
         if !self.are_made() {
             self.tracker = SessionTracker::new(self.tick_ms);
         }
     }
 
-    /// A session that everybody knew has ended.
+    /// Records that a global session was closed.
     fn bury(&mut self, session: SessionId, now: Millis) {
         if self.are_made() && self.is_ended.insert(session) {
             self.ended.push_back((now, session));
@@ -74,8 +77,8 @@ impl Locals {
         }
     }
 
-    /// Whether a session that the leader does not know may be another server's local one. The top byte of its id says
-    /// who has made it.
+    /// Whether a session unknown to the leader could be local to another server. The top byte of its id is the server
+    /// that created it.
     fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
         let maker = session.to_i64().to_be_bytes()[0];
         self.are_made() && u64::from(maker) != me.to_u64() & 0xff && !self.is_ended.contains(&session)
@@ -83,7 +86,8 @@ impl Locals {
 }
 
 impl Replica {
-    /// Carries out what concerns a session that is known here alone, or is going to be. Gives back what is for others, too.
+    /// Handles a message that concerns a local session, or creates one. Returns the message if it also needs the normal
+    /// path.
     pub(in super::super) fn handle_as_local(&mut self, message: ToReplica, now: Now) -> Option<ToReplica> {
         let is_read_only = self.is_read_only();
         if self.member.as_ref().is_none_or(|member| !member.locals.are_made() || !self.stands()) && !is_read_only {
@@ -113,12 +117,12 @@ impl Replica {
         None
     }
 
-    /// Whether a session is known to this server alone.
+    /// Whether `session` is a local session of this server.
     pub(in super::super) fn is_local(&self, session: SessionId) -> bool {
         self.member.as_ref().is_some_and(|member| member.locals.has(session))
     }
 
-    /// Who sees to a session's expiry, of those that this server has.
+    /// Returns the tracker responsible for the expiry of `session`.
     pub(in super::super) fn tracker_of(&mut self, session: SessionId) -> &mut SessionTracker {
         match &mut self.member {
             Some(member) if member.read_only.is_serving() || member.locals.has(session) => &mut member.locals.tracker,
@@ -126,14 +130,14 @@ impl Replica {
         }
     }
 
-    /// Those that are known here alone; `None` where there can be none.
+    /// Returns the tracker of local sessions, or `None` if they are disabled.
     pub(in super::super) fn local_sessions(&self) -> Option<&SessionTracker> {
         let member = self.member.as_ref()?;
         (member.locals.are_made() || member.read_only.is_serving()).then_some(&member.locals.tracker)
     }
 
-    /// What preparing has to know of a session whose request was let in: what the leader does not track is known to one
-    /// server alone.
+    /// Returns the session state that `prep` needs for an admitted request. A session that the leader does not track is
+    /// local to some server.
     pub(in super::super) fn state_in_order(&self, session: SessionId) -> SessionState {
         let has_locals = self.member.as_ref().is_some_and(|member| member.locals.are_made());
         if has_locals && self.sessions.state(session) == SessionState::Unknown {
@@ -143,7 +147,7 @@ impl Replica {
         }
     }
 
-    /// Whether a learner's client may use a session that this leader does not know.
+    /// Whether `session` is unknown to this leader but may be local to a learner.
     pub(super) fn may_be_local_elsewhere(&self, session: SessionId) -> bool {
         let is_possible = |member: &super::Member| member.locals.may_be_elsewhere(session, member.me);
         self.sessions.state(session) == SessionState::Unknown
@@ -160,14 +164,15 @@ impl Replica {
         self.tell(origin.core, ToServe::Closed { conn: origin.conn, ticket });
     }
 
-    /// A write is for the leader, whosever it is. One that makes an ephemeral needs a session that everybody knows.
+    /// Checks a write of a local session, and returns it unless it is rejected. Creating an ephemeral requires a global
+    /// session.
     fn write_of_local(&mut self, write: Write, now: Now) -> Option<ToReplica> {
         let is_owner = self.owners.get(&write.session) == Some(&Holder::Here(write.asked.origin));
         let is_refused_anyway = self.leads() && self.refuses_writes();
         if is_owner && !is_refused_anyway && asks_for_ephemeral(&write) {
             match self.member_mut().locals.rule {
                 LocalSessions::UntilEphemeral => self.upgrade(write.session, now),
-                // The answer to a multi says which operation failed: the leader refuses that one.
+                // The reply to a multi must identify the failed operation, so the leader rejects it instead.
                 _ if write.op == OpCode::Multi => {}
                 _ => {
                     self.refuse(write.asked, Code::EphemeralOnLocalSession);
@@ -178,12 +183,12 @@ impl Replica {
         Some(ToReplica::Write(write))
     }
 
-    /// Makes a session known to everybody. What its client asks next comes behind.
+    /// Upgrades a local session to a global one. The client's next requests are ordered after the upgrade.
     fn upgrade(&mut self, session: SessionId, now: Now) {
         let tracker = &mut self.member_mut().locals.tracker;
-        let timeout_ms = tracker.timeout_ms(session).expect("only asked of local sessions");
+        let timeout_ms = tracker.timeout_ms(session).expect("only called for local sessions");
         tracker.remove(session);
-        tracing::debug!(%session, "a local session becomes everybody's: it wants an ephemeral");
+        tracing::debug!(%session, "upgrading a local session to create an ephemeral");
         if self.leads() {
             self.sessions.track(session, timeout_ms, now.monotonic);
             return self.order(&Request::CreateSession { timeout_ms }, &Order::by_server(session), now);
@@ -191,7 +196,7 @@ impl Replica {
         self.member_mut().forward_session(session, timeout_ms, None);
     }
 
-    /// A transaction has ended a session.
+    /// Forgets a session that a transaction has closed.
     pub(in super::super) fn forget_session(&mut self, session: SessionId, now: Now) {
         self.sessions.remove(session);
         self.owners.remove(&session);
@@ -200,7 +205,7 @@ impl Replica {
         }
     }
 
-    /// Ends the local sessions whose time is up.
+    /// Closes the local sessions that have timed out.
     pub(in super::super) fn expire_local(&mut self, now: Now) {
         let Some(member) = &mut self.member else { return };
         let mut due = Vec::new();
@@ -237,7 +242,7 @@ mod tests {
         assert!(locals.may_be_elsewhere(anothers, me) && !locals.may_be_elsewhere(mine, me));
         locals.bury(anothers, now);
         locals.forget_ended(now.plus(ENDED_MS));
-        assert!(!locals.may_be_elsewhere(anothers, me), "its writes would be carried out behind its end");
+        assert!(!locals.may_be_elsewhere(anothers, me), "its writes would be applied after its close");
         locals.forget_ended(now.plus(ENDED_MS + 1));
         assert!(locals.is_ended.is_empty() && locals.ended.is_empty());
         let never = Locals::new(LocalSessions::Never, 500);

@@ -1,11 +1,13 @@
-//! Member: the replica as one of an ensemble. Drives the protocol (`zab`), which says what to do, and carries it out over
-//! the mailboxes to link, log and serving cores.
+//! Makes the replica a member of an ensemble. It drives the Zab state machine and executes its actions through the
+//! mailboxes to the link, the log and the serving cores.
 //!
-//! Flow       bytes of a peer -> packet -> `zab::Peer` -> actions -> log, links, tree;  a client's write -> proposal (at the
-//!            leader) or forwarded to it -> committed -> announced.
-//! Invariant  actions are carried out in the order in which they were asked for, and all of them before the next input.
-//!            A client is served only while the member stands in an ensemble that has a leader.
-//! Absent     sockets and files. What is here replays from its messages: the simulator runs it.
+//! Bytes from peers are decoded to packets and passed to `zab::Peer`, which returns actions. A client's write is
+//! proposed if this member is the leader, and forwarded to the leader otherwise. It is announced once it commits.
+//!
+//! Invariant: actions are executed in order, and all of them before the next input. Except in read-only mode, clients
+//! are served only while the member is in sync with a leader.
+//!
+//! This module uses no sockets or files, so the simulator can run and replay it.
 
 mod ballots;
 mod change;
@@ -54,80 +56,80 @@ use clients::Clients;
 use connections::QuorumConnections;
 use news::{refusal, tell, tell_closing};
 
-/// Time that passes at most between two looks, as far as the protocol is concerned. When this process was stopped for
-/// longer, its peers have not been silent: it has not listened.
+/// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
+/// listening, so that time must not count as silence of its peers.
 const ATTENTION_MS: i64 = 100;
 
-/// Counter at which a leader gives up its epoch for the next one, long before the counter's end.
+/// The zxid counter at which a leader starts a new epoch, long before the counter overflows.
 pub const ROLL_OVER_AT: u32 = 0xf000_0000;
 
-/// What a member is made of.
+/// The arguments of [`Member::new`].
 pub struct MemberParts {
-    /// Its id.
+    /// This member's server id.
     pub me: Sid,
-    /// The ensemble.
+    /// The ensemble configuration.
     pub config: Arc<EnsembleConfig>,
-    /// Whether its members may change while it works.
+    /// Whether dynamic reconfiguration is enabled.
     pub is_dynamic: bool,
-    /// How few voters a change may leave.
+    /// The minimum number of voters after a reconfiguration.
     pub voters_min: usize,
-    /// Time limits of elections.
+    /// Election timeouts.
     pub election: ElectionSettings,
-    /// Time limits of terms.
+    /// Timeouts and limits for leading and following.
     pub limits: Limits,
-    /// What its disk says about epochs.
+    /// The epochs recovered from disk.
     pub epochs: Epochs,
-    /// `jute.maxbuffer` and what may come on top, bytes.
+    /// The maximum packet size: `jute.maxbuffer` plus overhead.
     pub packet_limits: proto::quorum::Limits,
-    /// How long a dial may take, ms.
+    /// The connect timeout in ms.
     pub dial_timeout_ms: u32,
-    /// Whether new sessions are known here alone.
+    /// Whether new sessions are local sessions.
     pub local_sessions: LocalSessions,
-    /// How long it looks for a leader before it serves read-only, ms; `None`: for ever.
+    /// How long to look for a leader before serving read-only, in ms. `None` disables read-only mode.
     pub read_only_after_ms: Option<i64>,
-    /// Counter with which epochs of this leader begin: 0, but in tests of their end.
+    /// The first zxid counter of this leader's epochs. Always 0, except in rollover tests.
     pub first_counter: u32,
-    /// What an ensemble is called that this member is the first to lead. Drawn by chance.
+    /// A random ensemble id, used if this member is the first to lead the ensemble.
     pub new_id: EnsembleId,
-    /// Whether it may begin from nothing, unless others have data.
+    /// Whether this member may vote without data, as long as no other member has any.
     pub may_begin: bool,
-    /// Set when it has to end, since its data are not those of the others.
+    /// Stops the server if its data belongs to a different ensemble.
     pub stop: Stop,
-    /// To the sockets.
+    /// The mailbox to the link role.
     pub link: Outlet<ToLink>,
 }
 
-/// See the head of the file.
+/// The replica's state as a member of an ensemble: the Zab peer, its connections, and the requests in progress.
 pub struct Member {
     me: Sid,
     peer: Peer,
     config: Arc<EnsembleConfig>,
-    /// Where this one listens, whether the others know of it or not.
+    /// The addresses this member listens on, which may differ from its entry in the current configuration.
     own: MemberSpec,
     voters_min: usize,
-    /// As it stands in `/zookeeper/config`.
+    /// The configuration as stored in `/zookeeper/config`.
     config_text: Arc<str>,
-    /// The calendar at the last look, ms since 1970.
+    /// The wall clock at the last reading, in ms since 1970.
     wall: Millis,
     switchboard: Switchboard,
     todo: VecDeque<Action>,
     link: Outlet<ToLink>,
     connections: QuorumConnections,
     ballots: ballots::ElectionConnections,
-    /// Connections whose next packet has to wait.
+    /// Connections whose next packet cannot be handled yet.
     blocked: Vec<SocketId>,
-    /// What the switchboard was told.
+    /// The election state last reported to the switchboard.
     is_looking: bool,
     dial_timeout_ms: u32,
     hello_ms: i64,
     first_counter: u32,
     stop: Stop,
     standing: Standing,
-    /// Leadership is being handed over: clients' requests wait.
+    /// Whether client requests are held during a leadership handover.
     is_paused: bool,
-    /// It stands, but not everything that is committed is applied yet: clients are served when this is.
+    /// The zxid that must be applied before clients are served. Set from joining an epoch until then.
     opens_at: Option<Zxid>,
-    /// The protocol's clock, and when it was set.
+    /// The protocol's clock, and the monotonic time at which it was last advanced.
     clock: Millis,
     looked: Millis,
     pub(super) clients: Clients,
@@ -135,22 +137,22 @@ pub struct Member {
     read_only: read_only::ReadOnly,
     to_learners: sending::ToLearners,
     receiving: Option<receiving::Receiving>,
-    /// To be said to the log when no snapshot is being written any more.
+    /// Messages for the log that wait until no snapshot is being written.
     deferred: VecDeque<ToLog>,
-    /// Decoded from the packet under way: what it has the log append.
+    /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
     staged: Option<tree::txn::Txn>,
     is_stopping: bool,
-    /// Members that were given up because they said or did nothing.
+    /// The number of links closed because the peer was silent or made no progress.
     suspicions: u64,
-    /// Learners that this leader has let go because they were too far behind.
+    /// The number of learners that this leader dropped for lagging.
     left_behind: u64,
-    /// When the operator was last told that observers have to come again.
+    /// When the warning about too many concurrent observer syncs was last logged.
     crowd_told_at: Option<Millis>,
     record: facts::Record,
 }
 
 impl Member {
-    /// A member that has just recovered. `last` is the last transaction of its log, `seen` the last configuration in it.
+    /// Creates a member after recovery. `last` is the last zxid in its log, and `seen` the last configuration in it.
     pub fn new(parts: MemberParts, last: Zxid, seen: Option<Arc<EnsembleConfig>>, now: Millis) -> Member {
         let MemberParts {
             me, config, election, limits, epochs, packet_limits, first_counter, new_id, may_begin, ..
@@ -177,7 +179,7 @@ impl Member {
             config_text: config.to_text().into(),
             wall: Millis::default(),
             switchboard: ballots::switchboard(me, &config, now),
-            own: config.member(me).expect("a server starts with its own line").clone(),
+            own: config.member(me).expect("the initial configuration contains this server").clone(),
             voters_min: parts.voters_min,
             config,
             todo: VecDeque::new(),
@@ -210,22 +212,22 @@ impl Member {
         }
     }
 
-    /// The way to the sockets.
+    /// Returns the mailbox to the link role.
     pub fn link(&self) -> &Outlet<ToLink> {
         &self.link
     }
 
-    /// What it is to clients.
+    /// Returns whether the member is leading, learning, or without a leader.
     pub fn standing(&self) -> Standing {
         self.standing
     }
 
-    /// The protocol, to look at.
+    /// Returns the Zab state machine.
     pub fn peer(&self) -> &Peer {
         &self.peer
     }
 
-    /// The protocol's clock: time in which this member has listened.
+    /// Advances and returns the protocol's clock, which counts only time in which this member was running.
     fn now(&mut self, now: Now) -> Millis {
         let passed = now.monotonic.to_i64() - self.looked.to_i64();
         (self.looked, self.wall) = (now.monotonic, now.wall);
@@ -235,21 +237,21 @@ impl Member {
 }
 
 impl Replica {
-    /// The member that this replica is.
+    /// Returns the ensemble state.
     ///
     /// # Panics
-    /// When it is standalone.
+    /// On a standalone server.
     pub(super) fn member_mut(&mut self) -> &mut Member {
-        self.member.as_mut().expect("only asked of members")
+        self.member.as_mut().expect("only called on a member of an ensemble")
     }
 
-    /// Tells the protocol something, and does what it wants done.
+    /// Passes an input to the Zab peer and executes the resulting actions.
     fn tell_peer(&mut self, now: Now, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
         let member = self.member_mut();
         let mut out = Outbox::new();
         let clock = member.now(now);
         input(&mut member.peer, clock, &mut out);
-        // What an action leads to comes behind what was asked for together with it.
+        // Run the new actions, in order, before those still queued from an outer input.
         for action in out.into_iter().rev() {
             member.todo.push_front(action);
         }
@@ -308,10 +310,10 @@ impl Replica {
         member.connections.send(link, &packet);
     }
 
-    /// Proposed by this leader or by the one that it follows: the log takes it, and it waits for its commit.
+    /// Appends a proposal to the log, whether it is our own or the leader's. It then waits for its commit.
     fn append_entry(&mut self, zxid: Zxid, entry: Bytes, now: Now) {
         let staged = self.member_mut().staged.take();
-        assert!(staged.is_some() || self.leads(), "a learner's log takes what a packet has brought");
+        assert!(staged.is_some() || self.leads(), "a learner appends only transactions that it received in a packet");
         if let Some(txn) = staged {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
             self.prepared = zxid;
@@ -323,13 +325,13 @@ impl Replica {
         self.count_towards_snapshot(1, entry_len);
     }
 
-    /// The next transaction of this leader.
+    /// Proposes this leader's next transaction.
     pub(super) fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Now) {
         self.metrics.proposed(entry.len());
         self.tell_peer(now, |peer, clock, out| peer.propose(zxid, entry, clock, out));
     }
 
-    /// A transaction of the leader waits for its commit.
+    /// Queues a transaction from the leader until it commits.
     fn push_outstanding(&mut self, txn: tree::txn::Txn, now: Now) {
         self.outstanding.push_back(Arc::new(Committed {
             txn,
@@ -339,7 +341,7 @@ impl Replica {
         }));
     }
 
-    /// The log's word about something that only members ask it for.
+    /// Handles the parts of a message from the log that concern only members.
     pub(super) fn on_log_as_member(&mut self, report: FromLog, now: Now) {
         match report {
             FromLog::Durable { upto, .. } => {
@@ -362,14 +364,14 @@ impl Replica {
         self.hear_all(now);
     }
 
-    /// How long a member may sleep until its next tick, if `alarm` is not rung.
+    /// Returns how long the member may sleep before its next tick, unless `alarm` is notified.
     pub fn member_pause(&mut self, now: Now) -> Duration {
         let member = self.member_mut();
         let clock = member.now(now);
         Duration::from_millis(member.peer.pause_ms(clock).unsigned_abs())
     }
 
-    /// Time has passed: as much as [`member_pause`](Replica::member_pause) has said.
+    /// Runs the member's timers. Call this after [`time_to_next_tick`](Replica::time_to_next_tick) has elapsed.
     pub fn on_member_tick(&mut self, now: Now) {
         self.tick_ballots(now);
         self.tell_peer(now, |peer, clock, out| peer.on_tick(clock, out));
@@ -378,25 +380,25 @@ impl Replica {
         self.hear_all(now);
         self.look_at_members(now);
         if self.leads() && !self.is_paused() && self.prepared.counter() >= ROLL_OVER_AT {
-            tracing::warn!("the epoch's zxids come to their end; another epoch is begun");
+            tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
             self.tell_peer(now, |peer, clock, out| peer.hand_over(false, clock, out));
         }
     }
 
-    /// The end of a turn: proposals go out, and bytes.
+    /// Ends a turn: flushes the proposals, and sends the encoded packets to the link.
     pub(super) fn end_member_turn(&mut self, now: Now) {
         let Some(member) = self.member.as_mut() else { return };
         let mut out = Outbox::new();
         member.peer.flush(&mut out);
         member.todo.extend(out);
-        // Nothing but packets and reading follows from a flush.
+        // A flush produces only packets and log reads.
         self.carry_out(now);
         let member = self.member_mut();
         member.connections.flush(&member.link);
         member.link.dispatch();
     }
 
-    /// What this member is to its clients has changed. They are served when everything committed is applied.
+    /// Handles a change of this member's standing. Clients are served once all committed transactions are applied.
     fn stand(&mut self, standing: Standing) {
         self.alarm.ring();
         let member = self.member_mut();
@@ -419,8 +421,8 @@ impl Replica {
         }
     }
 
-    /// Serves clients as soon as the tree is what was committed when this member took its stand. What is announced may not
-    /// be applied yet, where the serving core does that.
+    /// Starts serving clients once the tree has every transaction that was committed when this member joined the epoch.
+    /// It checks the tree, because the serving core may not have applied an announced transaction yet.
     pub(super) fn open_if_applied(&mut self) {
         let applied = self.tree.borrow().last_zxid();
         let Some(member) = self.member.as_mut() else { return };
@@ -444,7 +446,7 @@ impl Replica {
         self.serve_as(mode);
     }
 
-    /// Lets serving cores take clients.
+    /// Tells the serving cores to accept clients in `mode`.
     fn serve_as(&mut self, mode: Mode) {
         let member = self.member_mut();
         let version = Zxid::from_u64(member.config.version());
@@ -460,20 +462,20 @@ impl Replica {
         self.serve.iter().for_each(|core| core.post(message()));
     }
 
-    /// Whether clients' requests are taken at all.
+    /// Whether the server accepts client requests: it is standalone, or in sync with a leader.
     pub(super) fn stands(&self) -> bool {
         let is_serving = |standing| matches!(standing, Standing::Leading { .. } | Standing::Learning { .. });
         self.member.as_ref().is_none_or(|member| is_serving(member.standing) && member.opens_at.is_none())
     }
 
-    /// Whether this replica gives writes their order.
+    /// Whether this replica orders writes: it is standalone or the active leader.
     pub(super) fn leads(&self) -> bool {
         self.member
             .as_ref()
             .is_none_or(|member| matches!(member.standing, Standing::Leading { .. }) && member.opens_at.is_none())
     }
 
-    /// Takes no part any more: this member stops. A leadership that could not be handed over ends here.
+    /// Leaves the ensemble for shutdown. If leadership could not be handed over, it ends here.
     pub fn resign(&mut self, now: Now) {
         if self.member.is_some() {
             self.member_mut().is_stopping = true;
@@ -481,7 +483,7 @@ impl Replica {
         }
     }
 
-    /// Whether the log takes what a leader proposes.
+    /// Whether the log has room for the leader's proposals.
     fn has_log_room(&self) -> bool {
         self.log.room() == Room::Free && !self.log.is_full()
     }

@@ -1,4 +1,4 @@
-//! News: what a member does and why, in lines for the operator.
+//! Log messages and errors for the events of the Zab protocol.
 
 use ids::{Millis, Sid};
 use zab::origin::EnsembleId;
@@ -7,11 +7,12 @@ use zab::sync::SyncKind;
 
 use super::Member;
 
-/// Between two lines about observers that have to come again, ms: each comes several times a second.
+/// The minimum interval between warnings about too many concurrent syncs, in ms. A rejected observer retries several
+/// times a second.
 const CROWD_EVERY_MS: i64 = 10_000;
 
 impl Member {
-    /// Whether the operator knows already why a link is closed.
+    /// Whether the log message for this close reason should be suppressed, because it was logged recently.
     pub(super) fn is_told(&mut self, reason: &CloseReason) -> bool {
         if !matches!(reason, CloseReason::Crowded { .. }) {
             return false;
@@ -25,17 +26,18 @@ impl Member {
     }
 }
 
-/// The last words of a member that would have to throw its data away.
+/// Returns the error of a member that would have to discard its data to join the leader.
 pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> String {
     if theirs.is_restored() {
         return old_data_refusal(leader);
     }
     let leader = leader.to_u64();
     format!(
-        "the data here are of the ensemble {ours}, and member {leader} leads another one, {theirs}: to join it this server \
-         would have to throw its data away, so it stops, with the data as they were. If they are what clients need, stop the other members, \
-         move their data away, create an empty file called initialize in the dataDir of each, and start all, this one first. \
-         If they are not, move the data of this server away and start it"
+        "this member has the data of ensemble {ours}, but member {leader} leads a different ensemble, {theirs}. \
+             Joining it would discard the data, so this member stops, and its data is unchanged. If this is the data \
+             that clients need, stop the other members, move their data away, create an empty file called initialize \
+             in the dataDir of each, and start all members, this one first. Otherwise move this member's data away \
+             and start it again"
     )
 }
 
@@ -60,14 +62,15 @@ pub(super) fn restored_data_refusal(leader: Sid) -> String {
     )
 }
 
-/// A line for the operator.
+/// Logs a protocol event.
 pub(super) fn tell(news: &News) {
     match news {
         News::Looking { last, epoch } => tracing::info!(%last, epoch = epoch.to_u32(), "looking for a leader"),
         News::Abstains { because: Some(owner) } => tracing::warn!(
             owner = owner.to_u64(),
-            "this member has no data and another has, so it does not vote: it waits until members with data are a quorum. If \
-             no more of them will come, create an empty file called initialize in this member's dataDir and restart it"
+            "this member has no data but another member does, so it does not vote and waits for a quorum of \
+                 members with data. If no more of them will return, create an empty file called initialize in this \
+                 member's dataDir and restart it"
         ),
         News::Abstains { because: None } => tracing::warn!(
             "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty file called \
@@ -97,14 +100,14 @@ pub(super) fn tell(news: &News) {
         ),
         News::Elected { leader } => tracing::info!(leader = leader.to_u64(), "a leader is elected"),
         News::EpochBegins { epoch } => {
-            tracing::info!(epoch = epoch.to_u32(), "a quorum has promised; a new epoch begins")
+            tracing::info!(epoch = epoch.to_u32(), "a quorum has accepted the new epoch")
         }
         News::Syncing { learner, from, by } => {
             tracing::info!(learner = learner.to_u64(), %from, by, "bringing a learner up to date");
         }
         News::Synced { learner } => tracing::info!(learner = learner.to_u64(), "a learner is up to date"),
         News::Lagging { learner, at } => {
-            tracing::warn!(learner = learner.to_u64(), %at, "a learner does not keep up; it is served at its own pace");
+            tracing::warn!(learner = learner.to_u64(), %at, "a learner cannot keep up; sending to it at its own pace");
         }
         News::Resigns { reason } => tracing::warn!(reason, "giving up leadership"),
         News::HandsOver { successor } => tracing::info!(successor = successor.to_u64(), "handing leadership over"),
@@ -114,55 +117,64 @@ pub(super) fn tell(news: &News) {
     }
 }
 
-/// A line for the operator about a link that is closed.
+/// Logs why a link is closed.
 pub(super) fn tell_closing(sid: Option<Sid>, reason: &CloseReason) {
     let peer = sid.map(Sid::to_u64);
     match reason {
         CloseReason::PartEnded | CloseReason::HandedOver => {
-            tracing::debug!(peer, "closing a link: this member's part has changed")
+            tracing::debug!(peer, "closing a link: this member's role has changed")
         }
         CloseReason::OutOfTurn { packet, stage } => {
-            tracing::error!(peer, "closing a link: the peer sent {packet} {stage}, which nobody may");
+            tracing::error!(peer, "closing a link: protocol violation, the peer sent {packet} {stage}");
         }
         CloseReason::Silent { for_ms } => tracing::warn!(peer, for_ms, "closing a link: the peer is silent"),
         CloseReason::Stuck { for_ms } => {
-            tracing::warn!(peer, for_ms, "closing a link: the peer acknowledges nothing of what was proposed");
+            tracing::warn!(peer, for_ms, "closing a link: the peer does not acknowledge proposals");
         }
         CloseReason::Behind { for_ms } => {
             tracing::warn!(
                 peer,
                 for_ms,
-                "closing a link: the peer is too far behind to serve clients; it may come back"
+                "closing a link: the peer is too far behind to serve clients; it may reconnect"
             );
         }
-        CloseReason::Ahead => tracing::warn!(peer, "closing a link: the peer has more than this would-be leader"),
-        CloseReason::NewerConfig => tracing::warn!(peer, "closing a link: the peer knows a newer configuration"),
-        CloseReason::MissedChange => {
-            tracing::warn!(peer, "closing a link: members have changed, and the peer is too far behind to be told");
+        CloseReason::Ahead => {
+            tracing::warn!(peer, "closing a link: the peer has a newer history than this prospective leader")
         }
-        CloseReason::NoConfig => tracing::error!(peer, "closing a link: the leader's list of members makes no sense"),
-        CloseReason::Superseded => tracing::info!(peer, "closing a link: the peer has opened another"),
+        CloseReason::NewerConfig => tracing::warn!(peer, "closing a link: the peer has a newer configuration"),
+        CloseReason::MissedChange => {
+            tracing::warn!(
+                peer,
+                "closing a link: the configuration has changed, and the peer is too far behind to receive the change"
+            );
+        }
+        CloseReason::NoConfig => tracing::error!(peer, "closing a link: the leader's member list is invalid"),
+        CloseReason::Superseded => tracing::info!(peer, "closing a link: the peer has opened a new one"),
         CloseReason::OtherEnsemble | CloseReason::Foreign => {
             tracing::warn!(peer, "closing a link: the peer and this member have the data of different ensembles");
         }
-        CloseReason::OldEpoch => tracing::warn!(peer, "closing a link: a later epoch than the peer's was promised"),
+        CloseReason::OldEpoch => {
+            tracing::warn!(peer, "closing a link: the peer's epoch is older than the accepted epoch")
+        }
         CloseReason::Gap { after, found } => {
             tracing::error!(peer, %after, %found, "closing a link: the leader's proposals have a gap");
         }
         CloseReason::UnknownCommit { zxid } => {
-            tracing::error!(peer, %zxid, "closing a link: the leader commits what it has not proposed");
+            tracing::error!(peer, %zxid, "closing a link: the leader committed a transaction that it did not propose");
         }
         CloseReason::SyncFailed => tracing::error!(peer, "closing a link: this member could not be brought up to date"),
         CloseReason::TooMany => tracing::error!(peer, "closing a link: there are too many learners"),
         CloseReason::Crowded { kind: SyncKind::Snap, under_way } => tracing::warn!(
             peer,
             under_way,
-            "closing links of observers: so many learners are being sent the whole state (leader.maxConcurrentSnapSyncs); they come again"
+            "closing observer links: too many concurrent snapshot syncs (leader.maxConcurrentSnapSyncs); the \
+                 observers will retry"
         ),
         CloseReason::Crowded { kind: SyncKind::Diff, under_way } => tracing::warn!(
             peer,
             under_way,
-            "closing links of observers: so many learners are being sent what they miss (leader.maxConcurrentDiffSyncs); they come again"
+            "closing observer links: too many concurrent diff syncs (leader.maxConcurrentDiffSyncs); the \
+                 observers will retry"
         ),
     }
 }

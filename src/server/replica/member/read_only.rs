@@ -1,18 +1,19 @@
-//! Read-only service (`readonlymode.enabled`): a member that has looked for a leader for long enough shows its last state to
-//! clients that are content with it.
+//! Read-only mode (`readonlymode.enabled`): a member without a leader serves its last state to clients that allow this.
 //!
-//! Flow       looking for [`ReadOnly`]'s `after_ms` -> `Mode::ReadOnly`;  a leader is elected -> `Mode::Idle`, which closes all
-//!            connections, whatever comes of that leader.
-//! Invariant  nobody is served from a tree while it is replaced: an election ends before any state moves, and this service
-//!            with it. The state is what was applied: after a restart, as in ZooKeeper, everything that the log holds.
-//! Absent     the refusal of writes and of clients that want more, which serving cores see to; sessions (`local`).
+//! The mode starts after `after_ms` without a leader. It ends as soon as a leader is elected, whether or not that
+//! leader succeeds, and all client connections are then closed.
+//!
+//! Invariant: no client is served while the tree is replaced, because read-only mode ends with the election, before any
+//! sync. Clients see everything that was applied. After a restart that is the whole log, as in ZooKeeper.
+//!
+//! The serving cores reject writes, and clients that do not allow read-only mode. Sessions are handled in `local`.
 
 use ids::Millis;
 
 use crate::mailbox::messages::{Mode, ToServe};
 use crate::replica::Replica;
 
-/// Whether and when a member serves without a leader.
+/// The setting and the current state of read-only mode.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOnly {
     after_ms: Option<i64>,
@@ -21,7 +22,7 @@ pub struct ReadOnly {
 }
 
 impl ReadOnly {
-    /// After so many ms without a leader; `None`: never.
+    /// Read-only mode starts after `after_ms` without a leader. `None` disables it.
     pub fn new(after_ms: Option<i64>) -> ReadOnly {
         ReadOnly { after_ms, ..ReadOnly::default() }
     }
@@ -31,7 +32,7 @@ impl ReadOnly {
         self.is_serving
     }
 
-    /// Whether it is time to begin.
+    /// Whether read-only mode should start now.
     fn is_due(&mut self, now: Millis) -> bool {
         let since = *self.looking_since.get_or_insert(now);
         !self.is_serving && self.after_ms.is_some_and(|after_ms| now.to_i64() - since.to_i64() >= after_ms)
@@ -44,22 +45,22 @@ impl Replica {
         self.member.as_ref().is_some_and(|member| member.read_only.is_serving)
     }
 
-    /// Begins when there has been no leader for long enough.
+    /// Starts read-only mode if there has been no leader for long enough.
     pub(super) fn look_whether_read_only(&mut self) {
         let member = self.member_mut();
         if member.peer.is_looking() && member.read_only.is_due(member.clock) && !member.is_stopping {
             member.read_only.is_serving = true;
-            tracing::warn!("no leader can be found; serving the last state to clients that only read");
+            tracing::warn!("no leader found; serving the last known state to read-only clients");
             self.serve_as(Mode::ReadOnly);
         }
     }
 
-    /// There is a leader, or will be: its state comes first.
+    /// Ends read-only mode because a leader was elected, whose state may replace ours.
     pub(super) fn end_read_only(&mut self) {
         let member = self.member_mut();
         member.read_only.looking_since = None;
         if std::mem::take(&mut member.read_only.is_serving) {
-            tracing::info!("serving read-only no longer: a leader is elected");
+            tracing::info!("leaving read-only mode: a leader was elected");
             member.locals.end_read_only();
             self.owners.clear();
             self.tell_all(|| ToServe::Stands { mode: Mode::Idle, config: None });

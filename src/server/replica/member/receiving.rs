@@ -1,9 +1,10 @@
-//! Receiving: a leader's state, when this member is too far behind for anything less.
+//! Receives the leader's snapshot when this member is too far behind to catch up from the log.
 //!
-//! Flow       SNAP -> bytes -> items -> a tree, and the same bytes into a snapshot file beside the present state -> both are
-//!            whole -> the tree takes the old one's place.
-//! Invariant  the state on disk changes only when the protocol adopts the new one, together with the epoch.
-//! Absent     when any of it is right: the protocol's affair.
+//! The bytes after SNAP are decoded into a new tree, and also written to a snapshot file in a staged generation. When
+//! both are complete, the new tree replaces the old one.
+//!
+//! Invariant: the current generation on disk changes only when Zab adopts the staged one, together with the epoch. Zab
+//! decides when each step happens.
 
 use bytes::Bytes;
 use codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
@@ -20,24 +21,24 @@ use crate::mailbox::messages::ToLog;
 use crate::replica::{Replica, snapshots};
 use crate::task::clock::Now;
 
-/// A state on its way here.
+/// A snapshot being received.
 pub struct Receiving {
     link: LinkId,
     zxid: Zxid,
     decoder: Decoder,
     loader: Option<TreeLoader>,
-    /// Bytes of the body passed on to the log.
+    /// The number of body bytes passed to the log so far.
     passed: u64,
-    /// The tree, complete, while the log makes its file durable.
+    /// The completed tree, while the log makes the file durable.
     tree: Option<Tree>,
-    /// When something of it came last, or could not be taken yet, by the protocol's clock.
+    /// When bytes last arrived or were last held back, by the protocol's clock.
     heard_at: Millis,
 }
 
 impl Replica {
-    /// A state follows on this link.
+    /// Starts receiving a snapshot on `link`.
     pub(super) fn receive_state(&mut self, link: LinkId, zxid: Zxid, now: Now) {
-        tracing::info!(%zxid, "receiving the leader's state");
+        tracing::info!(%zxid, "receiving a snapshot from the leader");
         let (heard_at, options) = (self.member_mut().now(now), self.tree.borrow().options());
         let receiving = Receiving {
             link,
@@ -56,7 +57,7 @@ impl Replica {
         self.post_to_log(ToLog::BeginState { zxid });
     }
 
-    /// Bytes of a state have come. What follows it is given back.
+    /// Handles bytes of the snapshot stream. Returns any bytes that follow its end.
     pub(super) fn on_state_bytes(&mut self, link: LinkId, bytes: Bytes, now: Now) -> Option<Bytes> {
         let member = self.member_mut();
         let clock = member.now(now);
@@ -74,7 +75,7 @@ impl Replica {
                 rest
             }
             Err(error) => {
-                tracing::error!("the leader's state cannot be read: {error}");
+                tracing::error!("cannot decode the leader's snapshot: {error}");
                 self.member_mut().receiving = None;
                 self.tell_peer(now, |peer, clock, out| peer.on_snapshot(None, clock, out));
                 None
@@ -82,7 +83,7 @@ impl Replica {
         }
     }
 
-    /// Whether the bytes of a state may be taken: the log keeps up with them.
+    /// Whether more of the snapshot can be accepted, because the log keeps up with it.
     pub(super) fn takes_state(&mut self) -> bool {
         let is_full = self.log.is_full();
         let member = self.member_mut();
@@ -99,14 +100,15 @@ impl Replica {
             socket.is_raw = false;
         }
         if let Some(tree) = tree {
-            tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), "the leader's state is here");
+            tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), "received the leader's snapshot");
             self.outstanding.clear();
             self.replace_tree(tree);
         }
         self.tell_peer(now, |peer, clock, out| peer.on_snapshot(last, clock, out));
     }
 
-    /// A connection may break without a word. The protocol does not look at the leader's silence while a state is on its way.
+    /// Closes the link if the snapshot has stalled. A connection can fail silently, and Zab does not time out the
+    /// leader during a transfer.
     pub(super) fn leave_silent_leader(&mut self, now: Now) {
         let takes_more = self.takes_state();
         let member = self.member_mut();
@@ -122,7 +124,7 @@ impl Replica {
         }
     }
 
-    /// The link is gone before the state was whole: nothing of it will come any more, and the protocol has to hear that.
+    /// Reports a failed transfer to Zab if the link closed before the snapshot was complete.
     pub(super) fn forget_lost_state(&mut self, now: Now) {
         let member = self.member_mut();
         let Some(receiving) = &member.receiving else { return };
@@ -133,7 +135,7 @@ impl Replica {
     }
 }
 
-/// What some bytes of a state came to.
+/// The result of decoding a piece of the snapshot stream.
 struct Taken {
     body: Bytes,
     rest: Option<Bytes>,
@@ -163,9 +165,9 @@ impl Receiving {
         }
     }
 
-    /// The part of `bytes` that belongs to the body.
+    /// Decodes `bytes` into the tree, and returns the part that belongs to the body.
     fn take_body(&mut self, bytes: &Bytes) -> Result<Bytes, String> {
-        let loader = self.loader.as_mut().expect("it is there until the state is whole");
+        let loader = self.loader.as_mut().expect("the loader exists until the snapshot is complete");
         self.decoder.push(bytes);
         let fail = |error: SnapshotError| with_cause(&error);
         while let Some(item) = self.decoder.next_item().map_err(fail)? {
@@ -187,9 +189,9 @@ impl Receiving {
         Ok(bytes.slice(..body_len))
     }
 
-    /// The tree is whole. Returns what the snapshot file's metadata says.
+    /// Completes the tree, and returns the metadata for the snapshot file.
     fn finish(&mut self) -> Vec<u8> {
-        let tree = self.loader.take().expect("a state is finished once").finish(self.zxid);
+        let tree = self.loader.take().expect("a snapshot is finished only once").finish(self.zxid);
         let (digest, nodes, sessions) = (tree.digest(), tree.node_count(), tree.sessions().len());
         let metadata = snapshots::metadata(&SnapshotHead { zxid: self.zxid, digest, sessions, nodes });
         self.tree = Some(tree);

@@ -1,8 +1,9 @@
-//! Sending: what learners lack that are far behind: entries out of the log on disk, or the whole state.
+//! Catches up learners that are far behind, with entries from the log on disk or with a snapshot.
 //!
-//! Flow       the whole state: SNAP, the tree in slices as the link takes them, the signature.
-//! Invariant  one state is sent at a time, since a tree is walked once at a time.
-//! Absent     who gets what: the protocol's affair.
+//! A snapshot is sent as a SNAP packet, then the tree in pieces as the link accepts them, then the signature. Zab
+//! decides what each learner gets.
+//!
+//! Invariant: only one snapshot is sent at a time, because a tree supports only one traversal at a time.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -19,19 +20,19 @@ use crate::mailbox::messages::ToLog;
 use crate::replica::{Replica, snapshots};
 use crate::task::clock::Now;
 
-/// Nodes encoded before the piece's length is looked at.
+/// The number of nodes encoded between checks of the piece's length.
 const SLICE_NODES: usize = 8;
 
-/// Bytes of a state that are on their way to a learner at once.
+/// The size of a snapshot piece. One piece is in flight at a time.
 const PIECE_BYTES: usize = 512 * 1024;
 
-/// What learners are being sent.
+/// The leader's transfers to its learners.
 #[derive(Default)]
 pub struct ToLearners {
     state: Option<Sending>,
-    /// Who comes after that one.
+    /// Learners that wait for a snapshot.
     waiting: VecDeque<LinkId>,
-    /// Reads of the log: how far, and in which form.
+    /// Log reads in progress, by learner.
     reading: HashMap<LinkId, Reading>,
 }
 
@@ -39,9 +40,9 @@ struct Sending {
     link: LinkId,
     head: SnapshotHead,
     encoder: Encoder,
-    /// A piece is on its way.
+    /// Whether a piece is in flight.
     is_waiting: bool,
-    /// When it was sent, by the protocol's clock.
+    /// When that piece was sent, by the protocol's clock.
     sent_at: Millis,
 }
 
@@ -49,12 +50,12 @@ struct Sending {
 struct Reading {
     upto: Zxid,
     as_inform: bool,
-    /// What was read is on its way: read on when it has left.
+    /// The zxid after which to continue, once the entries already read have been sent.
     next: Option<Zxid>,
 }
 
 impl Replica {
-    /// The state is wanted by a learner.
+    /// Queues a snapshot transfer to a learner.
     pub(super) fn send_state(&mut self, link: LinkId, now: Now) {
         self.member_mut().to_learners.waiting.push_back(link);
         self.go_on_with_state(now);
@@ -80,7 +81,7 @@ impl Replica {
                 continue;
             }
             if !self.snapshot_control.lend() {
-                // Whoever is at work stops soon; the next tick looks again.
+                // The snapshot writer will stop soon. Retry at the next tick.
                 return self.member_mut().to_learners.waiting.push_front(link);
             }
             let head = self.tree.borrow_mut().begin_snapshot();
@@ -126,7 +127,7 @@ impl Replica {
         self.member_mut().to_learners.state = Some(sending);
     }
 
-    /// Whatever was on its way on a link has left.
+    /// Continues a transfer after all queued bytes of `link` have been sent.
     pub(super) fn on_link_drained(&mut self, link: LinkId, now: Now) {
         let learners = &mut self.member_mut().to_learners;
         if let Some(sending) = learners.state.as_mut().filter(|sending| sending.link == link && sending.is_waiting) {
@@ -142,7 +143,7 @@ impl Replica {
         self.tell_peer(now, |peer, _, out| peer.on_drained(link, out));
     }
 
-    /// A link is gone, and what was on its way with it.
+    /// Cancels the transfers on a closed link.
     pub(super) fn forget_transfers(&mut self, link: LinkId) {
         let learners = &mut self.member_mut().to_learners;
         learners.reading.remove(&link);
@@ -167,12 +168,12 @@ impl Replica {
         let member = self.member_mut();
         let Some(Reading { upto, as_inform, .. }) = member.to_learners.reading.get(&link).copied() else { return };
         let Some(entries) = entries.filter(|entries| !entries.is_empty()) else {
-            // What it needs has been purged meanwhile. It comes again, and is sent a snapshot.
-            tracing::warn!("the log no longer has what a learner needs; it has to come again");
+            // The entries were purged in the meantime. The learner will reconnect and get a snapshot.
+            tracing::warn!("the log no longer has the entries that a learner needs; it must reconnect");
             self.close_link(link, &CloseReason::SyncFailed);
             return self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
         };
-        let (last, _) = entries.last().expect("just looked");
+        let (last, _) = entries.last().expect("the entries are not empty");
         let last = *last;
         for (zxid, entry) in entries {
             if as_inform {

@@ -1,8 +1,8 @@
-//! State: what this member has on disk, as the protocol has it changed: epochs written down, the log cut, a state adopted or
-//! loaded again.
+//! Changes this member's persistent state as Zab directs: saves epochs, truncates the log, and adopts or reloads a
+//! generation.
 //!
-//! Flow       `to_log` when no snapshot of the present state is being written -> the log's answer -> the tree -> the protocol.
-//! Absent     when any of it is right: the protocol's affair. `sending` and `receiving` have the states on their way.
+//! A command that replaces the state is deferred until no snapshot is being written. When the log responds, the tree is
+//! updated and Zab is notified. Snapshot transfers are in `sending` and `receiving`.
 
 use std::path::PathBuf;
 
@@ -14,12 +14,14 @@ use crate::mailbox::messages::ToLog;
 use crate::replica::Replica;
 use crate::task::clock::Now;
 
-/// A learner that takes no piece of a state within this time gives its place to others: one state is sent at a time, and keeps
-/// what changes meanwhile in memory. A leader that sends nothing of one for so long is gone.
+/// The timeout for one piece of a snapshot transfer, on both sides.
+///
+/// A stalled learner must be dropped, because only one snapshot is sent at a time, and changes made during it are kept
+/// in memory. A leader that sends nothing for this long is considered lost.
 pub const PIECE_PATIENCE_MS: i64 = 10_000;
 
 impl Replica {
-    /// Something that changes the state on disk: only when no snapshot of the present one is being written.
+    /// Posts a command that replaces the state on disk. Any snapshot being written is abandoned first.
     pub(super) fn post_to_log(&mut self, message: ToLog) {
         self.snapshot_control.abandon();
         self.member_mut().deferred.push_back(message);
@@ -62,12 +64,15 @@ impl Replica {
     pub(super) fn on_truncated(&mut self, kept: Option<Zxid>, tree: Option<Box<Tree>>, now: Now) {
         self.snapshot_control.allow();
         if let Some(kept) = kept {
-            tracing::info!(%kept, "the log was cut where the leader's ends");
+            tracing::info!(%kept, "truncated the log to match the leader's");
             self.outstanding.retain(|waiting| waiting.txn.zxid <= kept);
             self.prepared = kept;
             match tree {
                 Some(tree) => self.replace_tree(*tree),
-                None => assert!(self.tree.borrow().last_zxid() <= kept, "a tree was asked for if it was needed"),
+                None => assert!(
+                    self.tree.borrow().last_zxid() <= kept,
+                    "a reload is requested whenever the tree is past the truncation point"
+                ),
             }
         }
         self.tell_peer(now, |peer, clock, out| peer.on_truncated(kept, clock, out));
@@ -81,7 +86,7 @@ impl Replica {
     pub(super) fn on_reloaded(&mut self, tree: Tree, now: Now) {
         self.snapshot_control.allow();
         let (last, seen) = (tree.last_zxid(), super::seen_members(&tree));
-        tracing::info!(zxid = %last, "the state was loaded again from disk");
+        tracing::info!(zxid = %last, "reloaded the state from disk");
         self.outstanding.clear();
         self.replace_tree(tree);
         self.tell_peer(now, |peer, clock, out| {
@@ -90,7 +95,7 @@ impl Replica {
         });
     }
 
-    /// Another tree, on this and every serving core. No client is served at this time.
+    /// Replaces the tree here and on every serving core. No clients may be served at this time.
     pub(super) fn replace_tree(&mut self, tree: Tree) {
         assert!(!self.stands() && !self.is_read_only(), "clients would see the state change under them");
         let zxid = tree.last_zxid();
@@ -101,13 +106,13 @@ impl Replica {
         self.spread_tree(tree);
     }
 
-    /// Behind a `BeginState` that may still have to wait.
+    /// Posts a message to the log after any deferred ones, such as `BeginState`.
     pub(super) fn defer_to_log(&mut self, message: ToLog) {
         self.member_mut().deferred.push_back(message);
         self.post_deferred();
     }
 
-    /// Begins or goes on with whatever can.
+    /// Posts deferred commands, checks transfers for timeouts, and starts the next transfer.
     pub(super) fn go_on_with_state(&mut self, now: Now) {
         self.post_deferred();
         self.drop_stuck_learner(now);

@@ -1,4 +1,4 @@
-//! A member by itself: the test plays the log, the serving core and, where there is one, silence of the others.
+//! Tests of a single member. The test acts as the log and the serving core, and any other members stay silent.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ struct Bench {
     replica: Replica,
     to_serve: Inlet<ToServe>,
     to_log: Inlet<ToLog>,
-    /// Keeps the way to the sockets open; nobody is there.
+    /// Keeps the mailbox to the link open. Nothing reads it.
     _to_link: Inlet<ToLink>,
     now_ms: i64,
     synced_bytes: u64,
@@ -89,7 +89,7 @@ impl Bench {
         Now { wall: now, monotonic: now, instant: Instant::now() }
     }
 
-    /// Lets time pass, with a disk that is done at once. Returns what the serving core is told.
+    /// Advances time, with a disk that syncs instantly. Returns the messages sent to the serving core.
     fn pass(&mut self, ms: i64) -> Vec<ToServe> {
         let end = self.now_ms + ms;
         let mut told = Vec::new();
@@ -139,7 +139,7 @@ impl Bench {
         session
     }
 
-    /// A create in the open ACL, with these flags.
+    /// Sends a create request with the open ACL and the given flags.
     fn create(&mut self, session: SessionId, path: &str, flags: i32) -> Vec<ToServe> {
         let body = create(path, flags);
         self.ask(|asked| {
@@ -170,7 +170,7 @@ fn create(path: &str, flags: i32) -> Vec<u8> {
     body
 }
 
-/// What happened, in the order in which it was told.
+/// Returns the operations of the committed transactions, in order.
 fn ops(told: &[ToServe]) -> Vec<&TxnOp> {
     let committed = told.iter().map(|message| match message {
         ToServe::Committed(committed) => &committed.txn.op,
@@ -226,7 +226,7 @@ fn without_a_leader_the_last_state_is_there_to_be_read() {
     assert!(matches!(&told[..], [ToServe::Stands { mode: Mode::ReadOnly, config: Some(_) }]), "{told:?}");
     let session = bench.open();
     bench.ask(|_| ToReplica::Touch(session));
-    assert!(bench.pass(900).is_empty(), "it has a timeout of its own, with nobody to keep it");
+    assert!(bench.pass(900).is_empty(), "the session has not timed out yet");
     let attach = |origin, is_password_right| {
         let (timeout_ms, seen) = (1000, Zxid::ZERO);
         move |_| ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right }
@@ -243,11 +243,11 @@ fn without_a_leader_the_last_state_is_there_to_be_read() {
     assert!(!bench.replica.is_local(session), "the leader would know nothing of it");
 }
 
-/// Of another member, which these tests are told of.
+/// A session created by another member.
 const SESSION: SessionId = SessionId::new(0x0200_0000_0000_0001);
 const TIMEOUT_MS: i32 = 1000;
 
-/// Follows member 2, whose words the test says.
+/// Returns a follower of member 2. The test acts as the leader.
 fn follower() -> Bench {
     let mut bench = Bench::new(THREE, LocalSessions::Never, None);
     let (leader, link) = (Sid::new(2), LinkId(9));
@@ -284,12 +284,12 @@ impl Bench {
         });
     }
 
-    /// What the leader was sent and has not answered.
+    /// Returns the cxids of the forwarded requests that are still unanswered.
     fn forwarded(&mut self) -> Vec<i32> {
         self.replica.member_mut().clients.forwarded(SESSION)
     }
 
-    /// A learner's client asks this leader for something.
+    /// Passes this leader a request forwarded by a learner.
     fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToServe> {
         let (body, now) = (Bytes::copy_from_slice(&TIMEOUT_MS.to_be_bytes()), self.now());
         let (session, cxid, opcode) = (SESSION, Xid::new(1), op.to_wire());
@@ -300,9 +300,9 @@ impl Bench {
     }
 }
 
-/// A client gives a connection up on which it has written, writes elsewhere and comes back. What the old connection has
-/// brought may be read behind the new one's greeting: forwarded behind the question whether the session lives, which moves
-/// the session here, it was carried out behind the newer writes.
+/// Regression test. A client wrote on one connection, moved to another member, wrote there, and came back. The old
+/// connection's requests could be read after the new connection's handshake. They were then forwarded after the
+/// revalidation, and applied after the newer writes.
 #[test]
 fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
     let mut bench = follower();
@@ -318,8 +318,8 @@ fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
     assert_eq!(bench.forwarded(), [1, 3]);
 }
 
-/// The old connection's end, told late, took the session's timeout along, and with it the word to the leader that the client
-/// is there: a session in use expired.
+/// Regression test. A late `Detach` of the old connection removed the session's timeout. The member then stopped
+/// reporting the session to the leader, and it expired while in use.
 #[test]
 fn a_session_is_heard_of_though_its_connection_before_ends_later() {
     let mut bench = follower();
@@ -334,8 +334,8 @@ fn a_session_is_heard_of_though_its_connection_before_ends_later() {
     }
 }
 
-/// A member that stood still forwards what its clients had asked before they went elsewhere. Writes were refused, but a
-/// close ended the session behind all that its client had done with it since.
+/// Regression test. A stalled member forwards requests that its clients sent before they moved. Writes were rejected,
+/// but a close was accepted and ended a session that was still in use.
 #[test]
 fn a_late_close_does_not_end_a_session_that_has_moved() {
     let (before, after) = (LinkId(7), LinkId(8));
@@ -350,7 +350,7 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
     assert!(matches!(ops(&told)[..], [TxnOp::CloseSession { .. }]), "{told:?}");
 }
 
-/// `quorumCnxnTimeoutMs`. The quorum port has a patience of its own.
+/// The election port uses `quorumCnxnTimeoutMs`. The quorum port has its own timeout.
 #[test]
 fn who_says_nothing_at_the_election_port_has_to_go_in_time() {
     let mut bench = Bench::new(THREE, LocalSessions::Never, None);
