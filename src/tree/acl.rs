@@ -1,17 +1,18 @@
-//! ACLs as data: entries, lists, and the identities of a connection that they are checked against.
+//! ACL entries and lists, and the client identities that they are checked against.
 //!
-//! Flow       a request's `AclEntry`s -> `scheme::Schemes::fix_up` -> an `AclList`, shared from then on.
-//! Invariant  an `AclList` is immutable; the order of its entries matters for identity, as in ZooKeeper.
-//! Absent     what a scheme means (`scheme`) and how equal lists become one (`acl_table`).
+//! `scheme::Schemes::fix_up` turns a request's `AclEntry`s into an `AclList`, which is immutable and shared from then
+//! on. As in ZooKeeper, lists with the same entries in a different order are not equal.
+//!
+//! Schemes are interpreted in `scheme`, and equal lists are deduplicated in `acl_table`.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::ops::Deref;
 
-/// Permission bits. Others are kept and returned unchanged, and grant nothing.
+/// Permission bits. Unknown bits are stored and returned unchanged, and grant nothing.
 pub mod perms {
-    /// Read data, children, stat; receive notifications.
+    /// Read data, children and stat, and receive notifications.
     pub const READ: i32 = 1;
     /// Set data.
     pub const WRITE: i32 = 2;
@@ -23,46 +24,46 @@ pub mod perms {
     pub const ADMIN: i32 = 16;
     /// All of the above.
     pub const ALL: i32 = 31;
-    /// Their letters, in the order in which people write them.
+    /// The letter of each permission, in the conventional order.
     pub const LETTERS: [(i32, char); 5] = [(CREATE, 'c'), (DELETE, 'd'), (READ, 'r'), (WRITE, 'w'), (ADMIN, 'a')];
 }
 
-/// Permissions as letters.
+/// Formats permission bits as letters, such as `cdrwa`.
 pub fn letters(perms: i32) -> String {
     perms::LETTERS.iter().filter(|(bit, _)| perms & bit != 0).map(|(_, letter)| letter).collect()
 }
 
-/// Who may do what: one entry of a list.
+/// One ACL entry: grants permissions to an id.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Acl {
     /// Permission bits.
     pub perms: i32,
-    /// Name of the scheme that knows what `id` means.
+    /// The scheme that defines the meaning of `id`.
     pub scheme: Box<str>,
-    /// Whom, in the scheme's own words.
+    /// The grantee, in the scheme's format.
     pub id: Box<str>,
 }
 
 impl Acl {
-    /// An entry of these parts.
+    /// Creates an entry.
     pub fn new(perms: i32, scheme: &str, id: &str) -> Acl {
         Acl { perms, scheme: scheme.into(), id: id.into() }
     }
 
-    /// The entry that names everybody.
+    /// Returns whether the entry is for `world:anyone`.
     pub fn is_anyone(&self) -> bool {
         &*self.scheme == "world" && &*self.id == "anyone"
     }
 }
 
-/// One entry as a request carries it: borrowed from the frame, nothing checked, strings that may be null.
+/// An unvalidated ACL entry, borrowed from a request frame. Its strings may be null.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AclEntry<'a> {
     /// Permission bits.
     pub perms: i32,
     /// Name of the scheme.
     pub scheme: Option<&'a str>,
-    /// Whom.
+    /// The grantee, in the scheme's format.
     pub id: Option<&'a str>,
 }
 
@@ -71,23 +72,24 @@ pub struct AclEntry<'a> {
 pub struct AclList(Arc<[Acl]>);
 
 impl AclList {
-    /// A list of these entries.
+    /// Creates a list from `entries`.
     pub fn new(entries: &[Acl]) -> AclList {
         AclList(Arc::from(entries))
     }
 
-    /// A list of one entry that grants `perms` to everybody.
+    /// Returns a list that grants `perms` to `world:anyone`.
     pub fn anyone(perms: i32) -> AclList {
         AclList(Arc::from([Acl::new(perms, "world", "anyone")]))
     }
 
-    /// Nobody may do anything: stands for a list that is not known yet. No request can ask for it, since its scheme has no
-    /// name.
+    /// Returns the placeholder for a list that is not known yet. It grants nothing. A request cannot set it, because
+    /// its scheme is empty.
     pub(crate) fn missing() -> AclList {
         AclList(Arc::from([Acl::new(0, "", "missing")]))
     }
 
-    /// Everybody may do everything: what a null list and the number -1 mean in ZooKeeper's files.
+    /// Returns the list that grants all permissions to everyone. In ZooKeeper's files, a null list and key -1 mean this
+    /// list.
     pub fn open() -> AclList {
         AclList::anyone(perms::ALL)
     }
@@ -113,17 +115,17 @@ impl PartialEq for AclList {
     }
 }
 
-/// Who a connection is, in one scheme. A connection has several; every one has at least its `ip`.
+/// A connection's identity in one scheme. A connection can have several, and always has an `ip` identity.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Identity {
     /// Name of the scheme; `super` passes every check.
     pub scheme: Box<str>,
-    /// Who, in the scheme's own words.
+    /// The id, in the scheme's format.
     pub id: Box<str>,
 }
 
 impl Identity {
-    /// An identity of these parts.
+    /// Creates an identity.
     pub fn new(scheme: &str, id: &str) -> Identity {
         Identity { scheme: scheme.into(), id: id.into() }
     }

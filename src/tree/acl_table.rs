@@ -1,9 +1,10 @@
-//! Equal ACL lists are kept once: numbers for nodes to refer to, with a count of references.
+//! Stores each distinct ACL list once, under a reference-counted id that nodes refer to.
 //!
-//! Flow       apply interns the list of a create or setACL and releases the old one; snapshots write the table first.
-//! Invariant  an entry lives while its count is above 0, or while a snapshot is being written that may name it; entry 0
-//!            is the open list and lives forever.
-//! Absent     numbers that mean the same on two servers: they are local.
+//! Applying a create or setACL interns the new list and releases the old one. Snapshots write the table before the
+//! nodes. Ids are local to one server.
+//!
+//! Invariant: an entry exists while it has references, or while a snapshot in progress may refer to it. Entry 0 is the
+//! open list and is never freed.
 
 use alloc::vec::Vec;
 
@@ -12,26 +13,26 @@ use hashbrown::HashTable;
 use crate::acl::{Acl, AclEntry, AclList};
 use crate::hash;
 
-/// Number of the list that lets everybody do everything.
+/// The id of the open list, which allows everything.
 pub(crate) const OPEN: u32 = 0;
 
 #[derive(Clone, Debug)]
 struct Entry {
-    /// `None` for a free number.
+    /// `None` if the id is free.
     list: Option<AclList>,
     references: u32,
 }
 
-/// The table.
+/// The interned ACL lists.
 #[derive(Clone, Debug)]
 pub(crate) struct AclTable {
     entries: Vec<Entry>,
     by_content: HashTable<u32>,
     free: Vec<u32>,
     seed: u64,
-    /// A snapshot is being written: nothing is freed, no number is reused.
+    /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused.
     held: bool,
-    /// Entries whose last reference went while held.
+    /// Entries that lost their last reference while `held` was set.
     idle: Vec<u32>,
 }
 
@@ -45,19 +46,19 @@ impl AclTable {
         table
     }
 
-    /// The list behind a number.
+    /// Returns the list with this id.
     pub(crate) fn list(&self, id: u32) -> &AclList {
-        self.entries[id as usize].list.as_ref().expect("whoever has the number holds a reference")
+        self.entries[id as usize].list.as_ref().expect("the caller holds a reference to this ACL id")
     }
 
-    /// Whether it is the open list.
+    /// Returns whether `list` is the open list.
     pub(crate) fn is_open(&self, list: &AclList) -> bool {
         self.list(OPEN) == list
     }
 
-    /// The number of a list, with one reference for the caller.
+    /// Returns the id of `list`, adding it if necessary. The caller owns one reference.
     pub(crate) fn intern(&mut self, list: &AclList) -> u32 {
-        // Nearly every list is the open one, and prep hands out the table's own copy of it.
+        // Fast path: nearly every list is the open list, and prep returns the table's own copy of it.
         if self.entries.first().is_some_and(|open| open.list.as_ref() == Some(list)) {
             return OPEN;
         }
@@ -91,7 +92,7 @@ impl AclTable {
         });
     }
 
-    /// The table's copy of a list as a request has it, if it needs no change and some node has it.
+    /// Returns the interned list that equals the request's entries, if there is one.
     pub(crate) fn find(&self, request: &[AclEntry<'_>]) -> Option<&AclList> {
         let hash = self.hash_of(request.iter().copied());
         let is_same = |&id: &u32| {
@@ -101,14 +102,14 @@ impl AclTable {
         self.by_content.find(hash, is_same).map(|&id| self.list(id))
     }
 
-    /// Whether some node has this list.
+    /// Returns whether any node uses `list`.
     pub(crate) fn is_used(&self, list: &AclList) -> bool {
         let is_same = |&id: &u32| self.list(id) == list;
         let found = self.by_content.find(self.hash_of(list.iter().map(borrow)), is_same);
         found.is_some_and(|&id| self.entries[id as usize].references > 0)
     }
 
-    /// Another reference to a list that the caller holds one of.
+    /// Adds a reference to a list that the caller already holds.
     pub(crate) fn share(&mut self, id: u32) -> u32 {
         if id != OPEN {
             self.entries[id as usize].references += 1;
@@ -116,7 +117,7 @@ impl AclTable {
         id
     }
 
-    /// Gives a reference back.
+    /// Drops one reference.
     pub(crate) fn release(&mut self, id: u32) {
         if id == OPEN {
             return;
@@ -136,14 +137,14 @@ impl AclTable {
         self.free.push(id);
     }
 
-    /// From now on nothing is freed. Returns the bound of the numbers that exist.
+    /// Stops freeing entries until [`AclTable::release_hold`]. Returns an exclusive upper bound of the existing ids.
     pub(crate) fn hold(&mut self) -> u32 {
         assert!(!self.held, "one snapshot at a time");
         self.held = true;
         self.entries.len() as u32
     }
 
-    /// Frees what went idle since [`AclTable::hold`].
+    /// Frees the entries that became unused since [`AclTable::hold`].
     pub(crate) fn unhold(&mut self) {
         self.held = false;
         for id in core::mem::take(&mut self.idle) {
@@ -154,7 +155,7 @@ impl AclTable {
         }
     }
 
-    /// The list behind a number that may be free.
+    /// Returns the list with this id, or `None` if the id is free.
     pub(crate) fn get(&self, id: u32) -> Option<&AclList> {
         self.entries.get(id as usize)?.list.as_ref()
     }
@@ -189,7 +190,7 @@ mod tests {
         assert!(table.get(first).is_some());
         table.release(first);
         assert!(table.get(first).is_none());
-        assert_eq!(table.intern(&AclList::anyone(2)), first, "the number is free again");
+        assert_eq!(table.intern(&AclList::anyone(2)), first, "the freed id is reused");
         assert!(table.find(&[AclEntry { perms: 2, scheme: Some("world"), id: Some("anyone") }]).is_some());
         assert!(table.find(&[AclEntry { perms: 1, scheme: Some("world"), id: Some("anyone") }]).is_none());
     }
@@ -202,7 +203,7 @@ mod tests {
         table.release(read);
         assert!(table.get(read).is_some());
         assert_ne!(table.intern(&AclList::anyone(2)), read);
-        assert_eq!(table.intern(&AclList::anyone(1)), read, "an idle list comes back under its number");
+        assert_eq!(table.intern(&AclList::anyone(1)), read, "an unused list keeps its id during a snapshot");
         table.unhold();
         assert!(table.get(read).is_some());
         table.release(read);

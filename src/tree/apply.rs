@@ -1,9 +1,10 @@
-//! Apply: a transaction becomes part of the tree. The same function live, in replay and on a follower.
+//! Applies transactions to the tree. Live writes, log replay and followers all use this code.
 //!
-//! Flow       `Txn` -> changes of nodes -> reply material (`OpResult`), and `Effects` for watches.
-//! Invariant  it cannot fail: what does not fit (a create of what exists, in replay over a newer snapshot) is a result,
-//!            with the effect that ZooKeeper gives it. After it, `last_zxid` covers the transaction.
-//! Absent     checks. A txn with a wrong digest is applied, and reported.
+//! Applying changes the nodes, returns an `OpResult` for the reply, and records `Effects` for watches.
+//!
+//! Invariant: applying cannot fail, and afterwards `last_zxid` covers the transaction. A transaction that does not
+//! match the tree (such as a create of an existing node, replayed over a newer snapshot) has the same effect as in
+//! ZooKeeper and returns an error result. A transaction with a wrong digest is applied, and the mismatch is reported.
 
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
@@ -27,48 +28,50 @@ use crate::tree::{CONFIG, CONFIG_VERSION, NewNode, Tree};
 use crate::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 use crate::znode::{NONE, NodeId};
 
-/// What the reply to a write is made of.
+/// The result of a write, from which the reply is built.
 #[derive(Clone, PartialEq, Debug)]
 pub enum OpResult<'t> {
-    /// It failed: a code of [`Code`], or another number out of a log. In a failed multi also 0 and -2.
+    /// The operation failed with a [`Code`], or with another number read from a log. A failed multi also contains 0 and
+    /// -2.
     Error(i32),
-    /// A node came.
+    /// A node was created.
     Created {
-        /// Opcode of the answer: `Create` answers the path only.
+        /// The reply's opcode. A reply to `Create` contains only the path.
         kind: CreateKind,
-        /// With its suffix.
+        /// The node's path, including any sequential suffix.
         path: &'t str,
-        /// After the creation.
+        /// The new node's stat.
         stat: Stat,
     },
-    /// A node went.
+    /// A node was deleted.
     Deleted,
     /// Data was replaced.
     DataSet(Stat),
     /// The configuration was replaced.
     Reconfigured {
-        /// By this.
+        /// The new configuration text.
         text: &'t [u8],
-        /// Of its node.
+        /// The stat of the configuration node.
         stat: Stat,
     },
     /// An ACL was replaced.
     AclSet(Stat),
-    /// A version was as expected.
+    /// A version check passed.
     Checked,
-    /// One per operation. If the first is an error, all are, and nothing changed; the reply header says 0 all the same.
+    /// One result per operation. If the first is an error, all are, and nothing changed. The reply header's code is 0
+    /// either way.
     Multi(Vec<OpResult<'t>>),
-    /// The session exists now.
+    /// A session was created.
     SessionCreated {
-        /// Negotiated.
+        /// The negotiated timeout.
         timeout_ms: i32,
     },
-    /// The session is gone, and its ephemerals.
+    /// A session was closed and its ephemerals were deleted.
     SessionClosed,
 }
 
 impl OpResult<'_> {
-    /// For the reply header. A failed multi's is 0: its codes are in its body.
+    /// Returns the code for the reply header. It is 0 for a failed multi, whose codes are in the reply body.
     pub fn header_code(&self) -> i32 {
         match self {
             OpResult::Error(code) => *code,
@@ -77,7 +80,7 @@ impl OpResult<'_> {
     }
 }
 
-/// What all operations of one transaction share.
+/// The fields shared by all operations of a transaction.
 #[derive(Clone, Copy)]
 struct Header {
     session: SessionId,
@@ -86,12 +89,12 @@ struct Header {
 }
 
 impl Tree {
-    /// Applies a transaction. `effects` must be clear.
+    /// Applies a transaction. `effects` must have been cleared.
     pub fn apply<'t>(&mut self, txn: &'t Txn, effects: &mut Effects) -> OpResult<'t> {
         self.apply_hashed(txn, None, effects)
     }
 
-    /// As [`Tree::apply`], with what was hashes of the transaction.
+    /// Like [`Tree::apply`], but uses the node's precomputed `hashes` if given.
     pub fn apply_hashed<'t>(
         &mut self,
         txn: &'t Txn,
@@ -115,9 +118,10 @@ impl Tree {
         result
     }
 
-    /// Every member of an ensemble writes the configuration that it knows to be committed into its own tree, without a
-    /// transaction, as ZooKeeper does when it begins to serve: digests leave that node out. `version` is the
-    /// configuration's, which stands in for the zxid.
+    /// Writes the committed configuration to `/zookeeper/config` without a transaction.
+    ///
+    /// Every member does this to its own tree, as ZooKeeper does when it starts serving. The digest excludes that node.
+    /// `version` is the configuration's version, and is used as the zxid.
     pub fn set_config(&mut self, text: &str, version: Zxid, time: i64) {
         let header = Header { session: SessionId::NONE, zxid: version.to_wire(), time };
         let data = Some(Bytes::copy_from_slice(text.as_bytes()));
@@ -158,7 +162,7 @@ impl Tree {
             }
             TxnOp::SetAcl { path, acl, version } => self.set_acl(path, acl, *version),
             TxnOp::Check { .. } => OpResult::Checked,
-            TxnOp::Multi(_) => OpResult::Error(Code::MarshallingError.to_i32()), // ZooKeeper knows no multi in a multi.
+            TxnOp::Multi(_) => OpResult::Error(Code::MarshallingError.to_i32()), // ZooKeeper does not allow nested multis.
         }
     }
 
@@ -176,8 +180,9 @@ impl Tree {
         let stat = txn.stat(self.options.owners, header.session, header.zxid, header.time);
         let hashes = hashes.unwrap_or_else(|| self.hasher().node(&txn.path, data, &stat));
         if let Some(existing) = self.find_hashed(&txn.path, hashes.path_hash) {
-            // Replay over a fuzzy snapshot. Its ACL list may have been missing there. The parent may have been copied before
-            // this create, if the node was deleted and made again in between; ZooKeeper raises it for type 1 only.
+            // This is a replay over a fuzzy snapshot, which may have lacked the node's ACL list. If the node was
+            // deleted and recreated during the snapshot, the parent may have been copied before this create, so update
+            // it too. ZooKeeper does that only for type 1.
             self.replace_acl(existing, &txn.acl);
             self.raise_parent(header, parent, txn.parent_cversion);
             return OpResult::Error(Code::NodeExists.to_i32());
@@ -185,7 +190,7 @@ impl Tree {
         self.raise_parent(header, parent, txn.parent_cversion);
         let acl = self.acls.intern(&txn.acl);
         let id = self.attach(parent, NewNode { path: &txn.path, hashes, data, shared, acl, stat });
-        // As in ZooKeeper the stat is older than the first count that a quota's stats node gets.
+        // As in ZooKeeper, read the stat before a quota stats node receives its first count.
         let stat = NodeRef { tree: self, id }.stat();
         self.quota_created(&txn.path, data.map_or(0, <[u8]>::len));
         if !effects.is_deaf() {
@@ -195,8 +200,8 @@ impl Tree {
         OpResult::Created { kind: txn.kind, path: &txn.path, stat }
     }
 
-    /// The parent of a path out of a record, which may come from anywhere. A node without a name has none, or it would be
-    /// found under its parent's path.
+    /// Finds the parent of a path from an untrusted record. A path with an empty last component has no parent;
+    /// otherwise the node would be found under its parent's path.
     fn find_parent(&self, node_path: &str) -> Option<NodeId> {
         let is_nameless = node_path.ends_with('/') && node_path != path::ROOT;
         if !node_path.starts_with('/') || is_nameless {
@@ -205,7 +210,7 @@ impl Tree {
         self.find(path::split(node_path).0)
     }
 
-    /// A child was created: the parent's counter and pzxid move, and only upwards.
+    /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion.
     fn raise_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32) {
         let current = self.slab[parent].cversion();
         let cversion = if recorded_cversion == -1 { current.wrapping_add(1) } else { recorded_cversion };
@@ -219,11 +224,11 @@ impl Tree {
     }
 
     fn delete(&mut self, header: Header, node_path: &str, effects: &mut Effects) -> OpResult<'static> {
-        // No leader deletes a built-in node: prep refuses, in ZooKeeper too.
+        // A leader never deletes a built-in node: prep rejects that, here and in ZooKeeper.
         let Some(parent) = self.find_parent(node_path).filter(|_| !is_special(node_path)) else {
             return no_node(());
         };
-        // The parent learns of it even if the node is gone already.
+        // Update the parent's pzxid even if the node no longer exists.
         if header.zxid > self.slab[parent].pzxid() {
             self.change(parent, |tree| tree.slab[parent].inner_mut().pzxid = header.zxid);
         }
@@ -240,8 +245,10 @@ impl Tree {
         OpResult::Deleted
     }
 
-    /// Prep never deletes a node with children. Replay over a fuzzy snapshot of ZooKeeper's may meet children that come
-    /// later in the log: they go too, and come again with their own records.
+    /// Removes all descendants of a node.
+    ///
+    /// Prep never deletes a node with children, but a fuzzy ZooKeeper snapshot may contain children that are created
+    /// later in the log. Their own records recreate them during replay.
     fn detach_below(&mut self, id: NodeId) {
         let (mut at, mut place) = (id, Place::default());
         while self.slab[id].first_child() != NONE {
@@ -297,7 +304,8 @@ impl Tree {
         for node_path in listed {
             self.delete(header, node_path, effects);
         }
-        // What the list does not know: old logs have none, and a replay may have more than it.
+        // Delete the ephemerals that are not listed. Old logs have no list, and during replay the tree may contain more
+        // than the list.
         let rest: Vec<String> = self.ephemerals_of(header.session, "").collect();
         for node_path in rest {
             self.delete(header, &node_path, effects);

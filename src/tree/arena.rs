@@ -1,5 +1,6 @@
-//! A slab for small records: numbered slots in chunks, so that growing copies nothing; and hash tables of such numbers,
-//! in shards, so that growing one of them stays short.
+//! A chunked arena for small records, and a sharded hash table of arena indexes.
+//!
+//! Growing the arena copies no records. Sharding keeps each rehash short.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,7 +10,7 @@ use hashbrown::HashTable;
 
 const CHUNK: usize = 1024;
 
-/// Slots of `T`. A freed slot holds the default value until it is used again.
+/// Indexed slots of `T`. A freed slot holds the default value until it is reused.
 #[derive(Debug)]
 pub(crate) struct Arena<T> {
     chunks: Vec<Vec<T>>,
@@ -30,9 +31,9 @@ impl<T: Default> Arena<T> {
             self.chunks.push(Vec::with_capacity(CHUNK));
         }
         let chunk_start = (self.chunks.len() - 1) * CHUNK;
-        let chunk = self.chunks.last_mut().expect("just made");
+        let chunk = self.chunks.last_mut().expect("the last chunk was just ensured");
         chunk.push(value);
-        u32::try_from(chunk_start + chunk.len() - 1).expect("fewer records than memory")
+        u32::try_from(chunk_start + chunk.len() - 1).expect("the slot index fits in u32")
     }
 
     pub(crate) fn remove(&mut self, at: u32) -> T {
@@ -40,7 +41,7 @@ impl<T: Default> Arena<T> {
         core::mem::take(&mut self[at])
     }
 
-    /// All slots, freed ones included.
+    /// Iterates over all slots, including freed ones.
     pub(crate) fn slots(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..).zip(self.chunks.iter().flatten())
     }
@@ -62,7 +63,7 @@ impl<T> IndexMut<u32> for Arena<T> {
 
 const SHARD_BITS: u32 = 8;
 
-/// Slot numbers by hash.
+/// A sharded hash table of slot indexes.
 #[derive(Debug)]
 pub(crate) struct Shards {
     tables: Box<[HashTable<u32>]>,
@@ -83,11 +84,11 @@ impl Shards {
 
     pub(crate) fn remove(&mut self, hash: u64, at: u32) {
         let entry = self.tables[shard_of(hash)].find_entry(hash, |&other| other == at);
-        entry.expect("what is removed was inserted").remove();
+        entry.expect("the removed slot is in the table").remove();
     }
 }
 
-/// From the middle: tables use the low bits for the bucket and the top 7 for the tag.
+/// Picks the shard from the middle bits, because the tables use the low bits for the bucket and the top 7 for the tag.
 fn shard_of(hash: u64) -> usize {
     (hash >> 40) as usize & ((1 << SHARD_BITS) - 1)
 }

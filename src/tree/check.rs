@@ -1,6 +1,6 @@
-//! Check: every sum, count and link of a tree recomputed from scratch, and compared with what is kept up to date.
+//! Consistency check: recomputes the tree's sums, counts and links and compares them with the maintained values.
 //!
-//! Absent     from the running server: it takes time in proportion to the tree. Tests and the simulator call it.
+//! It takes time proportional to the tree's size, so only tests and the simulator call it.
 
 use alloc::vec::Vec;
 
@@ -9,12 +9,12 @@ use crate::tree::{Tree, size_of_node};
 use crate::znode::{NONE, NodeId, ROOT};
 
 impl Tree {
-    /// Asserts that everything that is kept up to date is what a recomputation gives.
+    /// Asserts that all incrementally maintained values match a full recomputation.
     ///
     /// # Panics
-    /// If not.
+    /// If any value differs.
     pub fn check(&self) {
-        // The root counts its second name, "/", and its data.
+        // The root contributes its second name, "/", and its data to the size.
         let (mut count, mut sum, mut size_bytes) = (0, 0u64, 1 + self.slab[ROOT].data_len() as u64);
         let mut stack: Vec<NodeId> = Vec::from([ROOT]);
         while let Some(id) = stack.pop() {

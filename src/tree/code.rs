@@ -1,21 +1,22 @@
-//! Error codes: the number in a reply header, in an error transaction and in the results of a multi.
+//! Error codes, as used in reply headers, error transactions and multi results.
 //!
-//! Flow       prep decides a `Code` -> error txn -> apply -> reply header; reads decide theirs on the spot.
-//! Invariant  the numbers are ZooKeeper's (`KeeperException.Code`); names are its names.
-//! Absent     codes that only clients make for themselves (connection loss, operation timeout).
+//! Prep decides a write's code, which reaches the reply through an error transaction. Reads return their code directly.
+//!
+//! Numbers and names match ZooKeeper's `KeeperException.Code`. Client-side codes (connection loss, operation timeout)
+//! are not included.
 
 /// Why a request failed, or [`Code::Ok`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 #[repr(i32)]
 pub enum Code {
-    /// It worked.
+    /// Success.
     Ok = 0,
-    /// Never sent for a client's request; the marker of the system range.
+    /// Marks the start of the system error range. Never sent in reply to a client request.
     SystemError = -1,
-    /// In the results of a failed multi: an operation behind the one that failed.
+    /// In a failed multi, the result of each operation after the one that failed.
     RuntimeInconsistency = -2,
-    /// The body cannot be decoded, or holds a null where none is possible.
+    /// The request body cannot be decoded, or contains a null where none is allowed.
     MarshallingError = -5,
     /// Unknown opcode, TTL without extended types, or reconfig on a standalone server.
     Unimplemented = -6,
@@ -23,13 +24,13 @@ pub enum Code {
     BadArguments = -8,
     /// Internal to the session tracker.
     UnknownSession = -12,
-    /// Reconfig: no quorum of the new members is connected and synced.
+    /// Reconfig: the new configuration has no quorum of connected and synced members.
     NewConfigNoQuorum = -13,
-    /// Reconfig: another one has not finished.
+    /// Reconfig: another reconfiguration is in progress.
     ReconfigInProgress = -14,
     /// The znode does not exist.
     NoNode = -101,
-    /// The connection's identities do not allow it.
+    /// The ACL does not grant the permission to any of the connection's identities.
     NoAuth = -102,
     /// The version is not the expected one.
     BadVersion = -103,
@@ -39,32 +40,32 @@ pub enum Code {
     NodeExists = -110,
     /// The znode has children.
     NotEmpty = -111,
-    /// The session is gone or going.
+    /// The session has expired or is closing.
     SessionExpired = -112,
     /// The ACL list is empty or names a scheme or id that is not valid.
     InvalidAcl = -114,
-    /// An auth packet was refused.
+    /// An auth packet was rejected.
     AuthFailed = -115,
-    /// The session lives on another server; never on the wire, the connection is closed instead.
+    /// The session has moved to another server. Never sent; the connection is closed instead.
     SessionMoved = -118,
     /// A write sent to a read-only server.
     NotReadOnly = -119,
-    /// An ephemeral on a local session that may not be upgraded.
+    /// A local session that may not be upgraded tried to create an ephemeral.
     EphemeralOnLocalSession = -120,
-    /// `checkWatches` or `removeWatches` found none.
+    /// `checkWatches` or `removeWatches` found no matching watch.
     NoWatcher = -121,
     /// Reconfig while `reconfigEnabled` is false.
     ReconfigDisabled = -123,
-    /// Authentication is enforced and missing.
+    /// Authentication is required, and the client has not authenticated.
     SessionClosedRequireSaslAuth = -124,
-    /// A hard quota is used up.
+    /// The write would exceed a hard quota.
     QuotaExceeded = -125,
     /// The request waited too long in the throttler.
     ThrottledOp = -127,
 }
 
 impl Code {
-    /// As in the reply header.
+    /// Returns the number used in the reply header.
     pub const fn to_i32(self) -> i32 {
         self as i32
     }

@@ -1,23 +1,25 @@
-//! How many nodes are below each: every change counts at all ancestors, but it climbs only as far as the next change asks for.
+//! Maintains each node's descendant count lazily.
 //!
-//! Flow       a node comes or goes -> `count` at its parent -> carried towards the root when something happens elsewhere.
-//! Invariant  an entry is still to be added to its node and to all above it. The entries stand on one line from above to
-//!            below, each at a child of the one before: so what a node lacks is the sum of what is at it and below.
-//! Bound      one entry a level.
-//! Absent     a climb to the root for each change: a chain of nodes took time by the square of its length.
+//! A create or delete changes the count of every ancestor. Updating them all at once would make building a chain of
+//! nodes quadratic. Instead, the change is recorded at the parent, and moves toward the root only when a later change
+//! happens elsewhere.
+//!
+//! Invariant: each pending entry still has to be added to its node and to all of its ancestors. The entries form one
+//! downward chain, each at a child of the previous one, so there is at most one per level. A node's pending amount is
+//! the sum of the entries at or below it.
 
 use alloc::vec::Vec;
 
 use crate::znode::{NodeId, ROOT, Slab};
 
-/// Changes on their way to the root.
+/// Descendant count changes that have not yet been propagated to the root.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Uncounted {
     line: Vec<(NodeId, i32)>,
 }
 
 impl Uncounted {
-    /// Counts `change` more nodes below `parent`. A leaf that goes is still in the slab.
+    /// Records `change` more descendants of `parent`. A leaf that is being deleted must still be in the slab.
     pub(crate) fn count(&mut self, slab: &mut Slab, parent: NodeId, change: i32) {
         while let Some((at, uncounted)) = self.line.last_mut() {
             if *at == parent {
@@ -32,25 +34,26 @@ impl Uncounted {
         self.line.push((parent, change));
     }
 
-    /// Adds the lowest entry to its node, and to the entry above.
+    /// Adds the deepest entry to its node's count, and merges it into the parent's entry.
     fn climb(&mut self, slab: &mut Slab) {
         let Some((id, change)) = self.line.pop() else { return };
         let inner = slab[id].inner_mut();
-        inner.descendants = inner.descendants.checked_add_signed(change).expect("nodes were counted when they came");
+        inner.descendants =
+            inner.descendants.checked_add_signed(change).expect("a descendant count never goes negative");
         if id == ROOT {
             return;
         }
         let parent = slab[id].parent;
         match self.line.last_mut() {
             Some((at, uncounted)) => {
-                assert_eq!(*at, parent, "entries stand on one line");
+                assert_eq!(*at, parent, "pending entries form one chain");
                 *uncounted += change;
             }
             None => self.line.push((parent, change)),
         }
     }
 
-    /// What the count of `id` lacks.
+    /// Returns the amount not yet added to the count of `id`.
     pub(crate) fn of(&self, slab: &Slab, id: NodeId) -> i32 {
         let sum = |entries: &[(NodeId, i32)]| entries.iter().map(|(_, change)| change).sum();
         if let Some(place) = self.line.iter().position(|(at, _)| *at == id) {

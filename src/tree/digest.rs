@@ -1,16 +1,16 @@
-//! The tree digest (version 2, `DigestCalculator`): a sum over all nodes of a CRC-32, kept up to date with every change.
+//! The tree digest (version 2, ZooKeeper's `DigestCalculator`), updated with every change.
 //!
-//! Invariant  digest of a node = CRC-32 over path ("" for the root), data (nothing for null) and the 60 bytes of its
-//!            stat; everything below /zookeeper counts 0; the tree's is the sum modulo 2^64.
-//! Absent     ACLs and children: ZooKeeper does not cover them.
+//! A node's digest is the CRC-32 of its path ("" for the root), its data (nothing for null) and the 60 bytes of its
+//! stat. Nodes below /zookeeper contribute 0. The tree's digest is the sum over all nodes, modulo 2^64. As in
+//! ZooKeeper, ACLs and child lists are not covered.
 
 use crate::path;
 use crate::stat::StatPersisted;
 
-/// Version that stands beside a digest in transactions and snapshots.
+/// The digest version stored with each digest in transactions and snapshots.
 pub const VERSION: i32 = 2;
 
-/// The first part, which a change of the stat alone leaves as it is.
+/// Returns the CRC of path and data, which is unaffected by changes to the stat.
 pub(crate) fn content_crc(node_path: &str, data: Option<&[u8]>) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     if node_path != path::ROOT {
@@ -20,14 +20,14 @@ pub(crate) fn content_crc(node_path: &str, data: Option<&[u8]>) -> u32 {
     crc.finalize()
 }
 
-/// A node's whole digest.
+/// Returns a node's digest, given its content CRC and stat.
 pub(crate) fn node(content_crc: u32, stat: &StatPersisted) -> u64 {
     let mut crc = crc32fast::Hasher::new_with_initial(content_crc);
     crc.update(&stat.digest_bytes());
     u64::from(crc.finalize())
 }
 
-/// Whether the digest leaves out the node called `node_path`.
+/// Returns whether the node at `node_path` is excluded from the digest.
 pub(crate) fn is_outside(node_path: &str) -> bool {
     node_path.starts_with("/zookeeper/")
 }

@@ -1,8 +1,10 @@
-//! Effects: what applying a transaction means for others than its client: changed nodes, ended sessions, a bad digest.
+//! The side effects of applying a transaction: changed nodes, a closed session and a digest mismatch.
 //!
-//! Flow       `apply` fills -> `Watches::fire` takes each change -> the caller clears for the next transaction.
-//! Invariant  changes stand in firing order; a list is the ACL in force when the change happened, for the READ filter.
-//! Absent     recipients: the tree knows no watches. Memory is kept between transactions, so filling allocates nothing.
+//! `apply` records them, the caller passes each change to `Watches::fire`, and then clears them for the next
+//! transaction. Buffers are reused, so recording does not allocate. The tree itself does not know about watches.
+//!
+//! Invariant: changes are stored in firing order. Each carries the ACL in effect at the time of the change, for the
+//! READ filter.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,11 +17,11 @@ use crate::path;
 /// What happened to a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeKind {
-    /// It came; its parent's children changed.
+    /// The node was created, which also changes its parent's children.
     Created,
-    /// It went; its parent's children changed.
+    /// The node was deleted, which also changes its parent's children.
     Deleted,
-    /// Its data changed.
+    /// The node's data changed.
     DataChanged,
 }
 
@@ -28,27 +30,28 @@ pub enum ChangeKind {
 pub struct Change<'e> {
     /// What happened.
     pub kind: ChangeKind,
-    /// To which node.
+    /// The node's path.
     pub path: &'e str,
-    /// The node's ACL; a deleted node's last one.
+    /// The node's ACL. For a deleted node, its last ACL.
     pub acl: &'e AclList,
-    /// The parent's ACL. Equal to `acl` where the parent is not concerned.
+    /// The parent's ACL. Equal to `acl` if the change does not affect the parent.
     pub parent_acl: &'e AclList,
 }
 
 impl<'e> Change<'e> {
-    /// Path of the parent.
+    /// Returns the parent's path.
     pub fn parent_path(&self) -> &'e str {
         path::split(self.path).0
     }
 }
 
-/// A transaction's digest is not the tree's after it: this server differs from the one that prepared it.
+/// The tree's digest after a transaction differs from the recorded one: this server has diverged from the one that
+/// prepared it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DigestMismatch {
-    /// In the transaction.
+    /// The digest recorded in the transaction.
     pub expected: u64,
-    /// Of this tree.
+    /// This tree's digest.
     pub actual: u64,
 }
 
@@ -64,7 +67,7 @@ struct Record {
 #[derive(Default, Debug)]
 pub struct Effects {
     records: Vec<Record>,
-    /// All paths, one behind the other.
+    /// The paths of all records, concatenated.
     paths: String,
     closed_session: Option<SessionId>,
     digest_mismatch: Option<DigestMismatch>,
@@ -72,22 +75,22 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// For a server with watches.
+    /// Creates an empty set of effects that records node changes.
     pub fn new() -> Effects {
         Effects::default()
     }
 
-    /// For replay, where nobody watches: changes are not recorded.
+    /// Creates an empty set of effects that skips node changes. Used for replay, where there are no watches.
     pub fn deaf() -> Effects {
         Effects { is_deaf: true, ..Effects::default() }
     }
 
-    /// Records changes or not from now on; with no watch anywhere there is no need to.
+    /// Sets whether node changes are skipped. They are not needed while no watch is registered.
     pub fn set_deaf(&mut self, is_deaf: bool) {
         self.is_deaf = is_deaf;
     }
 
-    /// Forgets one transaction for the next. Buffers stay.
+    /// Clears the effects for the next transaction, keeping the buffers.
     pub fn clear(&mut self) {
         self.records.clear();
         self.paths.clear();
@@ -95,7 +98,7 @@ impl Effects {
         self.digest_mismatch = None;
     }
 
-    /// The changes, in firing order.
+    /// Returns the changes in firing order.
     pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
         let mut start = 0;
         self.records.iter().map(move |record| {
@@ -106,12 +109,12 @@ impl Effects {
         })
     }
 
-    /// The session that ended: its connection, if this server has it, is closed.
+    /// Returns the session that was closed. The caller closes its connection, if this server has it.
     pub fn closed_session(&self) -> Option<SessionId> {
         self.closed_session
     }
 
-    /// To be reported, and no more than that.
+    /// Returns the digest mismatch, if any. The caller only reports it.
     pub fn digest_mismatch(&self) -> Option<DigestMismatch> {
         self.digest_mismatch
     }

@@ -1,4 +1,4 @@
-//! For tests: one server's worth of tree, prep, watches and zxids, driven one request at a time.
+//! Test fixture: one server's tree, prep, watches and zxid counter, driven one request at a time.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::watch_fire::EventKind;
 
 pub(crate) const OPEN: AclEntry<'static> = AclEntry { perms: 31, scheme: Some("world"), id: Some("anyone") };
 
-/// The session that acts unless a test says otherwise.
+/// The default session of test requests.
 pub(crate) const ME: SessionId = SessionId::new(0x0100_0000_0000_0001);
 
 pub(crate) struct Server {
@@ -40,7 +40,7 @@ pub(crate) struct Server {
     pub(crate) standing: SessionState,
     pub(crate) who: Vec<Identity>,
     effects: Effects,
-    /// Of what is prepared and not yet applied.
+    /// Node hashes of the transactions that are prepared but not yet applied.
     hashes: BTreeMap<Zxid, Option<NodeHashes>>,
 }
 
@@ -66,7 +66,7 @@ impl Server {
         }
     }
 
-    /// Only prepares.
+    /// Prepares a request without applying it.
     pub(crate) fn prepare(&mut self, request: &Request<'_>) -> Txn {
         self.zxid = self.zxid.next().unwrap();
         self.time += 1;
@@ -85,12 +85,12 @@ impl Server {
         txn
     }
 
-    /// Applies what was prepared, and fires.
+    /// Applies a prepared transaction and fires watches.
     pub(crate) fn apply(&mut self, txn: Txn) -> OpResult<'static> {
         let txn: &'static Txn = Box::leak(Box::new(txn));
         let hashes = self.hashes.remove(&txn.zxid).flatten();
         let result = self.tree.apply_hashed(txn, hashes, &mut self.effects);
-        assert_eq!(self.effects.digest_mismatch(), None, "prep foresaw another tree for {txn:?}");
+        assert_eq!(self.effects.digest_mismatch(), None, "prep predicted a different digest for {txn:?}");
         for change in self.effects.changes() {
             let told = &mut self.told;
             self.watches.fire(&change, |note| told.push((note.watcher.0, note.kind, note.path.into())));
@@ -105,19 +105,19 @@ impl Server {
         self.apply(txn)
     }
 
-    /// The code that a request gets.
+    /// Runs a request and returns its result code.
     pub(crate) fn code(&mut self, request: &Request<'_>) -> i32 {
         self.run(request).header_code()
     }
 
-    /// Expects success.
+    /// Runs a request and asserts that it succeeds.
     pub(crate) fn ok(&mut self, request: &Request<'_>) -> OpResult<'static> {
         let result = self.run(request);
         assert_eq!(result.header_code(), 0, "{request:?}");
         result
     }
 
-    /// Expects this failure, and that it changed nothing but the zxid.
+    /// Runs a request and asserts that it fails with `code` and changes nothing but the zxid.
     pub(crate) fn fails(&mut self, request: &Request<'_>, code: Code) {
         let before = (self.tree.digest(), self.tree.node_count());
         assert_eq!(self.code(request), code.to_i32(), "{request:?}");
@@ -178,5 +178,5 @@ pub(crate) fn set_acl<'a>(path: &'a str, acl: &[AclEntry<'a>], version: i32) -> 
     Request::SetAcl { path: Some(path), acl: Some(acl.into()), version }
 }
 
-/// Read-only for everybody.
+/// An entry that grants READ to everyone.
 pub(crate) const READ_ONLY: AclEntry<'static> = AclEntry { perms: 1, scheme: Some("world"), id: Some("anyone") };

@@ -1,9 +1,10 @@
-//! For tests: a snapshot as ZooKeeper takes it, node by node while transactions are applied, and the replay over it.
+//! Tests of replay over a fuzzy snapshot, which ZooKeeper takes node by node while transactions are applied.
 //!
-//! Flow       a random history on one tree; from zxid Z on another tree is copied as `DataTree.serialize` does: sessions,
-//!            then ACL lists, then each node with its children's names at some moment, its children at later ones.
-//! Claims     loading the copy and applying everything behind Z again makes the first tree, every field of every stat
-//!            included, however far the copying reached and wherever within a transaction it looked.
+//! A random history runs on one tree. From zxid Z on, a copy is made as `DataTree.serialize` does it: sessions, then
+//! ACL lists, then each node with its children's names, then each child at a later time.
+//!
+//! Loading the copy and replaying everything after Z must reproduce the original tree, including every stat field. This
+//! must hold however long the copy took, even if it observed a partly applied transaction.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -23,7 +24,7 @@ use crate::request::CreateKind;
 use crate::tree::Tree;
 use crate::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 
-/// Applies the parts of transactions, between which ZooKeeper may copy a node.
+/// A tree that applies transactions part by part. ZooKeeper may copy a node between any two parts.
 struct Live {
     tree: Tree,
     parts: alloc::vec::IntoIter<Txn>,
@@ -37,7 +38,7 @@ impl Live {
     }
 }
 
-/// A transaction as the steps in which ZooKeeper carries it out.
+/// Splits a transaction into the steps in which ZooKeeper applies it.
 fn parts(txn: &Txn) -> Vec<Txn> {
     let alone = |op: TxnOp| Txn { op, digest: None, ..txn.clone() };
     match &txn.op {
@@ -52,7 +53,7 @@ fn parts(txn: &Txn) -> Vec<Txn> {
     }
 }
 
-/// Keys as ZooKeeper gives them: each list has its own, and none is ever another's.
+/// Assigns ACL keys as ZooKeeper does: one per list, never reused.
 #[derive(Default)]
 struct Keys(Vec<AclList>);
 
@@ -66,7 +67,7 @@ impl Keys {
     }
 }
 
-/// Copies `live` while it goes on, by `pace` parts between any two looks.
+/// Copies `live` while it advances. `pace` gives the number of parts applied between two reads.
 fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid) -> Tree {
     let mut pause = |live: &mut Live| live.advance(pace.next().unwrap_or(0));
     let mut loader = TreeLoader::of(Source::Leader, 5, live.tree.options(), 0);
@@ -127,7 +128,7 @@ fn sorted(paths: impl Iterator<Item = String>) -> Vec<String> {
     paths
 }
 
-/// What sets a quota of /a.
+/// Returns the steps that set a quota on /a.
 fn quota() -> Vec<Step> {
     let create = |path: &str| Op::Create {
         kind: CreateKind::Create,
@@ -141,7 +142,7 @@ fn quota() -> Vec<Step> {
     quota_of_a.iter().map(|rest| (1, create(&alloc::format!("/zookeeper/quota/a{rest}")))).collect()
 }
 
-/// Operations that no sane leader sends, on paths that no client can make.
+/// Generates operations that a correct leader never sends, including paths that clients cannot create.
 fn strange_ops() -> impl Strategy<Value = TxnOp> {
     const PATHS: [&str; 16] = [
         "",
@@ -224,7 +225,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// What comes out also loads again: a server that took strange transactions can be started again.
+    /// Also checks that the resulting tree loads, so a server that applied such transactions can restart.
     #[test]
     fn strange_transactions_do_no_harm(
         ops in vec((prop_oneof![Just(i64::MIN), Just(-1), 0..3i64], any::<i64>(), strange_ops()), 1..60),
@@ -235,7 +236,7 @@ proptest! {
             tree.apply(&Txn { session, zxid, ..txn(1, op) }, &mut Effects::new());
             tree.check();
         }
-        // Usage is counted afresh when loading, whatever a client wrote there.
+        // Loading recounts quota usage, regardless of what a client wrote to the stats node.
         let nodes = |tree: &Tree| {
             let mut nodes = plain_of(tree);
             nodes.iter_mut().filter(|(path, _)| path.ends_with("_stats")).for_each(|(_, node)| node.data = None);
@@ -258,8 +259,8 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
     TxnOp::Create(CreateTxn { kind, path, data: None, acl, ephemeral: false, parent_cversion, ttl: -1 })
 }
 
-/// A session ended without a list and its node was made again by another, behind the copy of the parent: the end deletes
-/// nothing now, and the create finds the node. ZooKeeper raises the parent for type 1 only.
+/// A session closed without a path list, and another session recreated its node after the parent was copied. On replay,
+/// the close deletes nothing and the create finds the node. ZooKeeper updates the parent only for type 1.
 #[test]
 fn a_create_over_a_node_raises_its_parent_whatever_its_type() {
     for kind in [CreateKind::Create, CreateKind::Create2, CreateKind::Container] {
@@ -268,11 +269,16 @@ fn a_create_over_a_node_raises_its_parent_whatever_its_type() {
         let root = tree.get("/").unwrap().stat_persisted();
         assert_eq!((root.cversion, root.pzxid), (4, 9), "{kind:?}");
         apply_all(&mut tree, &[txn(12, create("/a", kind, 3))]);
-        assert_eq!(tree.get("/").unwrap().stat_persisted(), root, "and never lowers it");
+        assert_eq!(
+            tree.get("/").unwrap().stat_persisted(),
+            root,
+            "a replayed create never lowers the parent's cversion"
+        );
     }
 }
 
-/// Children that came early went with their parent without being taken from the quota's count.
+/// Regression: children from later transactions were removed with their parent, but not subtracted from the quota
+/// usage.
 #[test]
 fn a_delete_takes_early_children_from_the_quota() {
     let mut server = Server::new();
@@ -286,10 +292,10 @@ fn a_delete_takes_early_children_from_the_quota() {
     server.tree.apply(&txn(51, TxnOp::Delete { path: "/zookeeper/quota/q".into() }), &mut Effects::deaf());
     server.tree.check();
     assert!(server.tree.quota_check("/q/x", 1, 1).is_ok());
-    assert_eq!(server.tree.quotas.deepest("/q/x"), None, "its limits went with it");
+    assert_eq!(server.tree.quotas.deepest("/q/x"), None, "the limits node was deleted with its parent");
 }
 
-/// ZooKeeper writes its ACL lists before its nodes, so a list that came meanwhile is missing.
+/// ZooKeeper writes ACL lists before nodes, so a list added in between is missing from the snapshot.
 #[test]
 fn a_leaders_node_without_its_acl_is_nobodys_until_the_replay() {
     let options = Server::new().tree.options();
@@ -304,7 +310,7 @@ fn a_leaders_node_without_its_acl_is_nobodys_until_the_replay() {
         assert!(tree.readable("/a", who, &schemes).is_err());
     }
     apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1))]);
-    assert!(tree.lacks_acls(), "the root still does");
+    assert!(tree.lacks_acls(), "the root still lacks its ACL");
     let root = TxnOp::SetAcl { path: "/".into(), acl: AclList::open(), version: 1 };
     apply_all(&mut tree, &[txn(6, root)]);
     assert!(!tree.lacks_acls());

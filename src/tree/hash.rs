@@ -1,8 +1,10 @@
-//! Hashing: a seeded 64-bit hash of paths, and a mixer for numbers.
+//! A seeded 64-bit hash for paths, and a mixer for integers.
 //!
-//! Invariant  with an unknown seed nobody can choose paths that collide; nothing that is replayed or written depends on
-//!            the seed, because no iteration follows a hash.
-//! Absent     cryptographic strength. Folded multiplication is what fits a lookup of some tens of nanoseconds.
+//! Without the seed, a client cannot choose colliding paths. Nothing that is written or replayed depends on the seed,
+//! because no iteration follows hash order.
+//!
+//! The hash is not cryptographic. It uses folded multiplication, which is fast enough for a lookup of tens of
+//! nanoseconds.
 
 use alloc::vec::Vec;
 use core::hash::{BuildHasher, Hasher};
@@ -12,13 +14,13 @@ use crate::place::DEEP_PATH_LEN;
 const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
 const ODD_TOO: u64 = 0xd6e8_feb8_6659_fd93;
 
-/// Multiplies to 128 bits and folds the halves: every input bit reaches every output bit.
+/// Multiplies to 128 bits and XORs the halves, so that every input bit affects every output bit.
 fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
     (product as u64) ^ ((product >> 64) as u64)
 }
 
-/// Bytes that are taken at once.
+/// Bytes consumed per round.
 const BLOCK: usize = 16;
 
 /// Hash of a byte string under `seed`.
@@ -38,19 +40,19 @@ fn take(seed: u64, state: u64, block: &[u8]) -> u64 {
     fold(word(low) ^ state, word(high) ^ seed ^ ODD_TOO)
 }
 
-/// The hash of `len` bytes, of which `rest` is no whole block.
+/// Completes the hash of `len` bytes. `rest` is the final partial block.
 fn finish(seed: u64, state: u64, rest: &[u8], len: usize) -> u64 {
     let (low, high) = if rest.len() > 8 { rest.split_at(8) } else { (rest, &rest[..0]) };
     let state = fold(word(low) ^ state, word(high) ^ seed ^ ODD_TOO);
     fold(state ^ len as u64, ODD)
 }
 
-/// Hashes of the beginnings of a path, as [`bytes`] gives them: a long path is walked once, not once for each.
+/// Computes [`bytes`] for any prefix of a path. A long path is scanned once instead of once per prefix.
 #[derive(Debug)]
 pub(crate) struct Beginnings<'i> {
     seed: u64,
     input: &'i [u8],
-    /// Before each block, if there are many.
+    /// The hash state before each block. Empty for short inputs.
     states: Vec<u64>,
 }
 
@@ -69,7 +71,7 @@ impl<'i> Beginnings<'i> {
         Beginnings { seed, input, states }
     }
 
-    /// Of the first `len` bytes.
+    /// Returns the hash of the first `len` bytes.
     pub(crate) fn hash(&self, len: usize) -> u64 {
         match self.states.get(len / BLOCK) {
             Some(&state) => finish(self.seed, state, &self.input[len / BLOCK * BLOCK..len], len),
@@ -90,11 +92,11 @@ pub(crate) fn number(value: u64) -> u64 {
     fold(value ^ ODD, ODD_TOO)
 }
 
-/// For maps keyed by our own numbers (sessions, node ids), which no client chooses.
+/// A hasher for maps keyed by server-assigned numbers (session and node ids), which clients cannot choose.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct NumberHash;
 
-/// See [`NumberHash`].
+/// The hasher that [`NumberHash`] builds.
 #[derive(Default)]
 pub(crate) struct NumberHasher(u64);
 
@@ -128,9 +130,9 @@ impl Hasher for NumberHasher {
     }
 }
 
-/// A map keyed by a number of ours.
+/// A map keyed by a server-assigned number.
 pub(crate) type NumberMap<K, V> = hashbrown::HashMap<K, V, NumberHash>;
-/// A set of numbers of ours.
+/// A set of server-assigned numbers.
 pub(crate) type NumberSet<K> = hashbrown::HashSet<K, NumberHash>;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! A set of node ids as bits in chunks: no rehash ever, so that no insert can stall, and sparse where nothing is set.
+//! A chunked bitset of node ids. It never rehashes, so inserts cannot stall, and it allocates only the chunks in use.
 //!
-//! Invariant  `len` is the number of set bits.
+//! Invariant: `len` is the number of set bits.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ pub(crate) struct IdSet {
 }
 
 impl IdSet {
-    /// Adds `id`; false if it was there.
+    /// Adds `id`. Returns false if it was already present.
     pub(crate) fn insert(&mut self, id: u32) -> bool {
         let (chunk, word, bit) = place(id);
         if chunk >= self.chunks.len() {
@@ -29,7 +29,7 @@ impl IdSet {
         fresh
     }
 
-    /// Takes `id` out; false if it was not there.
+    /// Removes `id`. Returns false if it was absent.
     pub(crate) fn remove(&mut self, id: u32) -> bool {
         let (chunk, word, bit) = place(id);
         let Some(Some(words)) = self.chunks.get_mut(chunk) else {
@@ -41,18 +41,18 @@ impl IdSet {
         had
     }
 
-    /// Whether `id` is in it.
+    /// Returns whether the set contains `id`.
     pub(crate) fn contains(&self, id: u32) -> bool {
         let (chunk, word, bit) = place(id);
         matches!(self.chunks.get(chunk), Some(Some(words)) if words[word] & bit != 0)
     }
 
-    /// How many ids there are.
+    /// Returns the number of ids.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// The smallest id from `from` on.
+    /// Returns the smallest id that is at least `from`.
     pub(crate) fn next_from(&self, from: u32) -> Option<u32> {
         let (first_chunk, first_word, first_bit) = place(from);
         for chunk in first_chunk..self.chunks.len() {
@@ -65,7 +65,7 @@ impl IdSet {
                 let value = if at_start { value & !(first_bit - 1) } else { value };
                 if value != 0 {
                     let id = chunk * CHUNK_BITS + word * 64 + value.trailing_zeros() as usize;
-                    return Some(u32::try_from(id).expect("only ids were inserted"));
+                    return Some(u32::try_from(id).expect("only u32 ids were inserted"));
                 }
             }
         }

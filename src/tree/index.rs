@@ -1,14 +1,17 @@
-//! The index: path to node by hash, in shards.
+//! A sharded hash index from path to node.
 //!
-//! Flow       hash of the whole path -> shard by the top bits -> home slot by the rest -> a few slots on, while the hashes
-//!            are not above ours -> names compared while climbing. A small tree has few shards, which the CPU's caches
-//!            hold; they are split once.
-//! Invariant  every node but the root is in exactly one shard under its path's hash. A shard's slots are in the order of
-//!            their hashes, each entry at its home or behind it without a gap: so a search, of what is there and of what
-//!            is not, ends within a cache line or two, and no other memory is touched before a hash is equal.
-//! Bound      a shard of a large tree holds a 4096th of the nodes, so growing one (2 441 of 10 million) stalls for well under
-//!            1 ms; splitting 16 384 nodes' few shards takes 0.8 ms on a slow machine.
-//! Absent     the paths themselves, and order: nothing iterates over the index. Shrinking.
+//! The top bits of the path's hash select a shard, and the remaining bits select a home slot. A lookup scans forward
+//! from there until it meets a greater hash. It confirms a match by comparing names up the parent chain. A small tree
+//! uses few shards, so that they fit in the CPU cache; they are split once, when the tree grows.
+//!
+//! Invariant: every node except the root is in exactly one shard, under its path's hash. Slots are sorted by hash, and
+//! each entry is at its home slot or follows it without a gap. A hit or a miss therefore ends within one or two cache
+//! lines, and touches no other memory until a hash matches.
+//!
+//! In a large tree a shard holds 1/4096 of the nodes (2,441 of 10 million), so growing one takes well under 1 ms. The
+//! split at 16,384 nodes takes 0.8 ms on a slow machine.
+//!
+//! The index stores no paths, cannot be iterated, and never shrinks.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,14 +19,14 @@ use alloc::vec::Vec;
 use crate::place::Place;
 use crate::znode::{NONE, NodeId, ROOT, Slab};
 
-/// Bits of a hash that choose the shard, in a small tree and in a large one.
+/// The number of hash bits that select the shard, in a small tree and in a large one.
 const FEW_BITS: u32 = 6;
 const MANY_BITS: u32 = 12;
 
-/// Nodes of a small tree.
+/// The maximum number of nodes in a small tree.
 const SMALL_MAX: usize = 1 << 14;
 
-/// All shards.
+/// The index from path hash to node id.
 #[derive(Clone, Debug)]
 pub(crate) struct Index {
     shards: Box<[Shard]>,
@@ -40,7 +43,7 @@ impl Index {
         Index { shards: (0..1 << shard_bits).map(|_| Shard::default()).collect(), shard_bits, count: 0 }
     }
 
-    /// Makes room for `nodes`, so that loading does not grow each shard again and again.
+    /// Reserves capacity for `nodes`, so that loading does not grow each shard repeatedly.
     pub(crate) fn reserve(&mut self, nodes: usize) {
         if nodes > SMALL_MAX {
             self.split();
@@ -50,13 +53,13 @@ impl Index {
         }
     }
 
-    /// Goes over to many shards, if that has not been done.
+    /// Switches to the large number of shards, unless already done.
     fn split(&mut self) {
         if self.shard_bits == MANY_BITS {
             return;
         }
         let few = core::mem::replace(self, Index::with(MANY_BITS));
-        // So that few shards grow again at once.
+        // Leave spare capacity, so that few shards have to grow right after the split.
         self.reserve(few.count + few.count / 2);
         for slot in few.shards.iter().flat_map(|shard| &shard.slots).filter(|slot| slot.id != NONE) {
             self.insert(slot.hash, slot.id);
@@ -67,7 +70,8 @@ impl Index {
         (hash >> (u32::BITS - self.shard_bits)) as usize
     }
 
-    /// The node called `path` (which is not the root's), whose hash is `hash`. A long path is compared as far as `place`.
+    /// Finds the node at `path`, which has `hash` and is not the root. For a long path, the comparison stops at the
+    /// node of `place`.
     pub(crate) fn find(&self, slab: &Slab, hash: u32, path: &str, place: Option<&Place>) -> Option<NodeId> {
         let shard = &self.shards[self.shard_of(hash)];
         match place {
@@ -78,14 +82,14 @@ impl Index {
         }
     }
 
-    /// Reads where a node with this hash would be looked for first, and nothing that depends on what is there: so the
-    /// CPU need not wait for one to begin with the next.
+    /// Reads the home slot of `hash` to prefetch it. No further read depends on the result, so the CPU can overlap
+    /// consecutive calls.
     pub(crate) fn peek(&self, hash: u32) -> u32 {
         let shard = &self.shards[self.shard_of(hash)];
         shard.slots.get(shard.home(hash, self.shard_bits)).map_or(0, |slot| slot.hash)
     }
 
-    /// A node with this hash, most likely the one that is meant.
+    /// Returns a node with this hash without comparing paths. It is usually the right one.
     pub(crate) fn guess(&self, hash: u32) -> Option<NodeId> {
         self.shards[self.shard_of(hash)].find(hash, self.shard_bits, |_| true)
     }
@@ -104,7 +108,8 @@ impl Index {
     }
 }
 
-/// Whether `id`'s name and its ancestors' spell `path`. `known` may say it of an ancestor and what is left of the path.
+/// Returns whether the names of `id` and its ancestors spell `path`. `known` can decide early, given an ancestor and
+/// the remaining path.
 fn is_at(slab: &Slab, mut id: NodeId, path: &str, known: impl Fn(NodeId, &[u8]) -> Option<bool>) -> bool {
     let mut rest = path.as_bytes();
     while id != ROOT {
@@ -121,7 +126,7 @@ fn is_at(slab: &Slab, mut id: NodeId, path: &str, known: impl Fn(NodeId, &[u8]) 
     rest.is_empty()
 }
 
-/// An entry, or with `NONE` the room for one.
+/// An index entry. The slot is empty if `id` is `NONE`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Slot {
     hash: u32,
@@ -132,14 +137,15 @@ const EMPTY: Slot = Slot { hash: 0, id: NONE };
 
 #[derive(Clone, Default, Debug)]
 struct Shard {
-    /// A home for each value of the scaled hash, and behind them what the last homes have too many.
+    /// One home slot per value of the scaled hash, followed by the overflow from the last home slots.
     slots: Vec<Slot>,
     homes: u32,
     count: u32,
 }
 
 impl Shard {
-    /// Rises with the hash, of which the first `shard_bits` are those of the shard.
+    /// Returns the home slot, which increases with the hash. The top `shard_bits` bits are ignored, as they select the
+    /// shard.
     fn home(&self, hash: u32, shard_bits: u32) -> usize {
         ((u64::from(hash << shard_bits) * u64::from(self.homes)) >> u32::BITS) as usize
     }
@@ -151,12 +157,12 @@ impl Shard {
     }
 
     fn insert(&mut self, entry: Slot, shard_bits: u32) {
-        // Seven eighths full at most: 9.1 bytes for each entry, and 11.4 right after it has grown.
+        // Keep the load at or below 7/8. That is 9.1 bytes per entry, or 11.4 right after growing.
         if (self.count + 1) * 8 > self.homes * 7 {
             self.resize(self.homes + self.homes / 4 + 4, shard_bits);
         }
         self.count += 1;
-        // What is above it moves on by one, up to the next room.
+        // Shift entries with greater hashes forward by one, up to the next empty slot.
         let home = self.home(entry.hash, shard_bits);
         let mut moving = entry;
         for slot in &mut self.slots[home..] {
@@ -174,7 +180,7 @@ impl Shard {
     fn remove(&mut self, entry: Slot, shard_bits: u32) {
         let home = self.home(entry.hash, shard_bits);
         let offset = self.slots[home..].iter().position(|&slot| slot == entry).expect("every node is in the index");
-        // What is behind it moves back, up to a gap or to what is at its home.
+        // Shift the following entries back, up to an empty slot or an entry in its home slot.
         let mut at = home + offset;
         while let Some(&next) = self.slots.get(at + 1)
             && next.id != NONE
@@ -200,7 +206,7 @@ impl Shard {
         let old = core::mem::take(&mut self.slots);
         self.slots.reserve_exact(homes as usize + 4);
         for &entry in old.iter().filter(|slot| slot.id != NONE) {
-            // They come in the order of their hashes, so the next place is at its home or at the end of those before.
+            // Entries are sorted by hash, so each goes to its home slot or right after the previous entry.
             self.slots.resize(self.slots.len().max(self.home(entry.hash, shard_bits)), EMPTY);
             self.slots.push(entry);
         }
@@ -224,7 +230,7 @@ mod tests {
         }
     }
 
-    /// Hashes from few values, so that they crowd and repeat, and up to the highest, so that the end overflows.
+    /// Uses few distinct hashes to force collisions, including the highest value, so that the last slot overflows.
     #[test]
     fn a_shard_holds_what_was_put_in_and_not_taken_out() {
         let mut shard = Shard::default();
@@ -252,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_tree_that_grows_keeps_its_index() {
-        // Odd, so that no two hashes are the same.
+        // An odd multiplier makes all hashes distinct.
         let hash = |id: NodeId| id.wrapping_mul(0x9e37_79b1);
         let mut index = Index::new();
         for count in [SMALL_MAX as u32, SMALL_MAX as u32 + 1, 2 * SMALL_MAX as u32] {

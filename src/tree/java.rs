@@ -1,21 +1,22 @@
-//! What members of ZooKeeper cannot apply: transactions that end their process, and end it again at every restart.
+//! Detects writes that would crash a ZooKeeper (Java) member, both when applied and at every restart.
 //!
-//! Flow       a request -> `stops_java` -> refused while such members may be there, decided by whoever leads.
-//! Invariant  what `DataTree` does with quota nodes by their names is followed here to the letter, and nothing else refused.
-//! Absent     who the members are. A node that was made without them: it may still be removed by the end of its session.
+//! The leader rejects such writes while the ensemble may contain Java members; the caller decides when that is. The
+//! checks follow exactly how `DataTree` treats quota nodes by name, and reject nothing else.
+//!
+//! Limitation: a dangerous ephemeral created while there were no Java members is still deleted when its session ends.
 
 use crate::quota::{LIMITS, QuotaText, ROOT, STATS};
 use crate::request::Request;
 use crate::tree::Tree;
 
-/// Units of UTF-16 that ZooKeeper cuts off in front of a quota's path, whatever stands there.
+/// The number of UTF-16 units that ZooKeeper strips from the start of a quota path, without checking them.
 const CUT_OFF: usize = ROOT.len();
 
-/// The path of the node whose change would stop a member of ZooKeeper, if the request has one.
+/// Returns the path of the first operation in `request` that would crash a Java member.
 pub fn stops_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
     let (path, is_fatal) = match *request {
         Request::Multi(ref ops) => return ops.iter().find_map(|op| stops_java(tree, op)),
-        // A number behind the name makes it another.
+        // The sequential suffix makes the name harmless.
         Request::Create(ref create) if matches!(create.flags, 2 | 3 | 6) => return None,
         Request::Create(ref create) => (create.path?, is_fatal_to_create(tree, create.path?)),
         Request::Delete { path, .. } => (path?, is_fatal_to_delete(path?)),
@@ -26,16 +27,20 @@ pub fn stops_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
     is_fatal.then_some(path)
 }
 
-/// Whoever deletes limits looks for the path that they were for behind as many characters as `/zookeeper/quota` has, below
-/// anything that begins with `/zookeeper`, and fails if nothing is there.
+/// Returns whether deleting `path` crashes ZooKeeper.
+///
+/// For a limits node below any path that starts with `/zookeeper`, ZooKeeper strips the length of `/zookeeper/quota` to
+/// get the covered path, and fails if nothing remains.
 fn is_fatal_to_delete(path: &str) -> bool {
     let Some((parent, LIMITS)) = path.rsplit_once('/') else { return false };
     let is_blank = |unit: u16| unit <= u16::from(b' ') || unit == u16::from(b'/');
     parent.starts_with("/zookeeper") && parent.encode_utf16().skip(CUT_OFF).all(is_blank)
 }
 
-/// Besides what cannot go again, an ephemeral's end included: limits that a start takes for the root's, and limits that
-/// make statistics count which nobody can read.
+/// Returns whether creating `path` can crash ZooKeeper.
+///
+/// This covers a node whose deletion is fatal (also at session end), a limits node that ZooKeeper mistakes for the
+/// root's at startup, and a limits node that activates an unparsable stats node.
 fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
     let Some((parent, LIMITS)) = path.rsplit_once('/') else { return false };
     let Some(covered) = parent.strip_prefix(ROOT).and_then(|inside| inside.strip_prefix('/')) else {
@@ -48,7 +53,7 @@ fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
     is_fatal_to_delete(path) || covered.starts_with(LIMITS) || is_unreadable()
 }
 
-/// Whether a node holds a quota's usage. The root's is never looked at.
+/// Returns whether `path` is a quota stats node. ZooKeeper never reads the root's.
 fn is_statistics(path: &str) -> bool {
     let covered = path.strip_prefix(ROOT).and_then(|inside| inside.rsplit_once('/'));
     covered.is_some_and(|(covered, name)| name == STATS && covered.starts_with('/'))
@@ -64,7 +69,7 @@ mod tests {
     use crate::code::Code;
     use crate::fixture::{Server, create, delete, set};
 
-    /// Each was seen to stop ZooKeeper, or to pass there.
+    /// Each case was observed against ZooKeeper, where it either crashed the server or passed.
     #[test]
     fn names_decide_as_they_do_in_zookeeper() {
         let tree = Server::new().tree;

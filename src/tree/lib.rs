@@ -1,44 +1,52 @@
-//! The znode tree and everything that depends on nothing else: requests become transactions, transactions become state,
-//! state answers reads and tells watchers. Pure: no clock, no I/O, no threads, no chance; time and seeds are arguments.
+//! The znode tree: turns requests into transactions, applies them, answers reads and fires watches.
 //!
-//! # The life of a write
+//! The crate is pure. It has no clock, I/O, threads or randomness; times and seeds are passed as arguments.
+//!
+//! # Writes
 //!
 //! ```text
 //! Request --Prep::prepare--> Txn --(log, quorum)--> Tree::apply --> OpResult (reply)
-//!             |  reads the tree and an overlay           |
-//!             |  of what is prepared, not applied        +--> Effects --Watches::fire--> Notification (READ filter)
+//!             |  reads the tree and an overlay of        |
+//!             |  prepared but unapplied changes          +--> Effects --Watches::fire--> Notification (READ filter)
 //!             +<------------- Prep::applied -------------+
 //! ```
 //!
-//! 1. The caller takes the next zxid and asks the [`session::SessionTracker`] for the session's [`session::SessionState`].
-//!    [`prep::Prep::prepare`] checks in ZooKeeper's order, and gives a [`txn::Txn`] with resulting versions and the tree
-//!    digest after it. A refusal is a transaction too: it takes its zxid, is logged, and changes nothing.
-//! 2. At createSession's preparation the caller tracks the session, at closeSession's it marks it as closing.
-//! 3. Once durable, transactions are applied in zxid order by [`tree::Tree::apply`], which cannot fail. The same function
-//!    serves replay ([`effects::Effects::deaf`]) and followers. Then [`prep::Prep::applied`] drops what the tree now knows.
-//! 4. For each of [`effects::Effects::changes`], [`watch::Watches::fire`] names the watchers, each once per trigger. The
-//!    caller drops whoever lacks READ on the notification's ACL. Notifications leave before the reply, and before any
-//!    other reply that shows the change. Then [`effects::Effects::clear`].
-//! 5. An applied closeSession ([`effects::Effects::closed_session`]) closes the session's connection and leaves the tracker.
+//! 1. The caller takes the next zxid and gets the session's [`session::SessionState`] from the
+//!    [`session::SessionTracker`]. [`prep::Prep::prepare`] runs the checks in ZooKeeper's order and returns a
+//!    [`txn::Txn`] with the resulting versions and tree digest. A rejected request also becomes a transaction: it takes
+//!    a zxid and is logged, but changes nothing.
+//! 2. After preparing a createSession, the caller tracks the session. After preparing a closeSession, it marks the
+//!    session as closing.
+//! 3. Once transactions are durable, [`tree::Tree::apply`] applies them in zxid order. It cannot fail. Followers and
+//!    log replay ([`effects::Effects::without_changes`]) use the same function. [`prep::Prep::applied`] then drops the
+//!    applied changes from the overlay.
+//! 4. For each of [`effects::Effects::changes`], [`watch::Watches::fire`] reports each matching watcher once per
+//!    trigger. The caller skips watchers that lack READ on the notification's ACL. It sends notifications before the
+//!    reply, and before any other reply that reflects the change. It then calls [`effects::Effects::clear`].
+//! 5. When a closeSession is applied ([`effects::Effects::closed_session`]), the caller closes the session's connection
+//!    and removes the session from the tracker.
 //!
 //! # Reads
 //!
-//! [`tree::Tree::readable`], `exists` and `read_acl` find a node and check READ; what a [`node_ref::NodeRef`] tells
-//! belongs to one moment. A watch is registered in the same turn as its read, so no change can fall between. Parents with
-//! very many children are listed in steps ([`listing`]).
+//! [`tree::Tree::readable`], `exists` and `read_acl` find a node and check READ. A [`node_ref::NodeRef`] is a
+//! consistent view of one node. A watch is registered in the same turn as its read, so no change can happen in between.
+//! Very long child lists are read in steps ([`listing`]).
 //!
-//! # State that outlives the process
+//! # Snapshots and housekeeping
 //!
-//! [`snapshot`] emits the tree at one zxid in slices while writes go on; [`loader`] makes a tree of such items again, and
-//! of a ZooKeeper leader's, which hold parts of what followed: applying that again makes the leader's tree, since every
-//! record assigns state and counts nothing. What a new node alone decides can be computed ahead, by another thread ([`node_hashes`]). [`reaper`] looks for containers and TTL nodes that are due, also in steps.
+//! [`snapshot`] emits the tree as of one zxid, in slices, while writes continue. [`loader`] rebuilds a tree from those
+//! items. It also loads a ZooKeeper leader's fuzzy snapshot, which contains parts of later transactions. Replaying
+//! those transactions yields the leader's tree, because every record assigns state instead of incrementing it.
+//!
+//! A new node's hashes can be computed in advance on another thread ([`node_hashes`]). [`reaper`] searches, in steps,
+//! for containers and TTL nodes that are due for deletion.
 //!
 //! # Invariants
 //!
-//! - Preparing decides everything; applying an accepted transaction cannot fail.
-//! - Any number of prepared transactions gives the same result as one at a time.
-//! - The digest in a transaction is the tree's digest after it (`check` recomputes all sums for the tests).
-//! - Nothing that is written or replayed depends on a seed or on the order of a hash table.
+//! - All decisions are made while preparing. Applying an accepted transaction cannot fail.
+//! - Preparing many transactions ahead of the tree gives the same result as handling them one at a time.
+//! - The digest in a transaction equals the tree's digest after applying it (`check` recomputes all sums for tests).
+//! - Nothing that is written or replayed depends on a seed or on the iteration order of a hash table.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -46,7 +54,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-// What a write is, before and after it is decided.
+// Types that describe requests and transactions.
 pub mod acl;
 pub mod code;
 pub mod owner;
@@ -55,7 +63,7 @@ pub mod request;
 pub mod stat;
 pub mod txn;
 
-// Request -> transaction.
+// Preparing: turns a request into a transaction.
 pub mod java;
 mod overlay;
 pub mod prep;
@@ -65,7 +73,7 @@ mod prep_node;
 pub mod scheme;
 pub mod session;
 
-// Transaction -> state, and reading it.
+// Applying transactions and reading the tree.
 pub mod apply;
 mod check;
 mod descendants;
@@ -77,17 +85,17 @@ pub mod quota;
 pub mod reaper;
 pub mod tree;
 
-// State in pieces.
+// Reading and loading the tree incrementally.
 pub mod listing;
 pub mod loader;
 pub mod snapshot;
 
-// Who is told.
+// Watches.
 pub mod watch;
 pub mod watch_fire;
 mod watch_report;
 
-// What it all rests on.
+// Supporting data structures.
 mod acl_table;
 mod arena;
 mod hash;

@@ -1,10 +1,12 @@
-//! Listings: the children of a node in steps, for parents with so many that one turn would be too long.
+//! Lists a node's children in steps, for parents with too many children to list in one turn.
 //!
-//! Flow       `listing_begin` -> `listing_step` until it says done; between steps the tree changes as it likes.
-//! Invariant  a listing gives exactly the children at its start, each once: a new child enters before the cursor and is
-//!            marked as visited; a child that goes before its turn leaves its name here.
-//! Bound      one bit per child visited, and the names of children deleted before their turn.
-//! Absent     order.
+//! Call `listing_begin`, then `listing_step` until it returns false. The tree may change between steps.
+//!
+//! Invariant: a listing returns exactly the children that existed at its start, each once and in no particular order. A
+//! new child is inserted before the cursor and marked as visited. If a child is deleted before it is visited, its name
+//! is saved.
+//!
+//! A listing uses one bit per visited child, plus the saved names.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,7 +15,7 @@ use crate::idset::IdSet;
 use crate::tree::Tree;
 use crate::znode::{NONE, NodeId, Slab};
 
-/// A listing under way.
+/// Identifies a listing in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListingId(u64);
 
@@ -24,11 +26,11 @@ struct Listing {
     /// The next child to visit.
     cursor: NodeId,
     visited: IdSet,
-    /// Names of children that went before their turn.
+    /// Names of children that were deleted before they were visited.
     gone: Vec<Box<str>>,
 }
 
-/// All listings under way: rarely more than a few.
+/// All listings in progress. There are rarely more than a few.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Listings {
     active: Vec<Listing>,
@@ -36,14 +38,14 @@ pub(crate) struct Listings {
 }
 
 impl Listings {
-    /// A child came to `parent`. Its id may be that of a child that was there before.
+    /// Called when a child is added to `parent`. Its id may have belonged to an earlier child.
     pub(crate) fn attached(&mut self, parent: NodeId, id: NodeId) {
         for listing in self.active.iter_mut().filter(|listing| listing.parent == parent) {
             listing.visited.insert(id);
         }
     }
 
-    /// A node is about to go; its links are still those of a child.
+    /// Called before a node is removed, while its parent and sibling links are intact.
     pub(crate) fn detaching(&mut self, slab: &Slab, id: NodeId) {
         if self.active.is_empty() {
             return;
@@ -51,8 +53,8 @@ impl Listings {
         let node = &slab[id];
         for listing in &mut self.active {
             if listing.parent == id {
-                assert_eq!(listing.cursor, NONE, "a node goes after its children");
-                listing.parent = NONE; // The id may come back as another node.
+                assert_eq!(listing.cursor, NONE, "a node is removed after its children");
+                listing.parent = NONE; // The id may be reused for another node.
             }
             if listing.parent != node.parent {
                 continue;
@@ -68,7 +70,7 @@ impl Listings {
 }
 
 impl Tree {
-    /// Starts listing the children that `path` has now, which it returns the number of.
+    /// Starts listing the current children of `path`. Returns the listing's id and the number of children.
     pub fn listing_begin(&mut self, path: &str) -> Option<(ListingId, usize)> {
         let parent = self.find(path)?;
         let node = &self.slab[parent];
@@ -79,10 +81,10 @@ impl Tree {
         Some((id, count))
     }
 
-    /// Gives up to `budget` names to `out`; false when that was all and the listing has ended.
+    /// Passes up to `budget` names to `out`. Returns false once the listing has ended.
     ///
     /// # Panics
-    /// On a listing that has ended.
+    /// If the listing has already ended.
     pub fn listing_step(&mut self, id: ListingId, budget: usize, mut out: impl FnMut(&str)) -> bool {
         let at = self.listings.active.iter().position(|listing| listing.id == id);
         let at = at.expect("the listing has not ended");
@@ -103,7 +105,7 @@ impl Tree {
         true
     }
 
-    /// Gives a listing up before its end.
+    /// Cancels a listing.
     pub fn listing_cancel(&mut self, id: ListingId) {
         self.listings.active.retain(|listing| listing.id != id);
     }

@@ -1,9 +1,11 @@
-//! Loading: a tree from the items of a snapshot, in their order.
+//! Builds a tree from the items of a snapshot.
 //!
-//! Flow       `TreeLoader::new` -> `session`, `acl`, `node` ... -> `finish` -> `Tree`.
-//! Invariant  parents come before children and ACL lists before their nodes; whatever breaks that is an error, never a
-//!            panic, since the items come from a file or from another server. Siblings come in any order.
-//! Absent     ACL lists that no node uses: they are dropped at the end. Usage of quotas: it is counted afresh.
+//! Create a `TreeLoader`, pass the items to `session`, `acl` and `node`, and call `finish`.
+//!
+//! Parents must precede their children, and ACL lists must precede the nodes that use them. Siblings may come in any
+//! order. The items come from a file or another server, so a violation is an error and never a panic.
+//!
+//! `finish` drops unused ACL lists and recounts quota usage.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -20,17 +22,17 @@ use crate::stat::StatPersisted;
 use crate::tree::{NewNode, Tree, TreeOptions};
 use crate::znode::{NodeId, ROOT};
 
-/// Why the items make no tree.
+/// Why the items do not form a valid tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// A node came before its parent, or the parent is missing.
+    /// A node's parent is missing or comes after it.
     NoParent(Box<str>),
-    /// A node names an ACL list that did not come. Not an error in a leader's stream.
+    /// A node refers to an ACL list that was not loaded. This is allowed in a leader's snapshot.
     NoAcl(i64),
-    /// A path that is no path.
+    /// A path is malformed.
     BadPath(Box<str>),
-    /// A node came twice.
+    /// A node appears twice.
     Twice(Box<str>),
 }
 
@@ -39,7 +41,7 @@ impl fmt::Display for LoadError {
         match self {
             LoadError::NoParent(path) => write!(f, "the parent of {path} is missing"),
             LoadError::NoAcl(key) => write!(f, "ACL list {key} is missing"),
-            LoadError::BadPath(path) => write!(f, "{path:?} is not a path"),
+            LoadError::BadPath(path) => write!(f, "{path:?} is not a valid path"),
             LoadError::Twice(path) => write!(f, "{path} appears twice"),
         }
     }
@@ -47,52 +49,52 @@ impl fmt::Display for LoadError {
 
 impl core::error::Error for LoadError {}
 
-/// Who took the snapshot.
+/// Which kind of server took the snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
-    /// We: the tree at one zxid.
+    /// Ringkeeper: an exact snapshot of the tree at one zxid.
     Own,
-    /// ZooKeeper, node by node while it went on: holds parts of what followed, which is then applied again. Its ACL lists
-    /// were written before its nodes, so that a list that came meanwhile is missing.
+    /// A ZooKeeper leader: a fuzzy snapshot that contains parts of later transactions, which are then replayed. ACL
+    /// lists are written before nodes, so a list added in between is missing.
     Leader,
 }
 
-/// A tree in the making.
+/// Builds a [`Tree`] from snapshot items.
 #[derive(Debug)]
 pub struct TreeLoader {
     tree: Tree,
     source: Source,
-    /// Key in the snapshot to number in our table.
+    /// Maps the snapshot's ACL keys to ids in the tree's ACL table.
     acl_numbers: NumberMap<i64, u32>,
-    /// Siblings mostly come one after the other.
+    /// Caches the last parent, because siblings are usually consecutive.
     last_parent_path: String,
     last_parent: NodeId,
 }
 
-/// ZooKeeper's key of a null list.
+/// ZooKeeper's key for a null ACL list.
 const OPEN_KEY: i64 = -1;
 
 impl TreeLoader {
-    /// Starts with a snapshot of ours. `nodes` is how many are expected, 0 if unknown.
+    /// Creates a loader for a Ringkeeper snapshot. `nodes` is the expected node count, or 0 if unknown.
     pub fn new(seed: u64, options: TreeOptions, nodes: usize) -> TreeLoader {
         TreeLoader::of(Source::Own, seed, options, nodes)
     }
 
-    /// Starts.
+    /// Creates a loader for a snapshot from `source`.
     pub fn of(source: Source, seed: u64, options: TreeOptions, nodes: usize) -> TreeLoader {
         let mut tree = Tree::new(seed, options);
-        // A claim from outside: room for what is plausible, the rest grows as it comes.
+        // The count is untrusted, so cap the reservation. The index grows further if needed.
         tree.index.reserve(nodes.min(1 << 26));
         let acl_numbers = NumberMap::from_iter([(OPEN_KEY, acl_table::OPEN)]);
         TreeLoader { tree, source, acl_numbers, last_parent_path: String::from(path::ROOT), last_parent: ROOT }
     }
 
-    /// A session.
+    /// Adds a session.
     pub fn session(&mut self, id: SessionId, timeout_ms: i32) {
         self.tree.sessions.insert(id.to_i64(), timeout_ms);
     }
 
-    /// An ACL list and its key.
+    /// Adds an ACL list under `key`.
     pub fn acl(&mut self, key: i64, list: &AclList) {
         let number = self.tree.acls.intern(list);
         if let Some(old) = self.acl_numbers.insert(key, number) {
@@ -100,7 +102,7 @@ impl TreeLoader {
         }
     }
 
-    /// How to foresee for the tree that is being made.
+    /// Returns a hasher for precomputing node hashes for this tree.
     pub fn hasher(&self) -> NodeHasher {
         self.tree.hasher()
     }
@@ -110,10 +112,10 @@ impl TreeLoader {
         self.tree.warm_up(upcoming);
     }
 
-    /// A node. The root is "" or "/".
+    /// Adds a node. The root's path is "" or "/".
     ///
     /// # Errors
-    /// See [`LoadError`]; the loader is of no use after one.
+    /// See [`LoadError`]. The loader must not be used after an error.
     pub fn node(
         &mut self,
         node_path: &str,
@@ -124,10 +126,10 @@ impl TreeLoader {
         self.hashed_node(node_path, data, acl_key, stat, self.hasher().node(node_path, data, &stat))
     }
 
-    /// A node, and what was hashes of it.
+    /// Adds a node with precomputed hashes.
     ///
     /// # Errors
-    /// As [`TreeLoader::node`].
+    /// Same as [`TreeLoader::node`].
     pub fn hashed_node(
         &mut self,
         node_path: &str,
@@ -142,7 +144,7 @@ impl TreeLoader {
             self.replace_built_in(node_path, data, acl, stat);
             return Ok(());
         }
-        // ZooKeeper's older servers let in what today's rules refuse, so only what the tree itself needs is checked.
+        // Older ZooKeeper servers accepted paths that are now invalid, so check only what the tree relies on.
         let is_rooted = node_path.starts_with('/') && !node_path.ends_with('/');
         if !is_rooted {
             return Err(LoadError::BadPath(node_path.into()));
@@ -156,7 +158,8 @@ impl TreeLoader {
         Ok(())
     }
 
-    /// A leader's list that is missing comes with a later transaction: a create that finds the node, or a setACL.
+    /// Maps an ACL key to its id. A list missing from a leader's snapshot gets a placeholder, until a replayed create
+    /// or setACL supplies it.
     fn acl_number(&mut self, key: i64) -> Result<u32, LoadError> {
         match self.acl_numbers.get(&key) {
             Some(number) => Ok(*number),
@@ -180,7 +183,7 @@ impl TreeLoader {
         Ok(self.last_parent)
     }
 
-    /// The built-in nodes exist before anything is loaded; what comes for them replaces what they are.
+    /// Overwrites a built-in node, which exists before loading starts.
     fn replace_built_in(&mut self, node_path: &str, data: Option<&[u8]>, acl: u32, stat: StatPersisted) {
         let id = self.tree.find(node_path).expect("built-in nodes are never deleted");
         let list = self.tree.acls.list(acl).clone();
@@ -191,7 +194,7 @@ impl TreeLoader {
         });
     }
 
-    /// The tree as of `zxid`.
+    /// Returns the tree, with `zxid` as its last zxid.
     pub fn finish(mut self, zxid: Zxid) -> Tree {
         for number in self.acl_numbers.into_values() {
             self.tree.acls.release(number);

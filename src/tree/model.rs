@@ -1,7 +1,7 @@
-//! For tests: random histories, and the tree as one would write it without a thought for speed.
+//! Property tests that compare the tree with a naive model on random histories.
 //!
-//! Claims     prep and apply agree with a map of paths, at any depth of pipelining; digest and counts are what a
-//!            recomputation gives; a snapshot is the tree at its start whatever happens meanwhile; a listing likewise.
+//! They check that prep and apply agree with a map of paths at any pipelining depth, that the digest and counts match a
+//! recomputation, and that snapshots and listings reflect the tree at their start despite concurrent writes.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub(crate) enum Op {
     Reap { path: String },
 }
 
-/// An operation and who asks for it.
+/// A session id and its operation.
 pub(crate) type Step = (i64, Op);
 
 fn acl_entries(is_locked: bool) -> Vec<AclEntry<'static>> {
@@ -126,7 +126,7 @@ pub(crate) fn steps(len: usize) -> impl Strategy<Value = Vec<Step>> {
     vec((1i64..4, op), 1..len)
 }
 
-/// A node without a thought for speed.
+/// A node of the naive model.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Plain {
     pub(crate) data: Option<Vec<u8>>,
@@ -154,7 +154,7 @@ pub(crate) fn child_path(parent: &str, name: &str) -> String {
     format!("{}/{name}", if parent == "/" { "" } else { parent })
 }
 
-/// The rules of ZooKeeper over a map of paths.
+/// ZooKeeper's rules, implemented on a map of paths.
 struct Model<'a> {
     nodes: &'a mut PlainTree,
     session: i64,
@@ -313,7 +313,7 @@ impl Model<'_> {
         Ok(if slash == 0 { "/".into() } else { path[..slash].into() })
     }
 
-    /// The codes of a whole step: one, or one per operation of a multi.
+    /// Runs a step and returns its result codes: one, or one per operation of a multi.
     fn step(&mut self, op: &Op) -> Vec<i32> {
         let Op::Multi(ops) = op else {
             let result = match op {
@@ -355,7 +355,7 @@ pub(crate) fn prepare(server: &mut Server, step: &Step) -> Txn {
     server.prepare(&request(&step.1))
 }
 
-/// A snapshot in the making, read into a loader.
+/// A snapshot in progress whose items are fed to a loader.
 struct Copying {
     loader: TreeLoader,
     expected: PlainTree,
@@ -372,7 +372,7 @@ impl Copying {
         Copying { loader, expected, sessions: head.sessions, zxid: head.zxid }
     }
 
-    /// True when done.
+    /// Advances the snapshot. Returns true when it is done.
     fn step(&mut self, server: &mut Server, budget: usize) -> bool {
         let loader = &mut self.loader;
         let progress = server.tree.snapshot_step(budget, |item| match item {
@@ -550,7 +550,7 @@ fn a_sweep_finds_what_is_due() {
         due
     };
     assert_eq!(sweep(server.time, 0), ["/used"]);
-    assert_eq!(sweep(server.time + 1000, 0), ["/used"], "exactly the ttl is not past it");
+    assert_eq!(sweep(server.time + 1000, 0), ["/used"], "a node expires only after its TTL has passed");
     assert_eq!(sweep(server.time + 1001, 0), ["/t/parent", "/used"]);
     assert_eq!(sweep(server.time + 1001, 500), ["/new", "/t/parent", "/used"]);
 }

@@ -1,9 +1,11 @@
-//! NodeHasher: what a new node alone decides, so that another thread can compute it before the tree needs it.
+//! Precomputed node hashes, and prefetching of nodes.
 //!
-//! Flow       `Tree::hasher` -> (any thread) `NodeHasher::node` or `txn` -> `NodeHashes` -> back, with the node it is of.
-//!            `Prep::hashes` gives what preparing has computed of a node that comes or changes. `Tree::prefetch` knows
-//!            only paths.
-//! Invariant  there is no second way to compute it: whatever is attached was hashes, if only a moment before.
+//! A new node's hashes depend only on the node, so any thread can compute them in advance. Get a `NodeHasher` from
+//! `Tree::hasher`, call `node` or `txn`, and pass the `NodeHashes` to the tree along with the node. `Prep::hashes`
+//! returns the hashes computed while preparing a create or setData. `Tree::prefetch` needs only paths.
+//!
+//! Invariant: the tree attaches every node with a `NodeHashes`, computing it on the spot if necessary, so there is one
+//! code path.
 
 use crate::stat::StatPersisted;
 use crate::tree::{Tree, TreeOptions, short_hash};
@@ -11,25 +13,25 @@ use crate::txn::{Txn, TxnOp};
 use crate::znode::ROOT;
 use crate::{digest, hash};
 
-/// How to compute them for one tree.
+/// Computes [`NodeHashes`] for one tree.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeHasher {
-    /// Of the path hash.
+    /// The seed of the path hash.
     pub(crate) seed: u64,
     pub(crate) options: TreeOptions,
 }
 
-/// What the tree will need of one node.
+/// The hashes that the tree needs for one node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeHashes {
     pub(crate) path_hash: u64,
-    /// 0, as the digest, where digests do not count.
+    /// Like `digest`, 0 if digests are disabled or exclude the node.
     pub(crate) content_crc: u32,
     pub(crate) digest: u64,
 }
 
 impl NodeHasher {
-    /// Of a node with this path, data and stat.
+    /// Hashes a node with this path, data and stat.
     pub fn node(self, node_path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> NodeHashes {
         let path_hash = hash::bytes(self.seed, node_path.as_bytes());
         if !self.options.digest || digest::is_outside(node_path) {
@@ -39,7 +41,7 @@ impl NodeHasher {
         NodeHashes { path_hash, content_crc, digest: digest::node(content_crc, stat) }
     }
 
-    /// Of the node that a transaction creates; a multi's are not hashes.
+    /// Hashes the node that `txn` creates. Returns `None` for other transactions, including multis.
     pub fn txn(self, txn: &Txn) -> Option<NodeHashes> {
         match &txn.op {
             TxnOp::Create(create) => {
@@ -51,13 +53,14 @@ impl NodeHasher {
     }
 }
 
-/// Nodes that are prefetched at once: as many as the CPU's first cache holds with what else their requests need.
+/// The number of nodes prefetched at once: as many as fit in the L1 cache along with the rest of their requests' data.
 const ROW: usize = 32;
 
 impl Tree {
-    /// Takes the nodes at these paths into the CPU's caches, for requests that follow. Looked up one by one, each would be
-    /// waited for several times; here each step is taken for a row of them, so that the waiting overlaps. What is no path
-    /// does no harm.
+    /// Loads the nodes at `paths` into the CPU cache for the requests that follow.
+    ///
+    /// A single lookup has several dependent cache misses. This function runs each lookup stage for a whole batch, so
+    /// that the misses overlap. Invalid paths are harmless.
     pub fn prefetch<'p>(&self, mut paths: impl Iterator<Item = &'p [u8]>) {
         let mut read = 0;
         let mut row: [&[u8]; ROW] = [&[]; ROW];
@@ -83,13 +86,13 @@ impl Tree {
         core::hint::black_box(read);
     }
 
-    /// How to compute them for this tree.
+    /// Returns a hasher for this tree.
     pub fn hasher(&self) -> NodeHasher {
         NodeHasher { seed: self.seed, options: self.options }
     }
 
-    /// Takes the places of the index where these nodes will go into the CPU's caches. One after the other, behind each
-    /// node's other work, each would be waited for; a row of look-ups overlaps.
+    /// Loads the index slots of the `upcoming` nodes into the CPU cache. In a batch the cache misses overlap, whereas
+    /// inserting each node would wait for its own miss.
     pub fn warm_up(&self, upcoming: impl Iterator<Item = NodeHashes>) {
         let read = upcoming.fold(0, |read, hashes| read ^ self.index.peek(short_hash(hashes.path_hash)));
         core::hint::black_box(read);

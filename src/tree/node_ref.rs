@@ -1,7 +1,7 @@
-//! Reading one node, with the permission checks that reads share.
+//! Read access to one node, and the permission checks that reads share.
 //!
-//! Flow       `Tree::readable` finds and checks -> `NodeRef` gives data, stat, ACL, children.
-//! Invariant  what one `NodeRef` tells belongs together: nothing changes while it is borrowed.
+//! `Tree::readable` finds a node and checks its ACL. The resulting `NodeRef` provides data, stat, ACL and children.
+//! These are consistent with each other, because the tree cannot change while it is borrowed.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -28,44 +28,44 @@ impl<'t> NodeRef<'t> {
         &self.tree.slab[self.id]
     }
 
-    /// Its path, built by climbing.
+    /// Builds the node's path from its ancestors' names.
     pub fn path(&self) -> String {
         self.tree.path_of(self.id)
     }
 
-    /// As clients see it.
+    /// Returns the stat as clients see it.
     pub fn stat(&self) -> Stat {
         let node = self.node();
         let shown_owner = self.tree.options.owners.shown(node.owner);
         node.stat().to_stat(shown_owner, node.data_len(), node.child_count())
     }
 
-    /// As it is kept.
+    /// Returns the stat as it is stored.
     pub fn stat_persisted(&self) -> StatPersisted {
         self.node().stat()
     }
 
-    /// The data; `None` is null, which is not empty.
+    /// Returns the data. `None` is null data, which differs from empty data.
     pub fn data(&self) -> Option<Data<'t>> {
         self.node().data()
     }
 
-    /// The ACL.
+    /// Returns the ACL.
     pub fn acl(&self) -> &'t AclList {
         self.tree.acls.list(self.node().acl)
     }
 
-    /// Children now.
+    /// Returns the number of children.
     pub fn child_count(&self) -> usize {
         self.node().child_count() as usize
     }
 
-    /// Nodes below it at any depth: what getAllChildrenNumber answers.
+    /// Returns the number of descendants, as reported by getAllChildrenNumber.
     pub fn descendant_count(&self) -> usize {
         self.tree.descendants(self.id) as usize
     }
 
-    /// Names of the children, newest first. For very many there is `Tree::listing_begin`.
+    /// Returns the children's names, newest first. For very long lists, use `Tree::listing_begin`.
     pub fn children(&self) -> Children<'t> {
         let node = self.node();
         Children { tree: self.tree, next: node.first_child(), left: node.child_count() as usize }
@@ -85,7 +85,7 @@ impl<'t> Iterator for Children<'t> {
 
     fn next(&mut self) -> Option<&'t str> {
         if self.next == NONE {
-            assert_eq!(self.left, 0, "the list holds as many as were counted");
+            assert_eq!(self.left, 0, "the child list length matches child_count");
             return None;
         }
         let child = &self.tree.slab[self.next];
@@ -102,32 +102,34 @@ impl<'t> Iterator for Children<'t> {
 impl ExactSizeIterator for Children<'_> {}
 
 impl Tree {
-    /// The node for a read that wants READ: exists, getData, getChildren, getAllChildrenNumber. Paths are not validated.
+    /// Finds a node and checks READ, for exists, getData, getChildren and getAllChildrenNumber. The path is not
+    /// validated.
     ///
     /// # Errors
-    /// `NoNode`, then `NoAuth`.
+    /// `NoNode` or `NoAuth`, checked in that order.
     pub fn readable(&self, path: &str, who: &[Identity], schemes: &Schemes) -> Result<NodeRef<'_>, Code> {
         let node = self.get(path).ok_or(Code::NoNode)?;
         if schemes.allow(node.acl(), perms::READ, who) { Ok(node) } else { Err(Code::NoAuth) }
     }
 
-    /// What getAllChildrenNumber answers for a path that is readable. ZooKeeper keeps the root under "" and "/", and who
-    /// asks for the former has the latter counted.
+    /// Returns the result of getAllChildrenNumber for a readable path. ZooKeeper stores the root under both "" and "/",
+    /// so the count for "" includes "/".
     pub fn all_children_number(&self, path: &str) -> Option<usize> {
         self.get(path).map(|node| node.descendant_count() + usize::from(path.is_empty()))
     }
 
-    /// What getEphemerals answers: a prefix that is null, blank or "/" means all. Blank is what Java's `String.trim` takes
-    /// off: control characters too, and no space beyond ASCII.
+    /// Returns the result of getEphemerals. A null, blank or "/" prefix matches all. As in Java's `String.trim`, blank
+    /// includes control characters but not non-ASCII spaces.
     pub fn ephemerals_with_prefix(&self, session: SessionId, prefix: Option<&str>) -> impl Iterator<Item = String> {
         let is_all = prefix.is_none_or(|prefix| matches!(prefix.trim_matches(|c| c <= ' '), "" | "/"));
         self.ephemerals_of(session, if is_all { "" } else { prefix.unwrap_or_default() })
     }
 
-    /// For exists, which refuses a NUL where other reads find nothing.
+    /// Returns the result of exists. Unlike other reads, it rejects a path that contains NUL instead of reporting
+    /// `NoNode`.
     ///
     /// # Errors
-    /// `BadArguments`, `NoNode` (a watch is registered all the same), `NoAuth`.
+    /// `BadArguments`, `NoNode` (a watch is still registered) or `NoAuth`.
     pub fn exists(&self, path: &str, who: &[Identity], schemes: &Schemes) -> Result<Stat, Code> {
         if path.bytes().any(|byte| byte == 0) {
             return Err(Code::BadArguments);
@@ -135,10 +137,10 @@ impl Tree {
         self.readable(path, who, schemes).map(|node| node.stat())
     }
 
-    /// For getACL: READ or ADMIN is enough, and who lacks ADMIN sees digests masked.
+    /// Returns the result of getACL, which requires READ or ADMIN. Without ADMIN, digest hashes are masked.
     ///
     /// # Errors
-    /// `NoNode`, then `NoAuth`.
+    /// `NoNode` or `NoAuth`, checked in that order.
     pub fn read_acl(&self, path: &str, who: &[Identity], schemes: &Schemes) -> Result<(Cow<'_, [Acl]>, Stat), Code> {
         let node = self.get(path).ok_or(Code::NoNode)?;
         let acl = node.acl();
@@ -150,7 +152,7 @@ impl Tree {
     }
 }
 
-/// `bob:hash` becomes `bob:x`.
+/// Masks digest hashes: `bob:hash` becomes `bob:x`.
 fn masked(acl: &[Acl]) -> Vec<Acl> {
     let mask = |entry: &Acl| match entry.id.split_once(':') {
         Some((user, _)) if &*entry.scheme == "digest" => Acl::new(entry.perms, "digest", &alloc::format!("{user}:x")),

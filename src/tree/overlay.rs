@@ -1,10 +1,12 @@
-//! The overlay: what nodes will be once everything that is prepared has been applied (ZooKeeper's outstandingChanges).
+//! The state that nodes will have once all prepared transactions are applied (ZooKeeper's outstandingChanges).
 //!
-//! Flow       prep reads through `state` and writes with `put`; `expire` forgets what has been applied; a multi that
-//!            fails takes its writes back through the journal.
-//! Invariant  an entry lives from the first transaction that touched its node until the last one is applied; while it
-//!            lives it is the truth, and the tree is behind.
-//! Absent     order: only the outcome per node is kept. Buffers are recycled, so that a busy server allocates nothing here.
+//! Prep reads with `state` and writes with `put`. `expire` drops entries that have been applied. A failed multi undoes
+//! its writes using the journal.
+//!
+//! Invariant: an entry exists from the first transaction that touches its node until the last one is applied. During
+//! that time it takes precedence over the tree.
+//!
+//! Only the final state of each node is kept. Buffers are reused, so a busy server does not allocate here.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -17,12 +19,13 @@ use crate::acl::AclList;
 use crate::stat::StatPersisted;
 use crate::tree::Tree;
 
-/// A node as it will be.
+/// A node's state after all prepared transactions.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     pub(crate) stat: StatPersisted,
-    /// What the next sequential child is called by: the stat's cversion, which sticks at its maximum, while this goes on with
-    /// the lowest number until everything is applied, as in ZooKeeper. So whoever asks for several at once gets them.
+    /// The suffix of the next sequential child. It equals the stat's cversion, except that cversion saturates while
+    /// this wraps to `i32::MIN` until everything is applied, as in ZooKeeper. Pipelined sequential creates therefore
+    /// still succeed.
     pub(crate) next_child: i32,
     pub(crate) child_count: u32,
     pub(crate) data_len: usize,
@@ -30,12 +33,12 @@ pub(crate) struct State {
     pub(crate) acl: PendingAcl,
 }
 
-/// An ACL that may be in the tree already.
+/// A node's ACL, which may already be in the tree's ACL table.
 #[derive(Clone, Debug)]
 pub(crate) enum PendingAcl {
-    /// The node's own in the tree, valid because a pending change of it would stand here as `List`.
+    /// An id in the tree's ACL table. It stays valid, because a pending ACL change would be stored as `List`.
     Table(u32),
-    /// Of a node or an ACL to come.
+    /// The list from a pending create or setACL.
     List(AclList),
 }
 
@@ -52,32 +55,33 @@ impl State {
 struct Entry {
     path: String,
     hash: u64,
-    /// Of the last transaction that touched it; `Zxid::ZERO` in a free slot.
+    /// The last transaction that touched the node, or `Zxid::ZERO` in a free slot.
     zxid: Zxid,
-    /// `None`: it will be gone.
+    /// `None` if the node will be deleted.
     state: Option<State>,
 }
 
-/// What an entry was before a multi touched it.
+/// An entry's state before a multi changed it.
 #[derive(Debug)]
 struct Undo {
     slot: u32,
-    /// `None`: there was no entry.
+    /// `None` if the entry did not exist.
     before: Option<(Zxid, Option<State>)>,
 }
 
-/// See the head of the file.
+/// The prepared but unapplied state of nodes, by path.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     entries: Vec<Entry>,
     free: Vec<u32>,
     by_hash: HashTable<u32>,
-    /// Each touch, oldest first. An entry may stand here several times; only its last touch ends it.
+    /// The zxid and slot of each change, oldest first. An entry may appear several times, and expires only with its
+    /// last change.
     touches: VecDeque<(Zxid, u32)>,
-    /// How many there ever were.
+    /// The total number of changes ever recorded.
     touched: u64,
     journal: Option<Vec<Undo>>,
-    /// Entries with an owner that is not 0: whether looking for pending ephemerals is worth a walk.
+    /// The number of entries with a non-zero owner. If it is 0, the search for pending ephemerals is skipped.
     owned: usize,
 }
 
@@ -86,7 +90,8 @@ impl Overlay {
         self.by_hash.is_empty()
     }
 
-    /// The node called `path` as it will be; `None` if it will not exist. `hash` is the tree's of the path.
+    /// Returns the future state of the node at `path`, or `None` if it will not exist. `hash` is the tree's hash of the
+    /// path.
     pub(crate) fn state(&self, tree: &Tree, path: &str, hash: u64) -> Option<State> {
         if let Some(slot) = self.find(path, hash) {
             return self.entries[slot as usize].state.clone();
@@ -102,7 +107,7 @@ impl Overlay {
         })
     }
 
-    /// Whether the node called `path` will exist.
+    /// Returns whether the node at `path` will exist.
     pub(crate) fn exists(&self, tree: &Tree, path: &str, hash: u64) -> bool {
         match self.find(path, hash) {
             Some(slot) => self.entries[slot as usize].state.is_some(),
@@ -121,7 +126,7 @@ impl Overlay {
         self.by_hash.find(hash, is_it).copied()
     }
 
-    /// From `zxid` on the node will be `state`.
+    /// Records that the node has `state` as of `zxid`.
     pub(crate) fn put(&mut self, path: &str, hash: u64, zxid: Zxid, state: Option<State>) {
         let found = self.find(path, hash);
         let slot = found.unwrap_or_else(|| self.add(path, hash));
@@ -143,7 +148,7 @@ impl Overlay {
     fn add(&mut self, path: &str, hash: u64) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.entries.push(Entry { path: String::new(), hash: 0, zxid: Zxid::ZERO, state: None });
-            u32::try_from(self.entries.len() - 1).expect("writes in flight are bounded far below")
+            u32::try_from(self.entries.len() - 1).expect("the number of writes in flight is far below u32::MAX")
         });
         let entry = &mut self.entries[slot as usize];
         entry.path.push_str(path);
@@ -166,14 +171,14 @@ impl Overlay {
         self.free.push(slot);
     }
 
-    /// Everything up to `zxid` has been applied: the tree knows. Says how many touches that were.
+    /// Drops the changes up to `zxid`, which the tree has applied. Returns their number.
     pub(crate) fn expire(&mut self, zxid: Zxid) -> u64 {
         let before = self.touches.len();
         while let Some(&(touched, slot)) = self.touches.front()
             && touched <= zxid
         {
             self.touches.pop_front();
-            // A later touch keeps the entry; a slot given to another path has a later zxid, too.
+            // Keep the entry if it was changed again. A slot reused for another path also has a later zxid.
             if self.entries[slot as usize].zxid == touched {
                 self.drop_entry(slot);
             }
@@ -181,23 +186,23 @@ impl Overlay {
         (before - self.touches.len()) as u64
     }
 
-    /// How many touches there ever were.
+    /// Returns the total number of changes ever recorded.
     pub(crate) fn touched(&self) -> u64 {
         self.touched
     }
 
-    /// Starts to remember what a multi changes.
+    /// Starts journaling the changes of a multi.
     pub(crate) fn begin(&mut self) {
-        assert!(self.journal.is_none(), "a multi holds no multi");
+        assert!(self.journal.is_none(), "multis cannot be nested");
         self.journal = Some(Vec::new());
     }
 
-    /// The multi succeeded.
+    /// Discards the journal after a successful multi.
     pub(crate) fn commit(&mut self) {
         assert!(self.journal.take().is_some(), "commit follows begin");
     }
 
-    /// The multi failed: takes back what changed since [`Overlay::begin`].
+    /// Undoes all changes since [`Overlay::begin`], after a failed multi.
     pub(crate) fn roll_back(&mut self) {
         for undo in self.journal.take().expect("roll_back follows begin").into_iter().rev() {
             match undo.before {
@@ -212,7 +217,7 @@ impl Overlay {
         }
     }
 
-    /// Paths of the nodes to come that `session` will own.
+    /// Returns the paths in the overlay that `session` will own.
     pub(crate) fn owned_by(&self, session: i64) -> impl Iterator<Item = &str> {
         let entries = if self.owned == 0 { &[][..] } else { &self.entries[..] };
         let is_own =
@@ -221,7 +226,7 @@ impl Overlay {
     }
 }
 
-/// Longer paths' buffers are not kept for reuse.
+/// Path buffers larger than this are not reused.
 const KEPT_PATH_BYTES: usize = 256;
 
 fn is_owned(state: Option<&State>) -> bool {

@@ -1,42 +1,42 @@
-//! Owners: what the 64-bit `ephemeralOwner` of a znode says about its kind (ZooKeeper's `EphemeralType`).
+//! Decodes a znode's kind from its 64-bit `ephemeralOwner` (ZooKeeper's `EphemeralType`).
 //!
-//! Invariant  the stored number never changes after creation; what it means depends on two settings that all servers of
-//!            an ensemble share.
-//! Absent     the sets of containers and TTL nodes: the tree keeps those.
+//! The stored value never changes after creation. Its meaning depends on two settings, which must be the same on all
+//! members. The sets of containers and TTL nodes are kept by the tree.
 
 /// The stored owner of every container.
 pub const CONTAINER: i64 = i64::MIN;
-/// Longest time to live, ms: 40 bits.
+/// The longest TTL in milliseconds (40 bits).
 pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
 
 const EXTENDED_MASK: u64 = 0xff00_0000_0000_0000;
-/// Bits 40 to 55 of an extended owner name the feature; 0 is TTL and there is no other.
+/// Bits 40 to 55 of an extended owner select the feature. The only one is 0, for TTL.
 const FEATURE_MASK: u64 = 0x00ff_ff00_0000_0000;
 
-/// What kind of node an owner makes.
+/// The kind of node that an owner value denotes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Owner {
-    /// Nobody: a persistent node.
+    /// A persistent node.
     None,
-    /// A session: an ephemeral.
+    /// An ephemeral node, owned by this session.
     Session(i64),
-    /// Goes when its last child has gone.
+    /// A container, which is deleted after its last child.
     Container,
-    /// Goes when it had neither children nor new data for this many ms.
+    /// A TTL node, which is deleted once it has no children and its data is older than this many milliseconds.
     Ttl(i64),
 }
 
-/// Which extended owners exist. Off by default, as in ZooKeeper.
+/// Which extended owner types are enabled. All are off by default, as in ZooKeeper.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OwnerRules {
-    /// `extendedTypesEnabled`: TTL nodes exist. If not, such an owner is taken for a session.
+    /// `extendedTypesEnabled`: enables TTL nodes. If off, a TTL owner is treated as a session id.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`: with extended types, every negative owner but the container's is a TTL in 3.5.3's layout.
+    /// `emulate353TTLNodes`: with extended types, every negative owner except the container marker is a TTL in the
+    /// 3.5.3 layout.
     pub emulate_353: bool,
 }
 
 impl OwnerRules {
-    /// The kind that a stored owner stands for. A reserved extended feature, an error in ZooKeeper, counts as a session.
+    /// Decodes a stored owner. A reserved extended feature, which is an error in ZooKeeper, is treated as a session id.
     pub fn classify(self, stored: i64) -> Owner {
         let bits = stored as u64;
         if stored == 0 {
@@ -44,7 +44,7 @@ impl OwnerRules {
         } else if stored == CONTAINER {
             Owner::Container
         } else if self.extended_types && self.emulate_353 && stored < 0 {
-            // Whatever the layout, ZooKeeper reads the ttl from the low 40 bits.
+            // In both layouts, ZooKeeper reads the TTL from the low 40 bits.
             Owner::Ttl(stored & TTL_MAX_MS)
         } else if self.extended_types && bits & EXTENDED_MASK == EXTENDED_MASK && bits & FEATURE_MASK == 0 {
             Owner::Ttl(stored & TTL_MAX_MS)
@@ -53,12 +53,12 @@ impl OwnerRules {
         }
     }
 
-    /// The owner that is stored for a TTL of `ttl_ms`, which prep has checked. 3.5.3's layout is read, never written.
+    /// Encodes `ttl_ms`, which prep has validated, as an owner. The 3.5.3 layout is never written.
     pub fn ttl_owner(self, ttl_ms: i64) -> i64 {
         (EXTENDED_MASK as i64) | (ttl_ms & TTL_MAX_MS)
     }
 
-    /// The owner as clients see it: a session or 0.
+    /// Returns the owner as clients see it: a session id or 0.
     pub fn shown(self, stored: i64) -> i64 {
         match self.classify(stored) {
             Owner::Session(session) => session,

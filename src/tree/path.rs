@@ -1,14 +1,15 @@
-//! Paths: what a znode may be called, and where its parent's path ends.
+//! Validates and splits znode paths.
 //!
-//! Flow       prep validates what a client named; the tree only ever sees canonical paths.
-//! Invariant  a valid path starts with '/', has no empty component, no "." or "..", no '/' at its end (but the root's),
-//!            and no character that ZooKeeper's `PathUtils` refuses.
-//! Absent     normalisation, chroots (the client's business), a length limit (the frame's business).
+//! Prep validates client paths, so the tree sees only canonical ones. A valid path starts with '/' and, unless it is
+//! the root, does not end with '/'. It has no empty, "." or ".." component, and no character that ZooKeeper's
+//! `PathUtils` rejects.
+//!
+//! Paths are not normalised. Clients handle chroots, and the frame size limits the length.
 
-/// The root.
+/// The root path.
 pub const ROOT: &str = "/";
 
-/// The path breaks a rule; clients are told BADARGUMENTS, never which rule.
+/// The path is invalid. Clients receive BADARGUMENTS without further detail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InvalidPath;
 
@@ -39,8 +40,8 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
     if rest.is_ascii() || rest.chars().all(is_allowed) { Ok(()) } else { Err(InvalidPath) }
 }
 
-/// Whether a path that begins with '/' is good at first sight, as nearly every one is: printable ASCII, and no '/' that is the
-/// last or has a '/' or '.' behind it. Without branches, so that many bytes are looked at in one step.
+/// Fast check for a path that starts with '/'. Nearly all paths pass: they are printable ASCII, and no '/' is last or
+/// followed by '/' or '.'. The code is branch-free so that it vectorises.
 fn is_plain(path: &[u8]) -> bool {
     let is_printable = path.iter().fold(true, |is, byte| is & (0x20..0x7f).contains(byte));
     let pairs = path.iter().zip(&path[1..]);
@@ -56,26 +57,26 @@ fn check_component(component: &[u8]) -> Result<(), InvalidPath> {
     }
 }
 
-/// Java checks UTF-16 units, so everything above U+FFFF falls as a surrogate.
+/// Java checks UTF-16 units, so every character above U+FFFF is rejected as a surrogate.
 fn is_allowed(c: char) -> bool {
     !matches!(c, '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{d7ff}'..='\u{f8ff}' | '\u{fff0}'..) || c == '\u{d7ff}'
 }
 
-/// Parent path and name of a canonical path other than the root's: "/a/b" is ("/a", "b"), "/a" is ("/", "a").
+/// Splits a canonical non-root path into parent path and name: "/a/b" gives ("/a", "b"), and "/a" gives ("/", "a").
 ///
 /// # Panics
-/// On a path without '/'.
+/// If the path has no '/'.
 pub fn split(path: &str) -> (&str, &str) {
-    // Names are short: a search for the general case would take longer to begin than this takes.
+    // Names are short, so a plain scan is faster than setting up a general search.
     let slash = path.bytes().rposition(|byte| byte == b'/').expect("a canonical path has a slash");
     (if slash == 0 { ROOT } else { &path[..slash] }, &path[slash + 1..])
 }
 
-/// Parent path by ZooKeeper's rule for creates and deletes, on a path that nobody has validated: everything before the
-/// last '/', where nothing means the root.
+/// Returns the parent of an unvalidated path, by ZooKeeper's rule for creates and deletes: everything before the last
+/// '/', or the root if that is empty.
 ///
 /// # Errors
-/// [`InvalidPath`] without any '/' or with a NUL.
+/// [`InvalidPath`] if the path has no '/' or contains NUL.
 pub fn parent_of_unchecked(path: &str) -> Result<&str, InvalidPath> {
     match path.rfind('/') {
         Some(_) if path.bytes().any(|byte| byte == 0) => Err(InvalidPath),

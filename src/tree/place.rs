@@ -1,8 +1,9 @@
-//! A place in the tree: a node and its path, from which the next node's path is mostly a step away.
+//! A cursor that caches one node's path, so that a nearby node's path can be derived without walking to the root.
 //!
-//! Flow       `go` when a node is visited, or comes;  `find` and `is_at` answer from here what else takes a climb to the root.
-//! Invariant  the path is the node's, as long as the node exists: whoever removes it leaves it first (`leave`).
-//! Absent     anything for short paths: climbing a few levels costs less than this.
+//! Call `move_to` when a node is visited or created. `find` and `is_at` then answer from the cached path. Lookups of
+//! short paths do not use the cursor, because walking a few levels is cheaper.
+//!
+//! Invariant: the cached path belongs to the cached node. Call `leave` before removing a node.
 
 use alloc::string::String;
 
@@ -10,7 +11,7 @@ use crate::path;
 use crate::tree::write_path;
 use crate::znode::{NONE, NodeId, ROOT, Slab};
 
-/// Length from which on a path is worth a place: below it there are not many levels to climb.
+/// The minimum path length for which lookups use the cursor. Shorter paths have few levels to walk.
 pub(crate) const DEEP_PATH_LEN: usize = 256;
 
 /// A node and its path.
@@ -27,7 +28,8 @@ impl Default for Place {
 }
 
 impl Place {
-    /// Goes to `id`, and returns its path: by one step from a parent, a child or a sibling, by climbing from anywhere else.
+    /// Moves to `id` and returns its path. This takes one step from the parent or a sibling, and otherwise walks to the
+    /// root.
     pub(crate) fn go(&mut self, slab: &Slab, id: NodeId) -> &str {
         if self.id == id {
             return &self.path;
@@ -49,7 +51,7 @@ impl Place {
         &self.path
     }
 
-    /// To be called before `id`, a leaf, is removed: its parent is where it was.
+    /// Moves to the parent if the cursor is at `id`. Call this before removing the leaf `id`.
     pub(crate) fn leave(&mut self, slab: &Slab, id: NodeId) {
         if self.id == id {
             self.path.truncate(path::split(&self.path).0.len());
@@ -57,7 +59,7 @@ impl Place {
         }
     }
 
-    /// The node called `node_path`, if it is here or right above.
+    /// Returns the node at `node_path` if it is the cursor's node or its parent.
     pub(crate) fn find(&self, slab: &Slab, node_path: &str) -> Option<NodeId> {
         let deeper = self.path.strip_prefix(node_path)?;
         match deeper.strip_prefix('/') {
@@ -67,7 +69,7 @@ impl Place {
         }
     }
 
-    /// Whether `id` is here; then `node_path` is its path, or not.
+    /// Returns whether `node_path` is the path of `id`, or `None` if the cursor is at another node.
     pub(crate) fn is_at(&self, id: NodeId, node_path: &[u8]) -> Option<bool> {
         (self.id == id).then(|| self.path.as_bytes() == node_path)
     }

@@ -1,9 +1,13 @@
-//! Prep: a request becomes a transaction. Here everything is decided; applying only carries out.
+//! Prepares writes: checks a request and turns it into a transaction. All decisions are made here.
 //!
-//! Flow       `Request` -> checks in ZooKeeper's order, against the tree and what is prepared but not yet applied ->
-//!            `Txn` with resulting versions and the digest after it; or an error txn, which takes its zxid all the same.
-//! Invariant  transactions leave in zxid order; the digest in each is what the tree will have after it.
-//! Absent     sessions: their standing is the caller's word. Whether members may change now, and to what.
+//! The checks run in ZooKeeper's order, against the tree plus the changes that are prepared but not yet applied. The
+//! `Txn` contains the resulting versions and digest. A rejected request becomes an error transaction, which also takes
+//! a zxid.
+//!
+//! Invariant: transactions are produced in zxid order, and each one's digest is the tree's digest after applying it.
+//!
+//! The caller supplies the session's state. It also decides whether a reconfiguration is allowed, and computes the new
+//! configuration.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -27,21 +31,22 @@ use crate::session::SessionState;
 use crate::tree::{SPECIAL_PATHS, Tree};
 use crate::txn::{Txn, TxnOp};
 
-/// Settings that decide about writes.
+/// Settings that affect how writes are prepared.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PrepSettings {
-    /// Which ACL schemes exist.
+    /// The enabled ACL schemes.
     pub schemes: Schemes,
-    /// `enforceQuota`: hard limits refuse.
+    /// `enforceQuota`: reject writes that exceed a hard limit.
     pub enforce_quota: bool,
-    /// `closeSessionTxn.enabled`: the end of a session lists its ephemerals.
+    /// `closeSessionTxn.enabled`: a closeSession transaction lists the session's ephemerals.
     pub close_session_txn: bool,
-    /// `reconfigEnabled`: on a standalone server it only changes the refusal.
+    /// `reconfigEnabled`: on a standalone server, it only changes the error code.
     pub reconfig_enabled: bool,
-    /// A create2 inside a multi is recorded as a create: members of 3.8.0 and 3.8.1 know no create2 there, stop in the
-    /// middle of the multi and have another tree from then on. The client then gets no Stat for it, as from those.
+    /// Record a create2 inside a multi as a create. ZooKeeper 3.8.0 and 3.8.1 do not support create2 there: they stop
+    /// in the middle of the multi, and their tree diverges. The client then gets no stat for the operation, as with
+    /// those versions.
     pub create2_in_multi_as_create: bool,
-    /// What members of ZooKeeper cannot apply is refused: there may be some.
+    /// Reject writes that would crash a Java member. Set while the ensemble may contain one.
     pub spares_java: bool,
 }
 
@@ -58,16 +63,16 @@ impl Default for PrepSettings {
     }
 }
 
-/// What is known about a request besides its content.
+/// The context in which a request is prepared.
 #[derive(Clone, Copy, Debug)]
 pub struct PrepContext<'a> {
-    /// Whose it is; `SessionId::NONE` for the reaper's.
+    /// The requesting session, or `SessionId::NONE` for the reaper.
     pub session: SessionId,
-    /// What the tracker says about that session.
+    /// The session's state according to the tracker.
     pub standing: SessionState,
-    /// The client's number of it.
+    /// The client's request number.
     pub cxid: Xid,
-    /// The zxid that it takes, one more than the last.
+    /// The zxid to assign, one more than the previous one.
     pub zxid: Zxid,
     /// Wall clock, ms since 1970.
     pub time: i64,
@@ -75,39 +80,39 @@ pub struct PrepContext<'a> {
     pub identities: &'a [Identity],
     /// The frame that the request borrows from, if its buffer may be pinned until the transaction is applied.
     pub frame: Option<&'a Bytes>,
-    /// Settings.
+    /// The settings in effect.
     pub settings: &'a PrepSettings,
 }
 
-/// Turns requests into transactions, ahead of the tree.
+/// Turns requests into transactions, without waiting for earlier ones to be applied.
 #[derive(Debug, Default)]
 pub struct Prep {
     pub(crate) overlay: Overlay,
-    /// Of the tree as it will be.
+    /// The tree's digest after all prepared transactions.
     digest: u64,
     last_zxid: Zxid,
-    /// What was computed of the node that the last transaction makes or changes, if it is one alone.
+    /// The hashes of the node that the last transaction creates or changes, if it affects a single node.
     pub(crate) hashes: Option<NodeHashes>,
-    /// Bytes that the `auth` entries of the request being prepared may still become.
+    /// The remaining byte budget for expanding `auth` entries in the current request.
     pub(crate) expansion_left: usize,
 }
 
-/// Bytes that the `auth` entries of one request may become: beyond, INVALIDACL. A transaction must stay of the order of
-/// its frame, or one client could have gigabytes made of a megabyte.
+/// The maximum bytes to which one request's `auth` entries may expand; more gives INVALIDACL. This keeps a transaction
+/// close to the size of its frame. Otherwise a client could expand a megabyte into gigabytes.
 pub(crate) const EXPANSION_MAX_BYTES: usize = 256 * 1024;
 
 impl Prep {
-    /// With nothing outstanding: what has been prepared before is applied or lost.
+    /// Creates a `Prep` with no outstanding changes. Anything prepared earlier must have been applied or discarded.
     pub fn new() -> Prep {
         Prep::default()
     }
 
-    /// Decides a request. The transaction has to be applied, after those before it.
+    /// Checks a request and returns its transaction, which must be applied after all earlier ones.
     ///
     /// # Panics
-    /// If the context's zxid is not greater than every one before.
+    /// If the context's zxid is not greater than all previous ones.
     pub fn prepare(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Txn {
-        assert!(cx.zxid > self.last_zxid && cx.zxid > tree.last_zxid(), "zxids rise");
+        assert!(cx.zxid > self.last_zxid && cx.zxid > tree.last_zxid(), "zxids must increase");
         self.last_zxid = cx.zxid;
         self.expansion_left = EXPANSION_MAX_BYTES;
         self.hashes = None;
@@ -126,18 +131,18 @@ impl Prep {
         }
     }
 
-    /// What applying the transaction that was prepared last need not compute again, in this tree or a clone of it.
+    /// Returns the node hashes of the last prepared transaction. Applying it to this tree or a clone can reuse them.
     pub fn hashes(&self) -> Option<NodeHashes> {
         self.hashes
     }
 
-    /// How many changes of nodes were ever prepared.
+    /// Returns the total number of node changes ever prepared.
     pub fn touched(&self) -> u64 {
         self.overlay.touched()
     }
 
-    /// Everything up to `zxid` has been applied to the tree. To be called after each `Tree::apply`, or each batch. Says how many
-    /// changes of nodes that were.
+    /// Drops the changes up to `zxid`, which the tree has applied, and returns their number. Call this after each
+    /// `Tree::apply` or each batch.
     pub fn applied(&mut self, zxid: Zxid) -> u64 {
         self.overlay.expire(zxid)
     }
@@ -155,7 +160,7 @@ impl Prep {
             Request::Reconfig { text: Some(text) } => self.reconfig(tree, cx, text),
             Request::Reconfig { text: None } => Err(refuse_reconfig(cx)),
             Request::Refused(code) => Err(*code),
-            // A bare check is an unknown opcode; the server closes the connection before it comes here.
+            // Outside a multi, check is an unknown opcode. The server closes the connection before this point.
             Request::Check { .. } => Err(Code::Unimplemented),
             Request::Create(_) | Request::Delete { .. } | Request::SetData { .. } | Request::SetAcl { .. } => {
                 spare_java(tree, cx, request)?;
@@ -164,7 +169,7 @@ impl Prep {
         }
     }
 
-    /// The operations that work alone, or in a multi, or both.
+    /// Prepares a single-node operation, standalone or inside a multi.
     fn simple(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<TxnOp, Code> {
         match *request {
             Request::Create(ref create) => self.create(tree, cx, create),
@@ -176,7 +181,8 @@ impl Prep {
         }
     }
 
-    /// All or nothing. The result is a transaction in both cases; `Err` where ZooKeeper has no result per operation.
+    /// Prepares a multi atomically. A failed multi is also a multi transaction. Returns `Err` only where ZooKeeper
+    /// gives no per-operation results.
     fn multi(&mut self, tree: &Tree, cx: &PrepContext<'_>, requests: &[Request<'_>]) -> Result<TxnOp, Code> {
         let digest_before = self.digest;
         self.overlay.begin();
@@ -218,7 +224,7 @@ impl Prep {
         }
     }
 
-    /// Ends a session with all its ephemerals, those still to come included.
+    /// Closes a session and deletes its ephemerals, including those not yet applied.
     fn close_session(&mut self, tree: &Tree, cx: &PrepContext<'_>) -> TxnOp {
         let session = cx.session.to_i64();
         let in_tree = tree.ephemerals_of(cx.session, "");
@@ -226,7 +232,7 @@ impl Prep {
         let mut paths: Vec<Box<str>> = in_tree.chain(pending).map(String::into_boxed_str).collect();
         paths.sort_unstable();
         paths.dedup();
-        // The overlay is the truth: some of the tree's will be gone, or somebody else's, by then.
+        // The overlay takes precedence: some of the tree's ephemerals will be deleted or have another owner by then.
         paths.retain(|path| {
             let state = self.overlay.state(tree, path, tree.hash_of(path));
             state.is_some_and(|state| state.stat.ephemeral_owner == session)
@@ -240,7 +246,8 @@ impl Prep {
         TxnOp::CloseSession { paths: cx.settings.close_session_txn.then_some(paths) }
     }
 
-    /// Adds to the digest what a node turns into, and returns the node's own. `None` before a creation or after a deletion.
+    /// Updates the pending digest for a node changing from `old` to `new`, and returns the node's new digest. `old` is
+    /// `None` for a create, and `new` for a delete.
     pub(crate) fn shift_digest(&mut self, tree: &Tree, path: &str, old: Option<&State>, new: Option<&State>) -> u64 {
         if !tree.options().digest || digest::is_outside(path) {
             return 0;
@@ -251,7 +258,7 @@ impl Prep {
         new
     }
 
-    /// A node by path, as it will be.
+    /// Looks up a node's state after all prepared transactions.
     pub(crate) fn look<'p>(&self, tree: &Tree, path: &'p str) -> Option<Prepared<'p>> {
         let hash = tree.hash_of(path);
         let state = self.overlay.state(tree, path, hash)?;
@@ -259,7 +266,7 @@ impl Prep {
     }
 }
 
-/// What a multi may hold. That its creates have sensible flags is part of it.
+/// Returns whether `request` is allowed in a multi. A create must also have valid flags.
 fn is_multi_op(request: &Request<'_>) -> bool {
     match request {
         Request::Create(create) => create.path.is_some() && effective_kind_in_multi(create).is_some(),
@@ -280,7 +287,7 @@ fn refuse_reconfig(cx: &PrepContext<'_>) -> Code {
     cx.standing.check().err().unwrap_or(Code::Unimplemented)
 }
 
-/// Whether `path` is one of the built-in nodes that nobody can delete.
+/// Returns whether `path` is a built-in node, which cannot be deleted.
 pub(crate) fn is_special(path: &str) -> bool {
     SPECIAL_PATHS.contains(&path)
 }

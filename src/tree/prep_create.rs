@@ -1,8 +1,9 @@
-//! Prep of the four creates: which kind of node opcode, flags and TTL ask for, and whether it may come.
+//! Prepares the four create operations: derives the node's kind from opcode, flags and TTL, and checks the request.
 //!
-//! Invariant  the order of checks is ZooKeeper's (`PrepRequestProcessor.pRequest2TxnCreate`). Outside a multi the opcode
-//!            decides the kind of node, inside one the flags do.
-//! Absent     ZooKeeper's node that stops it for good: createTTL without a TTL mode is refused here.
+//! The checks run in ZooKeeper's order (`PrepRequestProcessor.pRequest2TxnCreate`). Outside a multi the opcode decides
+//! the node's kind; inside one, the flags do.
+//!
+//! Unlike ZooKeeper, which crashes permanently on it, createTTL without a TTL mode is rejected.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -21,7 +22,7 @@ use crate::request::{Create, CreateKind};
 use crate::tree::Tree;
 use crate::txn::{CreateTxn, TxnOp, data_for_txn};
 
-/// What the flags say (`CreateMode`).
+/// The decoded create flags (ZooKeeper's `CreateMode`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Mode {
     ephemeral: bool,
@@ -44,8 +45,8 @@ impl Mode {
     }
 }
 
-/// Kind and TTL of a create inside a multi; `None` where ZooKeeper cannot decode the whole multi. Opcode 21 alone lets
-/// unknown flags through the decoder, so that they fail like any other operation's.
+/// Returns the kind and TTL of a create inside a multi, or `None` if ZooKeeper would fail to decode the whole multi.
+/// Only opcode 21 decodes with unknown flags, and then fails as an ordinary operation.
 pub(crate) fn effective_kind_in_multi(create: &Create<'_>) -> Option<(CreateKind, i64)> {
     let mode = match Mode::from_flags(create.flags) {
         None if create.kind == CreateKind::Ttl => return Some((CreateKind::Create, -1)),
@@ -99,12 +100,12 @@ impl Prep {
         Ok(TxnOp::Create(txn))
     }
 
-    /// Puts a creation into the overlay and the digest, exactly as applying it will.
+    /// Records a create in the overlay and the digest, exactly as applying it will.
     fn record_create(&mut self, tree: &Tree, cx: &PrepContext<'_>, parent: Prepared<'_>, txn: &CreateTxn, hash: u64) {
         let mut after = parent.state.clone();
         after.child_count += 1;
         after.next_child = txn.parent_cversion;
-        // The tree's counter sticks at its maximum, in ZooKeeper too.
+        // The tree's cversion saturates at its maximum, as in ZooKeeper.
         if txn.parent_cversion > after.stat.cversion {
             after.stat.cversion = txn.parent_cversion;
             after.stat.pzxid = cx.zxid.to_wire();
@@ -131,12 +132,12 @@ fn new_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> State {
     }
 }
 
-/// The open list is in every table; naming it by number saves touching its reference count.
+/// Refers to the open list by id, which every table has, to avoid touching its reference count.
 fn pending_acl(tree: &Tree, list: &AclList) -> PendingAcl {
     if tree.acls.is_open(list) { PendingAcl::Table(crate::acl_table::OPEN) } else { PendingAcl::List(list.clone()) }
 }
 
-/// Flags, extended types and TTL.
+/// Validates the flags and TTL, and that extended types are enabled if needed.
 fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<Mode, Code> {
     let mode = Mode::from_flags(create.flags).ok_or(Code::BadArguments)?;
     if mode.ttl && !tree.options().owners.extended_types {
@@ -147,16 +148,16 @@ fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<Mode, Code> {
     if is_ttl_right && is_kind_right { Ok(mode) } else { Err(Code::BadArguments) }
 }
 
-/// The path asked for, with the parent's counter behind it if it is sequential.
+/// Returns the requested path, with the parent's counter appended if the node is sequential.
 fn final_path(asked: &str, mode: Mode, next_child: i32) -> Box<str> {
     if !mode.sequential {
         return asked.into();
     }
     let mut path = String::with_capacity(asked.len() + SUFFIX_LEN_MAX);
     path.push_str(asked);
-    write!(path, "{next_child:010}").expect("a String takes everything");
+    write!(path, "{next_child:010}").expect("writing to a String cannot fail");
     path.into_boxed_str()
 }
 
-/// Ten columns, or the sign and ten digits of the lowest number.
+/// The longest sequential suffix: a sign and ten digits.
 const SUFFIX_LEN_MAX: usize = 11;

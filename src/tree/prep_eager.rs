@@ -1,7 +1,8 @@
-//! The eager ACL check (`enableEagerACLCheck`): a refusal before a write enters the pipeline, by the applied state.
+//! The eager ACL check (`enableEagerACLCheck`): rejects a write, based on the applied state, before it enters the
+//! pipeline.
 //!
-//! Invariant  it refuses only with NOAUTH and INVALIDACL; whatever else is wrong is for prep to find. No zxid is taken.
-//! Absent     createContainer, createTTL and multi: ZooKeeper does not look at them here.
+//! It returns only NOAUTH and INVALIDACL, and takes no zxid. Prep finds all other errors. As in ZooKeeper,
+//! createContainer, createTTL and multi are not checked.
 
 use crate::acl::{Identity, perms};
 use crate::code::Code;
@@ -13,7 +14,7 @@ use crate::tree::Tree;
 /// Checks a write against the applied tree.
 ///
 /// # Errors
-/// `NoAuth` or `InvalidAcl`: the answer, with zxid 0.
+/// `NoAuth` or `InvalidAcl`. The caller replies with that code and zxid 0.
 pub fn eager_check(tree: &Tree, settings: &PrepSettings, who: &[Identity], request: &Request<'_>) -> Result<(), Code> {
     let mut expansion_left = EXPANSION_MAX_BYTES;
     let mut fix_up = |acl| match settings.schemes.fix_up(tree, acl, who, &mut expansion_left) {
@@ -42,7 +43,7 @@ pub fn eager_check(tree: &Tree, settings: &PrepSettings, who: &[Identity], reque
     if settings.schemes.allow(node.acl(), wanted, who) { Ok(()) } else { Err(Code::NoAuth) }
 }
 
-/// The parent whose ACL counts, if the path is good enough to have one.
+/// Returns the parent whose ACL applies, or `None` if the path is malformed or built in.
 fn checked_parent(path: Option<&str>) -> Option<&str> {
     path.filter(|path| !is_special(path)).and_then(|path| path::parent_of_unchecked(path).ok())
 }

@@ -1,7 +1,6 @@
-//! Prep of what changes one existing node: delete, setData, setACL, check, and the reaper's removal.
+//! Prepares operations on one existing node: delete, setData, setACL, check, reconfig and deleteContainer.
 //!
-//! Invariant  the order of checks is ZooKeeper's (`PrepRequestProcessor.pRequest2Txn`); the first that fails decides.
-//! Absent     creates, which have a file of their own.
+//! The checks run in ZooKeeper's order (`PrepRequestProcessor.pRequest2Txn`), and the first failure is returned.
 
 use bytes::Bytes;
 
@@ -16,7 +15,7 @@ use crate::prep::{Prep, PrepContext, is_special};
 use crate::tree::{CONFIG, CONFIG_VERSION, Tree};
 use crate::txn::{SetDataTxn, TxnOp, data_for_txn};
 
-/// A node found for preparation: where it is, and what it will be before this request.
+/// A node's path, and its state just before the request being prepared.
 pub(crate) struct Prepared<'p> {
     pub(crate) path: &'p str,
     /// The tree's hash of the path.
@@ -46,7 +45,7 @@ impl Prep {
         Ok(TxnOp::Delete { path: path.into() })
     }
 
-    /// The reaper's: no session, no ACL.
+    /// Prepares a deletion by the reaper, without session or ACL checks.
     pub(crate) fn delete_container(&mut self, tree: &Tree, cx: &PrepContext<'_>, path: &str) -> Result<TxnOp, Code> {
         let parent_path = deletable_parent(path)?;
         let node = self.look(tree, path).ok_or(Code::NoNode)?;
@@ -61,7 +60,7 @@ impl Prep {
         Ok(TxnOp::DeleteContainer { path: path.into() })
     }
 
-    /// Puts a deletion into the overlay and the digest.
+    /// Records a delete in the overlay and the digest.
     pub(crate) fn record_delete(
         &mut self,
         tree: &Tree,
@@ -110,7 +109,7 @@ impl Prep {
         Ok(TxnOp::SetData(SetDataTxn { path: path.into(), data, version }))
     }
 
-    /// Who may write the node that shows the configuration may change it.
+    /// Prepares a reconfiguration, which requires WRITE on the configuration node.
     pub(crate) fn reconfig(&mut self, tree: &Tree, cx: &PrepContext<'_>, text: &str) -> Result<TxnOp, Code> {
         cx.standing.check()?;
         let node = self.look(tree, CONFIG).ok_or(Code::NoNode)?;
@@ -164,19 +163,19 @@ impl Prep {
 }
 
 impl PrepContext<'_> {
-    /// Whether the connection may do one of `wanted` to a node as it will be.
+    /// Checks that the ACL in `state` grants the connection one of the `wanted` permissions.
     pub(crate) fn allow(&self, tree: &Tree, state: &State, wanted: i32) -> Result<(), Code> {
         let is_allowed = self.settings.schemes.allow(state.acl(tree), wanted, self.identities);
         if is_allowed { Ok(()) } else { Err(Code::NoAuth) }
     }
 }
 
-/// A path that passes the rules. Null falls with the others.
+/// Validates a path. A null path is invalid too.
 fn valid(path: Option<&str>) -> Result<&str, Code> {
     path.filter(|path| path::validate(path).is_ok()).ok_or(Code::BadArguments)
 }
 
-/// The parent of a path that somebody wants deleted. Nothing else about the path is checked.
+/// Returns the parent of a path to delete, rejecting built-in nodes. The path is not otherwise validated.
 fn deletable_parent(path: &str) -> Result<&str, Code> {
     match path::parent_of_unchecked(path) {
         Ok(parent) if !is_special(path) => Ok(parent),
@@ -184,7 +183,7 @@ fn deletable_parent(path: &str) -> Result<&str, Code> {
     }
 }
 
-/// The version after a change, if the current one is as expected. -1 matches any, other negative ones do not.
+/// Checks the expected version and returns the next one. Only -1 matches any version; other negative values do not.
 fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
     if expected != -1 && expected != current {
         return Err(Code::BadVersion);

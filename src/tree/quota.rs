@@ -1,9 +1,13 @@
-//! Quotas: limits and usage as text in two nodes under /zookeeper/quota, and the bookkeeping that keeps usage right.
+//! Quotas: limits and usage are stored as text in two nodes under /zookeeper/quota.
 //!
-//! Flow       apply: limits node comes or goes -> the set of covered paths; stats node comes -> recount; any other
-//!            create, delete, setData -> the deepest covering stats node's text is adjusted in place. Prep: hard limits.
-//! Invariant  a path is covered iff its limits node exists; the root never is. A stats node's stat never changes here.
-//! Absent     ZooKeeper's crash on text that does not parse: such limits are no limits, such usage is zero.
+//! Creating or deleting a limits node updates the set of covered paths. Creating a stats node recounts the subtree.
+//! Every other create, delete and setData adjusts the stats text of the deepest covering quota in place. Prep checks
+//! hard limits.
+//!
+//! Invariant: a path is covered if and only if its limits node exists, except that the root is never covered. Updating
+//! usage never changes the stats node's stat.
+//!
+//! ZooKeeper crashes on unparsable text. Here, unparsable limits mean no limits, and unparsable usage means zero.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -19,7 +23,7 @@ use crate::hash::{self, Beginnings};
 use crate::tree::Tree;
 use crate::znode::NONE;
 
-/// Where quotas live.
+/// The root of the quota nodes.
 pub const ROOT: &str = "/zookeeper/quota";
 /// Name of the node with the limits.
 pub const LIMITS: &str = "zookeeper_limits";
@@ -31,20 +35,22 @@ const BYTES: &str = "bytes";
 const COUNT_HARD: &str = "countHardLimit";
 const BYTES_HARD: &str = "byteHardLimit";
 
-/// The text of either node: key=value pairs, of which four keys mean something and all are kept. A map, since a client may
-/// write a text with as many keys as a frame holds, and it is read again at every write that the quota covers.
+/// The text of a limits or stats node: key=value pairs. Four keys have a meaning, but all are preserved.
+///
+/// This is a map because a client can fill a whole frame with keys, and the text is parsed again on every write that
+/// the quota covers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QuotaText<'a> {
     pairs: BTreeMap<&'a str, i64>,
 }
 
 impl<'a> QuotaText<'a> {
-    /// Reads it as Java's `StatsTrack` does; `None` where that throws.
+    /// Parses the text as Java's `StatsTrack` does. Returns `None` where that throws.
     pub fn parse(text: &'a [u8]) -> Option<QuotaText<'a>> {
         let text = core::str::from_utf8(text).ok()?;
         let mut parsed = QuotaText::default();
         let mut pairs = text.split([',', ';']);
-        // Separators count as one in a run; what stands before a leading one is an empty pair, which has no value.
+        // Consecutive separators act as one. A leading separator yields an empty pair, which is invalid.
         if text.starts_with([',', ';']) && !text.trim_start_matches([',', ';']).is_empty() {
             return None;
         }
@@ -68,51 +74,51 @@ impl<'a> QuotaText<'a> {
         self.pairs.insert(key, value);
     }
 
-    /// Nodes: used or allowed (soft); -1 for no limit.
+    /// Returns the node count used, or its soft limit (-1 for none).
     pub fn count(&self) -> i64 {
         self.value(COUNT)
     }
 
-    /// Bytes: used or allowed (soft); -1 for no limit.
+    /// Returns the bytes used, or their soft limit (-1 for none).
     pub fn bytes(&self) -> i64 {
         self.value(BYTES)
     }
 
-    /// The hard limit of nodes, -1 for none.
+    /// Returns the hard limit on the node count, or -1 for none.
     pub fn count_hard_limit(&self) -> i64 {
         self.value(COUNT_HARD)
     }
 
-    /// The hard limit of bytes, -1 for none.
+    /// Returns the hard limit on bytes, or -1 for none.
     pub fn byte_hard_limit(&self) -> i64 {
         self.value(BYTES_HARD)
     }
 
-    /// As Java writes it: count and bytes first, then an odd "=" for old parsers and the other keys in order.
+    /// Formats the text as Java does: count and bytes, then an extra "=" for old parsers, then the other keys in order.
     pub fn to_text(&self) -> String {
         let mut out = format!("count={},bytes={}", self.count(), self.bytes());
         let others = self.pairs.iter().filter(|(key, _)| **key != COUNT && **key != BYTES);
         for (at, (key, value)) in others.enumerate() {
             let separator = if at == 0 { "=;" } else { ";" };
-            write!(out, "{separator}{key}={value}").expect("a String takes everything");
+            write!(out, "{separator}{key}={value}").expect("writing to a String cannot fail");
         }
         out
     }
 }
 
-/// For the fuzzer: text that parses means the same after it was written.
+/// Fuzz target: checks that parsed text keeps its values when it is formatted and parsed again.
 pub fn fuzz_quota_text(input: &[u8]) {
     if let Some(text) = QuotaText::parse(input) {
         let written = text.to_text();
         let again = QuotaText::parse(written.as_bytes());
         let numbers =
             |text: &QuotaText<'_>| [text.count(), text.bytes(), text.count_hard_limit(), text.byte_hard_limit()];
-        // A key may hold what breaks the line when it is written, as in ZooKeeper; a line that parses says the same.
+        // As in ZooKeeper, an odd key can make the output unparsable. If it parses, the values must match.
         assert!(again.is_none_or(|again| numbers(&again) == numbers(&text)), "{written}");
     }
 }
 
-/// The covered paths.
+/// The paths that have a quota.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct QuotaPaths {
     covered: HashTable<Box<str>>,
@@ -134,7 +140,7 @@ impl QuotaPaths {
         }
     }
 
-    /// The deepest covered path that is `path` or above it.
+    /// Returns the deepest covered path among `path` and its ancestors.
     pub(crate) fn deepest<'p>(&self, path: &'p str) -> Option<&'p str> {
         if self.covered.is_empty() {
             return None;
@@ -150,13 +156,13 @@ impl QuotaPaths {
     }
 }
 
-/// What a node under /zookeeper/quota is there for.
+/// A limits or stats node, with the path that it covers.
 enum Role<'p> {
     Limits(&'p str),
     Stats(&'p str),
 }
 
-/// The role of the node called `path`, with the path it covers. The root's quota is none.
+/// Classifies the node at `path` as a limits or stats node. The root's quota nodes are ignored.
 fn role(path: &str) -> Option<Role<'_>> {
     let inside = path.strip_prefix(ROOT)?;
     let (covered, name) = inside.rsplit_once('/')?;
@@ -169,7 +175,7 @@ fn role(path: &str) -> Option<Role<'_>> {
 }
 
 impl Tree {
-    /// A node came: with `bytes` of data, at `path`.
+    /// Updates quotas after a node with `bytes` of data was created at `path`.
     pub(crate) fn quota_created(&mut self, path: &str, bytes: usize) {
         match role(path) {
             Some(Role::Limits(covered)) => self.quotas.insert(covered),
@@ -179,7 +185,7 @@ impl Tree {
         self.quota_used(path, bytes as i64, 1);
     }
 
-    /// A node that had `bytes` of data went.
+    /// Updates quotas after a node with `bytes` of data was deleted.
     pub(crate) fn quota_deleted(&mut self, path: &str, bytes: usize) {
         if let Some(Role::Limits(covered)) = role(path) {
             self.quotas.remove(covered);
@@ -205,7 +211,7 @@ impl Tree {
         self.quota_write(&stats_path, &text);
     }
 
-    /// Counts the subtree afresh into the stats node of `covered`, if there is one.
+    /// Recounts the subtree at `covered` and writes the result to its stats node, if that exists.
     pub(crate) fn quota_recount(&mut self, covered: &str) {
         let (mut count, mut bytes) = (0, 0);
         let mut stack: Vec<_> = self.find(covered).into_iter().collect();
@@ -229,7 +235,7 @@ impl Tree {
         }
     }
 
-    /// Finds the quotas of a tree that was just loaded and counts all of them afresh.
+    /// Finds and recounts all quotas of a newly loaded tree.
     pub(crate) fn quota_rebuild(&mut self) {
         let mut stack: Vec<_> = self.find(ROOT).into_iter().collect();
         let mut covered: Vec<Box<str>> = Vec::new();
@@ -251,8 +257,8 @@ impl Tree {
         }
     }
 
-    /// Whether a hard limit forbids a create (`count` 1) or setData (`count` 0) that adds `bytes` at `path`. By applied
-    /// usage plus this request, as in ZooKeeper: writes still in flight are not seen.
+    /// Checks hard limits for a create (`count` 1) or setData (`count` 0) that adds `bytes` at `path`. As in ZooKeeper,
+    /// it uses the applied usage plus this request, and ignores writes in flight.
     ///
     /// # Errors
     /// `QuotaExceeded`.
@@ -306,12 +312,12 @@ mod tests {
         }
     }
 
-    /// Every key was looked for among all before it, so one text of a frame's length stopped the server for many
+    /// Regression: each key was compared with all previous keys, so one frame-sized text stalled the server for many
     /// seconds.
     #[test]
     fn many_keys_take_time_in_proportion() {
         let text: String = (0..120_000).map(|key| format!("{key:x}=1,")).collect();
-        assert!(text.len() < 0xf_ffff, "a frame holds it");
+        assert!(text.len() < 0xf_ffff, "the text fits in a frame");
         let parsed = QuotaText::parse(text.as_bytes()).unwrap();
         assert_eq!((parsed.pairs.len(), parsed.count()), (120_000, -1));
         fuzz_quota_text(text.as_bytes());
@@ -325,11 +331,11 @@ mod tests {
         assert_eq!(paths.deepest("/a/b/c"), Some("/a/b"));
         assert_eq!(paths.deepest("/a/bc"), Some("/a"));
         assert_eq!(paths.deepest("/ab"), None);
-        // A long path is hashed once, not once for each that is above it.
+        // A long path is hashed once, not once per ancestor.
         let deep = format!("/a{}", "/c".repeat(5_000));
         let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));
         assert!(effort.hashed < 2 * deep.len() as u64, "{effort:?}");
-        assert!(role("/zookeeper/quota/zookeeper_limits").is_none(), "the root's");
+        assert!(role("/zookeeper/quota/zookeeper_limits").is_none(), "the root has no quota");
         assert!(role("/zookeeper/quotas/x/zookeeper_limits").is_none());
         assert!(matches!(role("/zookeeper/quota/a/b/zookeeper_stats"), Some(Role::Stats("/a/b"))));
     }

@@ -1,8 +1,8 @@
-//! The reaper's eye: which containers and TTL nodes are due, looked for in steps.
+//! Finds containers and TTL nodes that are due for deletion, in steps.
 //!
-//! Flow       `Sweep::new` at each check -> `step` until done -> the caller sends a deleteContainer request per path, at
-//!            the rate it was given.
-//! Absent     the decision: prep decides again when the request comes, since children may have come meanwhile.
+//! For each periodic check, create a `ReaperSweep` and call `step` until it returns false. The caller sends one
+//! deleteContainer request per path, at its configured rate. Prep checks each node again, because it may have gained
+//! children since.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use crate::owner::Owner;
 use crate::tree::Tree;
 
-/// A look at all containers and TTL nodes.
+/// One pass over all containers and TTL nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sweep {
     now_ms: i64,
@@ -18,7 +18,7 @@ pub struct Sweep {
     stage: Stage,
 }
 
-/// Which set, and from which node id on.
+/// The set being scanned, and the node id at which to continue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Containers(u32),
@@ -27,13 +27,14 @@ enum Stage {
 }
 
 impl Sweep {
-    /// Starts. `now_ms` is the wall clock, since it is compared with mtime. With `never_used_ms` above 0 a container that
-    /// never had a child goes when it is older than that.
+    /// Starts a sweep. `now_ms` is wall-clock time, since it is compared with mtime. If `never_used_ms` is positive, a
+    /// container that never had a child is due once it is older than that.
     pub fn new(now_ms: i64, never_used_ms: i64) -> Sweep {
         Sweep { now_ms, never_used_ms, stage: Stage::Containers(0) }
     }
 
-    /// Looks at up to `budget` nodes and appends the paths of those that are due; false when all have been seen.
+    /// Examines up to `budget` nodes and appends the paths of those that are due. Returns false when the sweep is
+    /// complete.
     pub fn step(&mut self, tree: &Tree, budget: usize, due: &mut Vec<String>) -> bool {
         for _ in 0..budget {
             let (next, rest) = match self.stage {
@@ -66,7 +67,7 @@ impl Sweep {
         let age_ms = self.now_ms.saturating_sub(node.mtime);
         node.child_count() == 0
             && match tree.options.owners.classify(node.owner) {
-                // It had children once, or it has waited long enough for the first.
+                // The container once had children, or has been unused for too long.
                 Owner::Container => node.cversion() > 0 || (self.never_used_ms > 0 && age_ms > self.never_used_ms),
                 Owner::Ttl(ttl_ms) => ttl_ms != 0 && age_ms > ttl_ms,
                 Owner::None | Owner::Session(_) => false,
@@ -75,12 +76,12 @@ impl Sweep {
 }
 
 impl Tree {
-    /// Containers that exist.
+    /// Returns the number of containers.
     pub fn container_count(&self) -> usize {
         self.containers.len()
     }
 
-    /// TTL nodes that exist.
+    /// Returns the number of TTL nodes.
     pub fn ttl_count(&self) -> usize {
         self.ttls.len()
     }

@@ -1,8 +1,9 @@
-//! Requests that change the tree, borrowed from the frame they came in.
+//! Write requests, borrowed from the frame in which they arrived.
 //!
-//! Flow       frame -> wire record -> `Request` (codec) -> `prep` -> `Txn`.
-//! Invariant  nothing here has been checked: strings may be null, flags and versions are whatever the client sent.
-//! Absent     reads, which never become transactions, and requests whose bytes do not decode, but for a multi's.
+//! The codec decodes a frame into a `Request`, and `prep` turns that into a `Txn`. Nothing here is validated: strings
+//! may be null, and flags and versions are whatever the client sent.
+//!
+//! Reads never become transactions and are not represented. Neither are undecodable requests, except for multis.
 
 use alloc::vec::Vec;
 
@@ -17,23 +18,23 @@ pub enum Request<'a> {
     Create(Create<'a>),
     /// Delete a node without children.
     Delete {
-        /// Of the node.
+        /// The node's path.
         path: Option<&'a str>,
         /// The node's version, or -1 for any.
         version: i32,
     },
     /// Replace a node's data.
     SetData {
-        /// Of the node.
+        /// The node's path.
         path: Option<&'a str>,
-        /// Null and empty are different.
+        /// The new data. Null differs from empty.
         data: Option<&'a [u8]>,
         /// The node's version, or -1 for any.
         version: i32,
     },
     /// Replace a node's ACL.
     SetAcl {
-        /// Of the node.
+        /// The node's path.
         path: Option<&'a str>,
         /// The new list before fix-up; `None` is a null vector.
         acl: Option<Vec<AclEntry<'a>>>,
@@ -42,39 +43,39 @@ pub enum Request<'a> {
     },
     /// Compare a version; only inside a multi.
     Check {
-        /// Of the node.
+        /// The node's path.
         path: Option<&'a str>,
         /// The node's version, or -1 for any.
         version: i32,
     },
-    /// All or nothing. Holds creates, deletes, setData and checks only.
+    /// An atomic batch of creates, deletes, setData and checks.
     Multi(Vec<Request<'a>>),
-    /// A multi whose body does not decode: unlike other such requests it has consumed a zxid in ZooKeeper.
+    /// A multi whose body cannot be decoded. Unlike other undecodable requests, it consumes a zxid in ZooKeeper.
     MultiUndecodable,
-    /// A new session. The id is the context's session.
+    /// Create a session. Its id is the session in the `PrepContext`.
     CreateSession {
         /// Negotiated timeout.
         timeout_ms: i32,
     },
-    /// The end of a session, asked for by its client or by expiry. The id is the context's session.
+    /// Close the session in the `PrepContext`, at its client's request or on expiry.
     CloseSession,
-    /// The reaper's: remove a container or TTL node that is due.
+    /// Delete a container or TTL node that is due. Sent by the reaper.
     DeleteContainer {
-        /// Of the node.
+        /// The node's path.
         path: &'a str,
     },
-    /// A change of the ensemble's members.
+    /// Change the ensemble's membership.
     Reconfig {
-        /// What `/zookeeper/config` will say. `None` where there is no ensemble: all that is left is to refuse it.
+        /// The new content of `/zookeeper/config`. `None` on a standalone server, which rejects the request.
         text: Option<&'a str>,
     },
-    /// A request that was refused before it came here, and whose refusal has to take its place in the order: the member
-    /// that has the client waits for a transaction.
+    /// A request that was already rejected. It still needs an error transaction, because the member that serves the
+    /// client is waiting for one.
     Refused(Code),
 }
 
 impl Request<'_> {
-    /// Whether it makes an ephemeral, alone or among others, if it succeeds.
+    /// Returns whether the request creates an ephemeral if it succeeds, directly or inside a multi.
     pub fn makes_ephemeral(&self) -> bool {
         match self {
             Request::Create(create) => create.is_ephemeral(),
@@ -87,33 +88,33 @@ impl Request<'_> {
 /// Any of the four creates: opcode, flags and TTL as sent. Together they decide the kind of node.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Create<'a> {
-    /// By opcode.
+    /// The opcode.
     pub kind: CreateKind,
-    /// Before the sequential suffix.
+    /// The path, without the sequential suffix.
     pub path: Option<&'a str>,
-    /// Null and empty are different.
+    /// The data. Null differs from empty.
     pub data: Option<&'a [u8]>,
     /// The list before fix-up; `None` is a null vector.
     pub acl: Option<Vec<AclEntry<'a>>>,
-    /// 0 to 6 are known.
+    /// The create mode. Valid values are 0 to 6.
     pub flags: i32,
-    /// Milliseconds; -1 for the opcodes that have no such field.
+    /// The TTL in milliseconds, or -1 for opcodes without this field.
     pub ttl: i64,
 }
 
 impl Create<'_> {
-    /// Whether opcode and flags ask for a node that goes with its session.
+    /// Returns whether the opcode and flags request an ephemeral node.
     pub fn is_ephemeral(&self) -> bool {
         matches!(self.flags, 1 | 3) && matches!(self.kind, CreateKind::Create | CreateKind::Create2)
     }
 }
 
-/// Which of the four create opcodes.
+/// One of the four create opcodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CreateKind {
-    /// Opcode 1: answers the path only.
+    /// Opcode 1. The reply contains only the path.
     Create,
-    /// Opcode 15: answers path and stat, as do the next two.
+    /// Opcode 15. The reply contains path and stat, as for the next two.
     Create2,
     /// Opcode 19.
     Container,
@@ -122,7 +123,7 @@ pub enum CreateKind {
 }
 
 impl CreateKind {
-    /// Opcode and record type.
+    /// Returns the opcode, which is also the record type.
     pub const fn to_wire(self) -> i32 {
         match self {
             CreateKind::Create => 1,
@@ -133,5 +134,5 @@ impl CreateKind {
     }
 }
 
-/// Who acts when it is the server itself (the reaper): no session.
+/// The session id of the server's own requests, such as the reaper's.
 pub const SERVER: SessionId = SessionId::NONE;

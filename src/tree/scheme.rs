@@ -1,9 +1,11 @@
-//! Schemes: what an ACL entry means, who matches it, and how a client's list becomes the one that is stored.
+//! ACL schemes: validates a client's ACL and matches entries against identities.
 //!
-//! Flow       create and setACL: `fix_up` (ZooKeeper's `PrepRequestProcessor.fixupACL`); every operation: `allow`.
-//! Invariant  nothing here looks at the tree; a stored list has passed `fix_up`, a loaded one need not have.
-//! Absent     how anybody gets an identity: it arrives here ready made. Those of sasl and x509 come from Java members,
-//!            with the requests that they forward.
+//! Create and setACL call `fix_up` (ZooKeeper's `PrepRequestProcessor.fixupACL`) to get the list to store. Every
+//! operation calls `allow`. Neither reads any node. Lists from requests have passed `fix_up`, but lists loaded from
+//! disk may not have.
+//!
+//! Authentication happens elsewhere. Identities, including sasl and x509 ones, can also arrive with requests forwarded
+//! by Java members.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -15,14 +17,14 @@ use crate::code::Code;
 use crate::tree::Tree;
 use crate::x500;
 
-/// Which schemes exist, and whether ACLs count at all.
+/// Which schemes are enabled, and whether ACLs are enforced.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Schemes {
     /// `DigestAuthenticationProvider.enabled`.
     pub digest: bool,
     /// `skipACL=yes`: every check passes.
     pub skip_acl: bool,
-    /// `letAnySaslUserDoX`: what entries for this id allow, they allow everybody who has logged in by SASL.
+    /// `letAnySaslUserDoX`: `sasl` entries with this id apply to every client authenticated by SASL.
     pub any_sasl_user: Option<Arc<str>>,
 }
 
@@ -32,7 +34,7 @@ impl Default for Schemes {
     }
 }
 
-/// The schemes with a provider.
+/// The schemes that have an authentication provider.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Provider {
     Digest,
@@ -52,12 +54,12 @@ impl Schemes {
         }
     }
 
-    /// Whether one of `who` holds one of the `wanted` permissions.
+    /// Returns whether `acl` grants any of the `wanted` permissions to any identity in `who`.
     pub fn allow(&self, acl: &[Acl], wanted: i32, who: &[Identity]) -> bool {
         if self.skip_acl || acl.is_empty() {
             return true;
         }
-        // The usual list first: it saves looking at the identities.
+        // Check `world:anyone` first. It is the common case and needs no identities.
         let grants = |entry: &&Acl| entry.perms & wanted != 0;
         acl.iter().filter(grants).any(Acl::is_anyone)
             || who.iter().any(|identity| &*identity.scheme == "super")
@@ -78,17 +80,20 @@ impl Schemes {
         })
     }
 
-    /// Whether identities of a scheme count for the scheme `auth`: who proved something, which an address does not.
+    /// Returns whether the `auth` scheme expands to `identity`. An IP address does not qualify, as it involves no
+    /// authentication.
     fn is_authenticated(&self, identity: &Identity) -> bool {
         self.provider(&identity.scheme).is_some_and(|provider| provider != Provider::Ip)
     }
 
-    /// The list to store for what a client sent. `expansion_left` is what `auth` entries of this request may still
-    /// become, in bytes: sixteen bytes in a frame stand for all identities of the connection.
+    /// Validates and normalises a client's ACL, and returns the list to store.
+    ///
+    /// `expansion_left` is the request's remaining byte budget for `auth` entries. Each takes 16 bytes in the frame,
+    /// but expands to all of the connection's identities.
     ///
     /// # Errors
-    /// `InvalidAcl`; `MarshallingError` for a null id where the scheme looks at ids, and for a null that ZooKeeper meets
-    /// when it looks for duplicates.
+    /// `InvalidAcl`, or `MarshallingError` for a null id in a scheme that uses ids, and for a null that ZooKeeper would
+    /// hit while removing duplicates.
     pub fn fix_up(
         &self,
         tree: &Tree,
@@ -108,7 +113,7 @@ impl Schemes {
         for entry in unique {
             self.fix_up_entry(entry, who, &mut fixed, expansion_left)?;
         }
-        // What went through unchanged may be in the table already; then no new list is made.
+        // If the list is unchanged and already interned, reuse it.
         match tree.acls.find(sent) {
             Some(known) if **known == *fixed => Ok(known.clone()),
             _ => Ok(AclList::from(fixed)),
@@ -151,7 +156,7 @@ impl Schemes {
         Ok(())
     }
 
-    /// The name that whoAmI shows for an identity: empty where the scheme has no provider.
+    /// Returns the user name that whoAmI reports for an identity. It is empty if the scheme has no provider.
     pub fn user_name<'i>(&self, identity: &'i Identity) -> &'i str {
         match self.provider(&identity.scheme) {
             Some(Provider::Digest) => identity.id.split(':').next().unwrap_or_default(),
@@ -161,10 +166,10 @@ impl Schemes {
     }
 }
 
-/// The first of each. ZooKeeper compares an entry with every one kept before it, by permissions, scheme and id in this
-/// order, and fails when it comes to a null of the new entry.
+/// Removes duplicates, keeping the first of each. ZooKeeper compares each entry with all kept ones by permissions,
+/// scheme and id, in that order, and fails if it reaches a null in the new entry.
 fn without_duplicates<'s, 'a>(sent: &'s [AclEntry<'a>]) -> Result<Vec<&'s AclEntry<'a>>, Code> {
-    // A frame holds tens of thousands of entries: looking at all before each would stop the server.
+    // A frame can hold tens of thousands of entries, so a quadratic search would stall the server.
     let mut kept = BTreeSet::new();
     let mut unique = Vec::with_capacity(sent.len());
     for entry in sent {
@@ -187,19 +192,19 @@ fn without_duplicates<'s, 'a>(sent: &'s [AclEntry<'a>]) -> Result<Vec<&'s AclEnt
     Ok(unique)
 }
 
-/// Exactly two parts by Java's `split(":")`, which drops empty parts at the end.
+/// Returns whether `id` has exactly two parts under Java's `split(":")`, which drops trailing empty parts.
 fn is_digest_id(id: &str) -> bool {
     let trimmed = id.trim_end_matches(':');
     !trimmed.is_empty() && trimmed.split(':').count() == 2
 }
 
-/// `service[/host]@realm`, or anything without a realm.
+/// Returns whether `id` is `service[/host]@realm`, or any name without a realm.
 pub fn is_kerberos_name(id: &str) -> bool {
     let Some((principal, realm)) = id.split_once('@') else { return true };
     principal.matches('/').count() <= 1 && !realm.contains(['/', '@'])
 }
 
-/// An address: 4 or 16 bytes.
+/// An IPv4 or IPv6 address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Address {
     bits: u128,
@@ -211,13 +216,13 @@ fn address(text: &str) -> Option<Address> {
         return Some(Address { bits: u128::from(v4), bit_len: 32 });
     }
     if text.contains('.') {
-        return None; // No IPv4 inside IPv6.
+        return None; // IPv4 notation inside an IPv6 address is not accepted.
     }
     let v6: Ipv6Addr = text.parse().ok()?;
     Some(Address { bits: v6.to_bits(), bit_len: 128 })
 }
 
-/// Four decimal numbers as Java's `Integer.parseInt` reads them: leading zeros and a plus pass.
+/// Parses four decimal numbers as Java's `Integer.parseInt` does, allowing leading zeros and a plus sign.
 fn address_v4(text: &str) -> Option<u32> {
     let mut parts = text.split('.');
     let mut bits = 0;
@@ -232,7 +237,7 @@ fn java_int(text: &str) -> Option<i32> {
     text.parse().ok()
 }
 
-/// An entry's address and the number of leading bits that count.
+/// Parses an `ip` entry into its address and prefix length.
 fn ip_entry(id: &str) -> Option<(Address, u32)> {
     let (text, bits) = match id.split_once('/') {
         Some((text, bits)) => (text, Some(bits)),
@@ -274,12 +279,15 @@ mod tests {
         let world = entry(1, "world", "anyone");
         assert_eq!(fix(&[world, world], &who), Ok(Vec::from([Acl::new(1, "world", "anyone")])));
         let auth = AclEntry { perms: 31, scheme: Some("auth"), id: None };
-        assert_eq!(fix(&[auth, entry(31, "digest", "a:h")], &who).unwrap().len(), 2, "expansion's duplicates stay");
-        assert_eq!(fix(&[auth], &who[..1]), Err(Code::InvalidAcl), "an address proves nothing");
+        assert_eq!(
+            fix(&[auth, entry(31, "digest", "a:h")], &who).unwrap().len(),
+            2,
+            "duplicates created by expansion are kept"
+        );
+        assert_eq!(fix(&[auth], &who[..1]), Err(Code::InvalidAcl), "an IP address is not an authenticated identity");
     }
 
-    /// An `auth` entry takes sixteen bytes in a frame and stood for all identities, so that one request of a megabyte
-    /// became gigabytes.
+    /// Regression: each 16-byte `auth` entry expanded to all identities, so a 1 MB request grew to gigabytes.
     #[test]
     fn auth_expands_within_its_budget_only() {
         let who = [Identity::new("digest", &alloc::format!("{}:h", "u".repeat(1000)))];
@@ -288,7 +296,7 @@ mod tests {
         assert_eq!(fix(&[auth(1), auth(2), auth(3), auth(4)], &who), Err(Code::InvalidAcl));
     }
 
-    /// Each entry was looked for among all before it, so one request stopped the server for many seconds.
+    /// Regression: each entry was compared with all previous ones, so one request stalled the server for many seconds.
     #[test]
     fn many_entries_take_time_in_proportion() {
         let ids: Vec<_> = (0..40_000).map(|id| alloc::format!("{id}:x")).collect();
@@ -324,7 +332,7 @@ mod tests {
         assert_eq!(fix(&[scheme, scheme], &[]), marshalling);
         assert_eq!(fix(&[scheme, known], &[]), Err(Code::InvalidAcl));
         assert_eq!(fix(&[AclEntry { perms: 2, ..known }, scheme], &[]), Err(Code::InvalidAcl));
-        // Before a bad scheme is found.
+        // The null is detected before the unknown scheme.
         assert_eq!(fix(&[entry(1, "nosuch", "x"), known, id], &[]), marshalling);
         assert_eq!(fix(&[entry(1, "nosuch", "x"), id], &[]), Err(Code::InvalidAcl));
     }
@@ -335,7 +343,8 @@ mod tests {
         assert!(!is_digest_id("a") && !is_digest_id("a:") && !is_digest_id("a:b:c") && !is_digest_id(":"));
     }
 
-    /// They come from Java members. Nobody was let in by them, so that clients lost their rights with a leader of ours.
+    /// Regression: these identities, forwarded by Java members, matched no entry, so clients lost access under a
+    /// Ringkeeper leader.
     #[test]
     fn identities_of_sasl_and_x509_count() {
         let (alice, bob) = ("CN=alice,O=x", "bob/host@REALM");

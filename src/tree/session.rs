@@ -1,10 +1,14 @@
-//! Sessions: who is due, who is closing, and the numbers and passwords that sessions have.
+//! Tracks session expiry, and generates session ids and passwords.
 //!
-//! Flow       createSession prepared -> `track`; any frame -> `touch`; a tick -> `expire` -> closeSession requests;
-//!            closeSession applied -> `remove`.
-//! Invariant  an open session is in the bucket of its expiry, a closing one in none; a session lives at least its
-//!            timeout and at most one tick more after its last touch (ZooKeeper's `ExpiryQueue`).
-//! Absent     a clock: `now` is the caller's monotonic one. Connections, and who owns a session in an ensemble.
+//! 1. `track` adds a session when its createSession is prepared.
+//! 2. `touch` extends it on every frame.
+//! 3. `expire` runs every tick and returns the sessions that need a closeSession request.
+//! 4. `remove` drops a session when its closeSession is applied.
+//!
+//! Invariant: an open session is in the bucket of its expiry time, and a closing session is in none. After its last
+//! touch, a session lives for at least its timeout and at most one more tick (ZooKeeper's `ExpiryQueue`).
+//!
+//! `now` is the caller's monotonic time. The tracker does not know about connections, or which member owns a session.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,26 +18,26 @@ use ids::{Millis, SessionId};
 use crate::code::Code;
 use crate::hash::NumberMap;
 
-/// What the tracker says about a session when one of its requests is prepared.
+/// A session's state at the time one of its requests is prepared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SessionState {
-    /// Alive and ours.
+    /// Open and owned by this server.
     Open,
-    /// Its end has been prepared or is due.
+    /// Expired, or its closeSession has been prepared.
     Closing,
-    /// Never heard of, or gone.
+    /// Never existed, or already closed.
     Unknown,
-    /// Alive on another server.
+    /// Open on another server.
     Moved,
-    /// Alive, and known to its own server alone.
+    /// Open, and known only to its own server.
     Local,
 }
 
 impl SessionState {
-    /// For requests of any session.
+    /// Checks that the session may write.
     ///
     /// # Errors
-    /// `SessionExpired` or `SessionMoved`; on the latter the connection is closed without a reply.
+    /// `SessionExpired` or `SessionMoved`. For the latter, the connection is closed without a reply.
     pub fn check(self) -> Result<(), Code> {
         match self {
             SessionState::Open | SessionState::Local => Ok(()),
@@ -42,10 +46,10 @@ impl SessionState {
         }
     }
 
-    /// For ephemerals, whose session everybody must know.
+    /// Checks that the session may create ephemerals, which requires that all members know it.
     ///
     /// # Errors
-    /// As [`SessionState::check`], and `EphemeralOnLocalSession`.
+    /// Same as [`SessionState::check`], plus `EphemeralOnLocalSession`.
     pub fn check_global(self) -> Result<(), Code> {
         if self == SessionState::Local { Err(Code::EphemeralOnLocalSession) } else { self.check() }
     }
@@ -58,7 +62,7 @@ struct Slot {
     id: i64,
     timeout_ms: i32,
     is_closing: bool,
-    /// Key of the bucket it is in; meaningless when closing.
+    /// The key of its bucket. Meaningless if the session is closing.
     expiry: i64,
     prev: u32,
     next: u32,
@@ -76,12 +80,12 @@ pub struct SessionTracker {
 }
 
 impl SessionTracker {
-    /// Without sessions. `tick_ms` is the width of a bucket.
+    /// Creates an empty tracker. `tick_ms` is the width of a bucket.
     ///
     /// # Panics
-    /// Unless the tick is positive.
+    /// If `tick_ms` is not positive.
     pub fn new(tick_ms: i64) -> SessionTracker {
-        assert!(tick_ms > 0, "configuration refuses a tick that is not positive");
+        assert!(tick_ms > 0, "the tick must be positive");
         SessionTracker {
             tick_ms,
             slots: Vec::new(),
@@ -91,7 +95,7 @@ impl SessionTracker {
         }
     }
 
-    /// A new session, or one from disk, has its full timeout from now. One that is known is touched.
+    /// Starts tracking a new or restored session, with its full timeout from `now`. A known session is renewed.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Millis) {
         if !self.by_id.contains_key(&id.to_i64()) {
             let slot = Slot { id: id.to_i64(), timeout_ms, is_closing: false, expiry: 0, prev: NONE, next: NONE };
@@ -102,7 +106,7 @@ impl SessionTracker {
                 }
                 None => {
                     self.slots.push(slot);
-                    u32::try_from(self.slots.len() - 1).expect("fewer sessions than memory")
+                    u32::try_from(self.slots.len() - 1).expect("the slot index fits in u32")
                 }
             };
             self.by_id.insert(id.to_i64(), at);
@@ -112,7 +116,7 @@ impl SessionTracker {
         self.renew(id, timeout_ms, now);
     }
 
-    /// A sign of life; false if the session is closing or unknown, and then the frame is dropped.
+    /// Extends a session's expiry. Returns false if it is closing or unknown, in which case the caller drops the frame.
     pub fn touch(&mut self, id: SessionId, now: Millis) -> bool {
         let Some(at) = self.open_slot(id) else {
             return false;
@@ -121,7 +125,7 @@ impl SessionTracker {
         true
     }
 
-    /// Re-attached with a timeout negotiated anew; false if the session is closing or unknown.
+    /// Sets a renegotiated timeout after a reconnect. Returns false if the session is closing or unknown.
     pub fn renew(&mut self, id: SessionId, timeout_ms: i32, now: Millis) -> bool {
         let Some(at) = self.open_slot(id) else {
             return false;
@@ -131,7 +135,7 @@ impl SessionTracker {
         true
     }
 
-    /// What to tell prep.
+    /// Returns the session's state, to pass to prep.
     pub fn state(&self, id: SessionId) -> SessionState {
         match self.by_id.get(&id.to_i64()) {
             None => SessionState::Unknown,
@@ -140,12 +144,12 @@ impl SessionTracker {
         }
     }
 
-    /// The timeout last negotiated.
+    /// Returns the last negotiated timeout.
     pub fn timeout_ms(&self, id: SessionId) -> Option<i32> {
         self.by_id.get(&id.to_i64()).map(|&at| self.slots[at as usize].timeout_ms)
     }
 
-    /// Its end has been prepared: touches and requests fail from now on. Nothing if it is unknown.
+    /// Marks a session as closing, so that touches and requests fail. Ignores unknown sessions.
     pub fn set_closing(&mut self, id: SessionId) {
         if let Some(at) = self.open_slot(id) {
             self.unlink(at);
@@ -153,7 +157,7 @@ impl SessionTracker {
         }
     }
 
-    /// Its end has been applied. Nothing if it is unknown.
+    /// Removes a session whose closeSession was applied. Ignores unknown sessions.
     pub fn remove(&mut self, id: SessionId) {
         self.set_closing(id);
         if let Some(at) = self.by_id.remove(&id.to_i64()) {
@@ -161,7 +165,8 @@ impl SessionTracker {
         }
     }
 
-    /// Marks every session that is due as closing and appends it to `due`; each gets a closeSession request now.
+    /// Marks every expired session as closing and appends it to `due`. The caller must issue a closeSession request for
+    /// each.
     pub fn expire(&mut self, now: Millis, due: &mut Vec<SessionId>) {
         while let Some((&expiry, &head)) = self.buckets.first_key_value()
             && expiry <= now.to_i64()
@@ -170,7 +175,10 @@ impl SessionTracker {
             let mut at = head;
             while at != NONE {
                 let slot = &mut self.slots[at as usize];
-                assert!(!slot.is_closing && slot.expiry == expiry, "a bucket holds open sessions of its time");
+                assert!(
+                    !slot.is_closing && slot.expiry == expiry,
+                    "a bucket holds only open sessions with its expiry time"
+                );
                 slot.is_closing = true;
                 due.push(SessionId::new(slot.id));
                 at = slot.next;
@@ -178,22 +186,22 @@ impl SessionTracker {
         }
     }
 
-    /// When [`SessionTracker::expire`] has something to do.
+    /// Returns the time at which the next session expires.
     pub fn next_expiry(&self) -> Option<Millis> {
         self.buckets.first_key_value().map(|(&expiry, _)| Millis::new(expiry))
     }
 
-    /// Sessions, closing ones included.
+    /// Returns the number of sessions, including closing ones.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no sessions.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// The buckets in order of time, each with its sessions: what the `dump` command shows.
+    /// Returns each bucket's expiry time and sessions, in time order, for the `dump` command.
     pub fn buckets(&self) -> impl Iterator<Item = (Millis, impl Iterator<Item = SessionId>)> {
         self.buckets.iter().map(move |(&expiry, &head)| {
             let follow = move |&at: &u32| Some(self.slots[at as usize].next).filter(|&next| next != NONE);
@@ -207,7 +215,7 @@ impl SessionTracker {
         (!self.slots[at as usize].is_closing).then_some(at)
     }
 
-    /// The end of the tick in which the timeout ends.
+    /// Returns the end of the tick in which the timeout elapses.
     fn expiry_after(&self, timeout_ms: i32, now: Millis) -> i64 {
         (now.plus(i64::from(timeout_ms)).to_i64().div_euclid(self.tick_ms) + 1).saturating_mul(self.tick_ms)
     }
@@ -245,17 +253,18 @@ impl SessionTracker {
     }
 }
 
-/// The first id that a server gives since it started to serve: the next ones count up from it. `now_ms` needs to differ
-/// from one start to the next; the server's id keeps those of other servers apart.
+/// Returns the first session id to assign after a server starts serving; later ids count up from it. `now_ms` must
+/// differ between starts. `server_id` keeps the ids of different servers distinct.
 pub fn first_session_id(server_id: u8, now_ms: u64) -> SessionId {
-    // 40 bits of the clock over 16 bits to count in.
+    // 40 bits of the clock, followed by a 16-bit counter.
     let clock = (now_ms << 24) >> 8;
     let base = ((u64::from(server_id) << 56) | clock) as i64;
-    // The container marker is no session.
+    // Avoid the value that marks containers.
     SessionId::new(if base == i64::MIN { base + 1 } else { base })
 }
 
-/// The password of a session: no secret, but what every server of an ensemble, Java's included, computes the same.
+/// Returns a session's password. It is not secret: every member, including Java ones, derives the same value from the
+/// id.
 pub fn password(id: SessionId) -> [u8; 16] {
     const SUPER_SECRET: u64 = 0xb341_5c00;
     const MULTIPLIER: u64 = 0x5_deec_e66d;
@@ -269,7 +278,7 @@ pub fn password(id: SessionId) -> [u8; 16] {
     out
 }
 
-/// Whether `given` opens session `id`. Session 0 is nobody's.
+/// Returns whether `given` is the password of session `id`. Always false for session 0.
 pub fn is_password(id: SessionId, given: &[u8]) -> bool {
     id != SessionId::NONE && given == password(id)
 }

@@ -1,11 +1,14 @@
-//! Snapshots: the tree at one zxid, written in slices while it changes.
+//! Emits an exact snapshot of the tree at one zxid, in slices, while the tree keeps changing.
 //!
-//! Flow       `begin_snapshot` -> `snapshot_step` until it says done: sessions, ACL lists, then nodes.
-//! Invariant  each node that existed at the start is emitted once, as it was then, and after its parent: the walk goes by
-//!            slab index and queues unreached ancestors first; whoever changes a node that has not been emitted
-//!            (`before_change`) queues its old image, ancestors first, and the next steps write the queue.
-//! Bound      the queue holds at most every node once; large data in it is shared, not copied.
-//! Absent     bytes and files: storage has those. Nodes created meanwhile: their slots are marked as emitted.
+//! Call `begin_snapshot`, then `snapshot_step` until it reports that it is done. Sessions come first, then ACL lists,
+//! then nodes. Encoding and files are handled by the caller.
+//!
+//! Invariant: each node that existed at the start is emitted once, in its state at that time, and after its parent. The
+//! walk follows slab order and queues unemitted ancestors first. Before an unemitted node changes, `before_change`
+//! queues its old image, ancestors first, and the next steps drain the queue. Nodes created during the snapshot are
+//! marked as already emitted.
+//!
+//! The queue holds each node at most once, and shares large data instead of copying it.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -23,7 +26,8 @@ use crate::stat::StatPersisted;
 use crate::tree::{Tree, write_path};
 use crate::znode::{Data, NodeId, ROOT, Slab};
 
-/// A step ends once it has emitted this much. The caller copies it on the thread that answers requests and heartbeats.
+/// A step ends once it has emitted this many bytes, because the caller copies them on the thread that handles requests
+/// and heartbeats.
 const STEP_MAX_BYTES: usize = 256 * 1024;
 
 /// One record of a snapshot.
@@ -31,33 +35,33 @@ const STEP_MAX_BYTES: usize = 256 * 1024;
 pub enum SnapshotItem<'a> {
     /// A session and its timeout.
     Session {
-        /// Whose.
+        /// The session's id.
         id: SessionId,
-        /// Negotiated.
+        /// The negotiated timeout.
         timeout_ms: i32,
     },
-    /// A list that nodes refer to by `key`.
+    /// An ACL list that nodes refer to by `key`.
     Acl {
-        /// Local to this snapshot.
+        /// The list's key, valid only within this snapshot.
         key: i64,
         /// The list.
         list: &'a AclList,
     },
-    /// A node; its parent came before it. The root is "/".
+    /// A node, emitted after its parent. The root's path is "/".
     Node {
-        /// From the root.
+        /// The absolute path.
         path: &'a str,
-        /// Null and empty are different.
+        /// The data. Null differs from empty.
         data: Option<Data<'a>>,
-        /// A key that came before.
+        /// The key of an ACL list emitted earlier.
         acl_key: i64,
-        /// As kept.
+        /// The stored stat.
         stat: StatPersisted,
     },
 }
 
 impl SnapshotItem<'_> {
-    /// The length of the parts whose size a client chooses.
+    /// Returns the total length of the fields whose size clients control.
     fn payload_bytes(&self) -> usize {
         match self {
             SnapshotItem::Session { .. } => 0,
@@ -67,31 +71,31 @@ impl SnapshotItem<'_> {
     }
 }
 
-/// How far a snapshot has come.
+/// The progress of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotProgress {
     /// Everything has been emitted.
     pub done: bool,
-    /// Of the slab, which is about the share of the nodes.
+    /// The number of slab slots visited, which roughly tracks the share of nodes emitted.
     pub visited: u32,
-    /// Where `visited` ends.
+    /// The total number of slots to visit.
     pub total: u32,
 }
 
-/// What a snapshot will hold, known at its start.
+/// A summary of a snapshot's contents, known at its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotHead {
     /// The last transaction in it.
     pub zxid: Zxid,
     /// The tree digest at that zxid.
     pub digest: u64,
-    /// How many sessions will come.
+    /// The number of sessions.
     pub sessions: usize,
-    /// How many nodes will come.
+    /// The number of nodes.
     pub nodes: usize,
 }
 
-/// A snapshot under way.
+/// The state of a snapshot in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotRun {
     sessions: Vec<(i64, i32)>,
@@ -99,7 +103,7 @@ pub(crate) struct SnapshotRun {
     acl_bound: u32,
     cursor: NodeId,
     bound: NodeId,
-    /// Emitted, queued, or not to be emitted at all.
+    /// Nodes that are emitted, queued or excluded.
     settled: IdSet,
     queue: VecDeque<Image>,
 }
@@ -107,7 +111,7 @@ pub(crate) struct SnapshotRun {
 /// A node as it was when the snapshot began.
 #[derive(Clone, Debug)]
 struct Image {
-    /// Of the lowest node that was queued with this one. This one's path is the beginning of it.
+    /// The path of the deepest node queued together with this one. Its first `path_len` bytes are this node's path.
     lowest_path: Arc<str>,
     path_len: usize,
     data: Option<OwnData>,
@@ -122,14 +126,14 @@ enum OwnData {
 }
 
 impl SnapshotRun {
-    /// The slot was taken by a node that did not exist at the start.
+    /// Excludes a node that was created after the snapshot began.
     pub(crate) fn exclude(&mut self, id: NodeId) {
         if id < self.bound {
             self.settled.insert(id);
         }
     }
 
-    /// Queues a node as it is now, behind its ancestors that have not been emitted.
+    /// Queues a node's current state, preceded by its ancestors that have not been emitted.
     pub(crate) fn preserve(&mut self, slab: &Slab, id: NodeId) {
         if id >= self.bound || self.settled.contains(id) {
             return;
@@ -138,7 +142,7 @@ impl SnapshotRun {
         write_path(slab, id, &mut path);
         let lowest_path: Arc<str> = path.into();
         let line = self.unsettled_line(slab, id);
-        // What a path is longer than the parent's; the root's ends with its slash.
+        // How much longer a node's path is than its parent's. The root's path already ends with a slash.
         let step = |&id: &NodeId| slab[id].name_bytes().len() + usize::from(slab[id].parent != ROOT);
         let mut path_len = lowest_path.len() - line[1..].iter().map(step).sum::<usize>();
         for (at, &id) in line.iter().enumerate() {
@@ -154,7 +158,7 @@ impl SnapshotRun {
         }
     }
 
-    /// `id` and its ancestors that have not been emitted, the topmost first.
+    /// Returns `id` and its unemitted ancestors, topmost first.
     fn unsettled_line(&self, slab: &Slab, id: NodeId) -> Vec<NodeId> {
         let mut line = Vec::new();
         let mut at = id;
@@ -178,10 +182,10 @@ impl SnapshotRun {
 }
 
 impl Tree {
-    /// Starts a snapshot of the tree as it is now.
+    /// Starts a snapshot of the tree's current state.
     ///
     /// # Panics
-    /// If one is under way.
+    /// If a snapshot is already in progress.
     pub fn begin_snapshot(&mut self) -> SnapshotHead {
         assert!(self.snapshot.is_none(), "one snapshot at a time");
         let mut sessions: Vec<_> = self.sessions.iter().map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
@@ -204,13 +208,13 @@ impl Tree {
         head
     }
 
-    /// Emits up to `budget` items, or skips as many empty slots. Stops early after the item that brings it to 256 KiB.
+    /// Emits items or skips empty slots, up to `budget` in total. Stops early once it has emitted 256 KiB.
     ///
     /// # Panics
-    /// If no snapshot is under way.
+    /// If no snapshot is in progress.
     pub fn snapshot_step(&mut self, budget: usize, mut out: impl FnMut(SnapshotItem<'_>)) -> SnapshotProgress {
-        let mut run = self.snapshot.take().expect("a snapshot is under way");
-        // Only for this step: until the next one the tree may change.
+        let mut run = self.snapshot.take().expect("a snapshot is in progress");
+        // The cursor is valid only for this step, because the tree may change before the next.
         let mut place = Place::default();
         let mut emitted_bytes = 0;
         for _ in 0..budget {
@@ -250,7 +254,7 @@ impl Tree {
         run.cursor += 1;
         let Some(node) = self.slab.get(id).filter(|_| !run.settled.contains(id)) else { return };
         if id != ROOT && !run.settled.contains(node.parent) {
-            // Its ancestors go first, and may be too many for one step.
+            // Its ancestors must come first, and may be too many for one step, so queue them.
             run.preserve(&self.slab, id);
         } else {
             run.settled.insert(id);
@@ -259,14 +263,14 @@ impl Tree {
         }
     }
 
-    /// Gives a snapshot up before its end (its file could not be written).
+    /// Cancels the snapshot in progress, for example if its file could not be written.
     pub fn cancel_snapshot(&mut self) {
         if self.snapshot.take().is_some() {
             self.acls.unhold();
         }
     }
 
-    /// Whether a snapshot is under way.
+    /// Returns whether a snapshot is in progress.
     pub fn is_snapshotting(&self) -> bool {
         self.snapshot.is_some()
     }
@@ -288,7 +292,8 @@ mod tests {
     use super::*;
     use crate::fixture::{Server, create, delete, set};
 
-    /// A step was bounded by nodes alone: with large values it copied 128 MB, and the leader sent no heartbeat meanwhile.
+    /// Regression: steps were limited only by node count. With large values one step copied 128 MB, and the leader sent
+    /// no heartbeats during that time.
     #[test]
     fn a_step_emits_one_large_value_at_most() {
         let value = "x".repeat(1_000_000);
@@ -296,7 +301,7 @@ mod tests {
         let chain: Vec<String> = (1..=6).map(|depth| "/a".repeat(depth)).collect();
         for (paths, is_changed) in [(&siblings, false), (&siblings, true), (&chain, false)] {
             let mut server = Server::new();
-            // Slots are reused last first, so the walk meets the bottom of the chain before its ancestors.
+            // Slots are reused in LIFO order, so the walk reaches the deepest node of the chain before its ancestors.
             siblings.iter().for_each(|path| _ = server.ok(&create(path)));
             siblings.iter().for_each(|path| _ = server.ok(&delete(path, -1)));
             for path in paths {

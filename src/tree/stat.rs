@@ -1,9 +1,10 @@
-//! Stat: a znode's metadata, as kept and as shown to clients.
+//! A znode's metadata, in its stored form and in the form that clients see.
 //!
-//! Flow       `StatPersisted` rests in the tree, in snapshots and in the digest; `Stat` goes into replies.
-//! Invariant  `StatPersisted::cversion` counts child creations only; clients see creations plus deletions, which is
-//!            `2 * cversion - child_count` in wrapping arithmetic (ZooKeeper's `DataNode.copyStat`).
-//! Absent     the meaning of `ephemeral_owner` beyond a plain session: see `owner`.
+//! `StatPersisted` is used in the tree, in snapshots and in the digest. `Stat` is used in replies.
+//!
+//! `StatPersisted::cversion` counts only child creations. Clients see creations plus deletions, which is `2 *
+//! cversion - child_count` in wrapping arithmetic (ZooKeeper's `DataNode.copyStat`). The `owner` module describes the
+//! special values of `ephemeral_owner`.
 
 /// A znode's metadata as a client gets it. Fields in wire order, 68 bytes on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -16,23 +17,23 @@ pub struct Stat {
     pub ctime: i64,
     /// Time of the last change of the data, ms since 1970.
     pub mtime: i64,
-    /// Changes of the data; wraps.
+    /// Number of data changes; wraps.
     pub version: i32,
     /// Children created plus children deleted; wraps.
     pub cversion: i32,
-    /// Changes of the ACL; wraps.
+    /// Number of ACL changes; wraps.
     pub aversion: i32,
     /// The session that owns an ephemeral, else 0 (also for containers and TTL nodes).
     pub ephemeral_owner: i64,
     /// Bytes of data; 0 for null.
     pub data_length: i32,
-    /// Children now.
+    /// Number of children.
     pub num_children: i32,
     /// Zxid of the last creation or deletion of a child.
     pub pzxid: i64,
 }
 
-/// A znode's metadata as it is kept, in the order of the snapshot record (60 bytes there).
+/// A znode's stored metadata. Fields are in the order of the snapshot record (60 bytes).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StatPersisted {
     /// Zxid of the creation.
@@ -43,11 +44,11 @@ pub struct StatPersisted {
     pub ctime: i64,
     /// Time of the last change of the data, ms since 1970.
     pub mtime: i64,
-    /// Changes of the data; wraps.
+    /// Number of data changes; wraps.
     pub version: i32,
-    /// Children ever created: the sequential counter. Deletions do not count.
+    /// Number of children ever created, used as the sequential counter. Deletions do not change it.
     pub cversion: i32,
-    /// Changes of the ACL; wraps.
+    /// Number of ACL changes; wraps.
     pub aversion: i32,
     /// 0, a session, the container marker or a TTL: see `owner`.
     pub ephemeral_owner: i64,
@@ -56,10 +57,10 @@ pub struct StatPersisted {
 }
 
 impl StatPersisted {
-    /// Bytes that one stat adds to the tree digest.
+    /// The length of a stat's input to the digest.
     pub const DIGEST_LEN: usize = 60;
 
-    /// The bytes under the digest: big-endian, in an order of their own (`DigestCalculator`), `pzxid` is third.
+    /// Returns the stat's input to the digest: big-endian, in `DigestCalculator`'s field order, where `pzxid` is third.
     pub fn digest_bytes(&self) -> [u8; Self::DIGEST_LEN] {
         let mut out = [0; Self::DIGEST_LEN];
         let longs = [self.czxid, self.mzxid, self.pzxid, self.ctime, self.mtime];
@@ -74,7 +75,7 @@ impl StatPersisted {
         out
     }
 
-    /// What a client sees. `shown_owner` is the session of an ephemeral, else 0.
+    /// Converts to the stat that clients see. `shown_owner` is the session of an ephemeral, or else 0.
     pub fn to_stat(&self, shown_owner: i64, data_length: usize, child_count: u32) -> Stat {
         Stat {
             czxid: self.czxid,
@@ -85,7 +86,7 @@ impl StatPersisted {
             cversion: self.cversion.wrapping_mul(2).wrapping_sub(child_count as i32),
             aversion: self.aversion,
             ephemeral_owner: shown_owner,
-            data_length: i32::try_from(data_length).expect("a frame is at most 2 GiB, so its data is"),
+            data_length: i32::try_from(data_length).expect("data fits in a frame, which is at most 2 GiB"),
             num_children: child_count as i32,
             pzxid: self.pzxid,
         }

@@ -1,5 +1,7 @@
-//! Tests: a node costs the same at any depth. Each operation took time in proportion to the number of its node's ancestors,
-//! or to the square of it, so that a chain of some thousand nodes weighed as much as millions beside each other.
+//! Tests that an operation costs the same at any depth.
+//!
+//! Regression: operations were linear or quadratic in the node's depth, so a chain of a few thousand nodes cost as much
+//! as millions of siblings.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,7 +14,7 @@ use crate::snapshot::SnapshotItem;
 use crate::tree::{Tree, TreeOptions};
 use crate::watch::Watch;
 
-/// How much the tree does, counted and not timed. Each thread has its own counts.
+/// Per-thread counters that measure the tree's work without timing it.
 pub(crate) mod effort {
     use std::cell::Cell;
     use std::thread_local;
@@ -22,10 +24,10 @@ pub(crate) mod effort {
         static HASHED: Cell<u64> = const { Cell::new(0) };
     }
 
-    /// What was done.
+    /// The work counted.
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct Effort {
-        /// Times that a node of the slab was looked at.
+        /// The number of slab accesses.
         pub(crate) visited: u64,
         /// Bytes of paths that were hashed.
         pub(crate) hashed: u64,
@@ -39,7 +41,7 @@ pub(crate) mod effort {
         HASHED.set(HASHED.get() + bytes as u64);
     }
 
-    /// What `work` does.
+    /// Runs `work` and returns the work counted.
     pub(crate) fn of(work: impl FnOnce()) -> Effort {
         let (visited, hashed) = (VISITED.get(), HASHED.get());
         work();
@@ -48,18 +50,18 @@ pub(crate) mod effort {
 }
 
 const LEVELS: usize = 3_000;
-/// Nodes that one operation may look at: a path that is not long is climbed, some times over.
+/// The maximum slab accesses per operation. It allows several walks up a short path.
 const VISITED_MAX: u64 = 4 * DEEP_PATH_LEN as u64;
-/// Times that it may hash its path, and what it may hash of a path that is not long: all above it, one by one.
+/// An operation may hash its path this many times, plus `HASHED_MAX` bytes for hashing each prefix of a short path.
 const HASHED_PER_BYTE_MAX: u64 = 16;
 const HASHED_MAX: u64 = (DEEP_PATH_LEN * DEEP_PATH_LEN) as u64;
 
-/// Paths of a chain, from its top.
+/// Returns the paths of a chain of nodes, from the top.
 fn chain() -> Vec<String> {
     (1..=LEVELS).map(|depth| "/a".repeat(depth)).collect()
 }
 
-/// Does `work` for each of the paths; none may look at many nodes, or hash its path more than a few times.
+/// Runs `work` for each path, and asserts that it stays within the access and hashing limits.
 fn measure<'p>(what: &str, paths: impl Iterator<Item = &'p String>, mut work: impl FnMut(&'p str)) {
     for path in paths {
         let effort = effort::of(|| work(path));
@@ -82,7 +84,7 @@ fn a_node_costs_the_same_at_any_depth() {
     let (mut server, paths) = (Server::new(), chain());
     server.watches.add(crate::watch::WatcherId(1), "/a", Watch::PersistentRecursive);
     measure("a create", paths.iter(), |path| _ = server.ok(&create(path)));
-    assert_eq!(server.told.len(), LEVELS, "somebody listens to all of them");
+    assert_eq!(server.told.len(), LEVELS, "every create triggers the recursive watch");
     assert_eq!(server.tree.get(&paths[9]).unwrap().descendant_count(), LEVELS - 10);
 
     let mut items: Vec<(String, Vec<u8>, i64, _)> = Vec::new();
@@ -96,7 +98,7 @@ fn a_node_costs_the_same_at_any_depth() {
             SnapshotItem::Session { .. } => {}
         });
     });
-    // Between two steps the tree may change: each climbs once.
+    // The tree may change between steps, so each step walks to the root once.
     let climbs = (LEVELS / 128 + 1) * LEVELS;
     assert!(effort.visited < VISITED_MAX * LEVELS as u64 + 2 * climbs as u64, "a snapshot: {effort:?}");
 
@@ -122,7 +124,7 @@ fn a_change_during_a_snapshot_keeps_the_paths_above_it_once() {
     paths.iter().for_each(|path| _ = server.ok(&create(path)));
     server.tree.begin_snapshot();
     let effort = effort::of(|| _ = server.ok(&set(&paths[LEVELS - 1], "new", -1)));
-    assert!(effort.visited < 16 * LEVELS as u64, "the old images of all above: {effort:?}");
+    assert!(effort.visited < 16 * LEVELS as u64, "saving the old images of all ancestors: {effort:?}");
     let mut seen: Vec<String> = Vec::new();
     while !server
         .tree

@@ -1,9 +1,10 @@
-//! The tree: nodes, index, owners, sessions and digest as one state, and the few operations that change it.
+//! The `Tree` type (nodes, index, owners, sessions and digest) and its primitive mutations.
 //!
-//! Flow       `apply` (and the loader) call `attach`, `detach` and the setters here; everybody else only reads.
-//! Invariant  every change goes through `before_change`, so that a snapshot under way keeps the old image; the digest is
-//!            the sum over all nodes after each operation; counts equal what is there.
-//! Absent     decisions: whether an operation is allowed was settled by `prep`.
+//! Only `apply` and the loader call `attach`, `detach` and the setters. They do not check permissions or versions,
+//! which `prep` has already done.
+//!
+//! Invariant: every change goes through `before_change`, so that a snapshot in progress keeps the old image. After each
+//! operation, the digest is the sum over all nodes and all counts are accurate.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -30,12 +31,12 @@ use crate::stat::StatPersisted;
 use crate::znode::{NONE, Node, NodeId, ROOT, Slab};
 use crate::{digest, quota};
 
-/// What all servers of an ensemble must agree on.
+/// Options that must be the same on all members of an ensemble.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TreeOptions {
-    /// Which extended owners exist.
+    /// Which extended owner types are enabled.
     pub owners: OwnerRules,
-    /// `digest.enabled`: keep the tree digest and compare it with each transaction's.
+    /// `digest.enabled`: maintain the tree digest and compare it with each transaction's.
     pub digest: bool,
 }
 
@@ -45,8 +46,9 @@ impl Default for TreeOptions {
     }
 }
 
-/// The replicated state: what transactions, applied in order, make of an empty server. A clone is another core's
-/// replica: it continues by itself, from the same state; large values stay shared.
+/// The replicated state, which results from applying all transactions in order.
+///
+/// A clone is an independent replica for another core. Large values remain shared.
 #[derive(Clone, Debug)]
 pub struct Tree {
     pub(crate) slab: Slab,
@@ -61,7 +63,7 @@ pub struct Tree {
     pub(crate) last_zxid: Zxid,
     pub(crate) snapshot: Option<Box<SnapshotRun>>,
     pub(crate) listings: Listings,
-    /// Where a node with a long path last came: mostly the next one comes beside or below it.
+    /// The most recently created node with a long path. The next one is usually its sibling or child.
     deep: Place,
     uncounted: Uncounted,
     pub(crate) seed: u64,
@@ -75,23 +77,24 @@ pub(crate) struct NewNode<'a> {
     pub(crate) path: &'a str,
     pub(crate) hashes: NodeHashes,
     pub(crate) data: Option<&'a [u8]>,
-    /// The same bytes in an allocation that may stay, if they are large.
+    /// The same data in an allocation that the node can keep, if the data is large.
     pub(crate) shared: Option<&'a Bytes>,
-    /// A number with a reference that the node takes over.
+    /// An ACL id. The node takes over the caller's reference.
     pub(crate) acl: u32,
     pub(crate) stat: StatPersisted,
 }
 
-/// Paths that nobody can delete.
+/// The built-in nodes, which cannot be deleted.
 pub(crate) const SPECIAL_PATHS: [&str; 4] = [path::ROOT, "/zookeeper", quota::ROOT, CONFIG];
-/// Holds the ensemble's members.
+/// The path of the node that holds the ensemble's configuration.
 pub const CONFIG: &str = "/zookeeper/config";
 
-/// Of that node, for ever: the configuration's own version stands in its text.
+/// The fixed data version of the configuration node. The configuration's own version is part of its text.
 pub(crate) const CONFIG_VERSION: i32 = -1;
 
 impl Tree {
-    /// A tree with nothing but the built-in nodes. `seed` must be unpredictable to clients: it keys the path hash.
+    /// Creates a tree with only the built-in nodes. `seed` keys the path hash, so clients must not be able to predict
+    /// it.
     pub fn new(seed: u64, options: TreeOptions) -> Tree {
         let mut tree = Tree {
             slab: Slab::new(),
@@ -128,7 +131,7 @@ impl Tree {
         root.content_crc = digest::content_crc(path::ROOT, Some(b""));
         let id = self.slab.insert(root);
         assert_eq!(id, ROOT, "the root comes first");
-        // Java keeps the root under "" and "/" and counts both names' lengths.
+        // Java stores the root under both "" and "/", and counts the length of each.
         self.size_bytes += 1;
         self.digest_add(ROOT);
     }
@@ -145,7 +148,7 @@ impl Tree {
         hash::bytes(self.seed, node_path.as_bytes())
     }
 
-    /// The node called `node_path`; like ZooKeeper, the empty string is the root.
+    /// Finds the node at `node_path`. As in ZooKeeper, the empty string is the root.
     pub(crate) fn find(&self, node_path: &str) -> Option<NodeId> {
         self.find_hashed(node_path, self.hash_of(node_path))
     }
@@ -161,81 +164,82 @@ impl Tree {
         here.or_else(|| self.index.find(&self.slab, short_hash(path_hash), node_path, Some(&self.deep)))
     }
 
-    /// The node called `node_path`.
+    /// Returns the node at `node_path`.
     pub fn get(&self, node_path: &str) -> Option<NodeRef<'_>> {
         self.find(node_path).map(|id| NodeRef { tree: self, id })
     }
 
-    /// The last transaction applied, failed ones included.
+    /// Returns the zxid of the last applied transaction, including failed writes.
     pub fn last_zxid(&self) -> Zxid {
         self.last_zxid
     }
 
-    /// The tree digest, 0 where digests are off.
+    /// Returns the tree digest, or 0 if digests are disabled.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Whether some node still has no ACL list: it came in a leader's stream, and the transaction that gives the list has
-    /// not been applied again. Until then nobody may do anything with it.
+    /// Returns whether any node from a leader's snapshot still lacks its ACL list. Such a node is inaccessible until
+    /// the transaction that supplies the list is replayed.
     pub fn lacks_acls(&self) -> bool {
         self.acls.is_used(&AclList::missing())
     }
 
-    /// Nodes that exist. ZooKeeper's `znode_count` is one more: it keeps the root under two names.
+    /// Returns the number of nodes. ZooKeeper's `znode_count` is one more, because it stores the root under two names.
     pub fn node_count(&self) -> usize {
         self.slab.len() as usize
     }
 
-    /// Lengths of all paths (in UTF-16 units) and data: ZooKeeper's `approximate_data_size`.
+    /// Returns the total length of all paths (in UTF-16 units) and data: ZooKeeper's `approximate_data_size`.
     pub fn approximate_data_size(&self) -> u64 {
         self.size_bytes
     }
 
-    /// Ephemerals of all sessions.
+    /// Returns the number of ephemerals across all sessions.
     pub fn ephemeral_count(&self) -> usize {
         self.ephemeral_count
     }
 
-    /// Sessions and their timeouts in ms, in no order that means anything.
+    /// Returns all sessions and their timeouts in milliseconds, in arbitrary order.
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = (SessionId, i32)> {
         self.sessions.iter().map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
     }
 
-    /// Whether a session was made by a transaction and has not ended.
+    /// Returns whether a session was created by a transaction and has not been closed.
     pub fn has_session(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session.to_i64())
     }
 
-    /// The sessions that own ephemerals, and their paths: what the `dump` command shows.
+    /// Returns each session that owns ephemerals, with their paths, for the `dump` command.
     pub fn ephemeral_owners(&self) -> impl Iterator<Item = (SessionId, impl Iterator<Item = String>)> {
         self.ephemerals.iter().map(|(&session, ids)| (SessionId::new(session), ids.iter().map(|&id| self.path_of(id))))
     }
 
-    /// Paths of the ephemerals of `session` that start with `prefix` (a prefix of strings, not of components).
+    /// Returns the paths of the ephemerals of `session` that start with `prefix` (compared as strings, not by
+    /// component).
     pub fn ephemerals_of(&self, session: SessionId, prefix: &str) -> impl Iterator<Item = String> {
         let ids = self.ephemerals.get(&session.to_i64());
         ids.into_iter().flatten().map(|&id| self.path_of(id)).filter(move |node_path| node_path.starts_with(prefix))
     }
 
-    /// What it agreed on with the other servers.
+    /// Returns the seed of the path hash.
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// What it was made with.
+    /// Returns the options that the tree was created with.
     pub fn options(&self) -> TreeOptions {
         self.options
     }
 
-    /// A node's path, built by climbing.
+    /// Builds a node's path from its ancestors' names.
     pub(crate) fn path_of(&self, id: NodeId) -> String {
         let mut out = String::new();
         write_path(&self.slab, id, &mut out);
         out
     }
 
-    /// Links a node under its parent and into every set and sum.
+    /// Links a node under its parent, and adds it to the index, the owner sets and all sums.
     pub(crate) fn attach(&mut self, parent: NodeId, new: NewNode<'_>) -> NodeId {
         let (_, name) = path::split(new.path);
         let mut node = Node::new(name, new.data, new.shared, &new.stat);
@@ -270,9 +274,9 @@ impl Tree {
         id
     }
 
-    /// Undoes [`Tree::attach`]. The node has no children.
+    /// Undoes [`Tree::attach`]. The node must have no children.
     pub(crate) fn detach(&mut self, id: NodeId, node_path: &str) -> Node {
-        assert!(id != ROOT && self.slab[id].child_count() == 0, "only a leaf can go");
+        assert!(id != ROOT && self.slab[id].child_count() == 0, "only a leaf can be removed");
         self.before_change(id);
         self.digest_take(id);
         self.disown(id);
@@ -287,7 +291,7 @@ impl Tree {
             prev => self.slab[prev].next = next,
         }
         let inner = self.slab[parent].inner_mut();
-        inner.child_count = inner.child_count.checked_sub(1).expect("a child was counted when it came");
+        inner.child_count = inner.child_count.checked_sub(1).expect("the parent's child count includes this node");
         self.uncounted.count(&mut self.slab, parent, -1);
         self.index.remove(self.slab[id].hash, id);
         let node = self.slab.remove(id);
@@ -296,13 +300,13 @@ impl Tree {
         node
     }
 
-    /// Nodes below this one, at any depth.
+    /// Returns the number of descendants of `id`.
     pub(crate) fn descendants(&self, id: NodeId) -> u32 {
         let uncounted = self.uncounted.of(&self.slab, id);
-        self.slab[id].descendants().checked_add_signed(uncounted).expect("nodes were counted when they came")
+        self.slab[id].descendants().checked_add_signed(uncounted).expect("a descendant count never goes negative")
     }
 
-    /// Replaces a node's data; the stat is the caller's to set. `content_crc` is computed if it is not known.
+    /// Replaces a node's data, leaving the stat to the caller. Computes `content_crc` if it is not given.
     pub(crate) fn replace_data(
         &mut self,
         id: NodeId,
@@ -319,7 +323,7 @@ impl Tree {
         }
     }
 
-    /// Gives a node another ACL.
+    /// Replaces a node's ACL.
     pub(crate) fn replace_acl(&mut self, id: NodeId, acl: &AclList) {
         self.before_change(id);
         let number = self.acls.intern(acl);
@@ -327,12 +331,12 @@ impl Tree {
         self.acls.release(old);
     }
 
-    /// Changes a node's content or stat with the digest and a snapshot under way kept right.
+    /// Runs `change` on a node's data or stat, and keeps the digest and any snapshot in progress consistent.
     pub(crate) fn change(&mut self, id: NodeId, change: impl FnOnce(&mut Tree)) {
         self.change_to(id, None, change);
     }
 
-    /// As [`Tree::change`], with the digest that the node will have, if that is known.
+    /// Like [`Tree::change`], but uses the node's precomputed new `digest` if given.
     pub(crate) fn change_to(&mut self, id: NodeId, digest: Option<u64>, change: impl FnOnce(&mut Tree)) {
         self.before_change(id);
         self.digest_take(id);
@@ -340,7 +344,7 @@ impl Tree {
         self.digest = self.digest.wrapping_add(digest.unwrap_or_else(|| self.digest_of(id)));
     }
 
-    /// To be called before the first change of a node in each operation: a snapshot may need the old image.
+    /// Saves the node's old image if a snapshot needs it. Call this before an operation first changes the node.
     pub(crate) fn before_change(&mut self, id: NodeId) {
         if let Some(run) = &mut self.snapshot {
             run.preserve(&self.slab, id);
@@ -402,7 +406,7 @@ pub(crate) fn write_path(slab: &Slab, id: NodeId, out: &mut String) {
 }
 
 fn write_components(slab: &Slab, id: NodeId, out: &mut String) {
-    // Depth is bounded by the frame: a path of 1 MiB has half a million components, too many for recursion.
+    // Iterate instead of recursing: a 1 MiB path can have half a million components.
     let mut ids: Vec<NodeId> = Vec::new();
     let mut at = id;
     while at != ROOT {
@@ -419,7 +423,8 @@ pub(crate) fn short_hash(path_hash: u64) -> u32 {
     (path_hash >> 32) as u32
 }
 
-/// As Java counts it: the path's length in UTF-16 units (which are characters, in a path) and the data's in bytes.
+/// Returns a node's size as Java counts it: the path length in UTF-16 units (equal to characters in a valid path) plus
+/// the data length in bytes.
 pub(crate) fn size_of_node(node_path: &str, data_len: usize) -> u64 {
     let path_len = if node_path.is_ascii() { node_path.len() } else { node_path.chars().count() };
     (path_len + data_len) as u64

@@ -1,10 +1,10 @@
-//! Transactions: what a write becomes once everything about it is decided. Applying one cannot fail.
+//! Transactions: fully decided writes. Applying one cannot fail.
 //!
-//! Flow       `prep` makes a `Txn`; the codec writes it into the log and the wire; `apply` carries it out, live and in
-//!            replay alike.
-//! Invariant  each record assigns resulting state (new versions, the parent's new cversion) and increments nothing, so
-//!            that applying it again over its own effect is harmless.
-//! Absent     bytes: the codec owns the format.
+//! `prep` creates a `Txn`, the codec encodes it for the log and the wire, and `apply` executes it, both live and during
+//! replay.
+//!
+//! Invariant: each record assigns the resulting state (new versions, the parent's new cversion) instead of incrementing
+//! it, so applying a record twice is harmless.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -20,74 +20,75 @@ use crate::stat::StatPersisted;
 /// One entry of the history: header, record, and the digest of the tree after it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Txn {
-    /// Whose request it was; the session itself for its creation and end.
+    /// The requesting session. For createSession and closeSession, the session being created or closed.
     pub session: SessionId,
-    /// The client's number of the request.
+    /// The client's request number.
     pub cxid: Xid,
-    /// Its place in the history.
+    /// The transaction's position in the history.
     pub zxid: Zxid,
     /// Wall clock of the server that prepared it, ms since 1970.
     pub time: i64,
-    /// What it does.
+    /// The operation.
     pub op: TxnOp,
-    /// Digest of the tree after it (`None`: digests are off, an error, or an old log).
+    /// The tree's digest after the transaction. `None` if digests are disabled, for an error, and in old logs.
     pub digest: Option<u64>,
 }
 
-/// The record, by type.
+/// A transaction's operation, by record type.
 #[derive(Clone, PartialEq, Debug)]
 pub enum TxnOp {
-    /// -1: the write failed with this code; nothing changes. Any number may stand in a log.
+    /// Type -1: the write failed with this code and changes nothing. A log may contain any number here.
     Error(i32),
-    /// -10.
+    /// Type -10: creates a session.
     CreateSession {
         /// Negotiated timeout.
         timeout_ms: i32,
     },
-    /// -11.
+    /// Type -11: closes a session.
     CloseSession {
-        /// The session's ephemerals as known when it was prepared; `None` in old logs: whatever there is on apply.
+        /// The session's ephemerals at the time of preparation. `None` in old logs, in which case apply finds them
+        /// itself.
         paths: Option<Vec<Box<str>>>,
     },
-    /// 1, 15, 19, 21.
+    /// Types 1, 15, 19 and 21: creates a node.
     Create(CreateTxn),
-    /// 2.
+    /// Type 2: deletes a node.
     Delete {
-        /// Of the node.
+        /// The node's path.
         path: Box<str>,
     },
-    /// 20: as delete, by the reaper.
+    /// Type 20: a delete issued by the reaper.
     DeleteContainer {
-        /// Of the node.
+        /// The node's path.
         path: Box<str>,
     },
-    /// 5.
+    /// Type 5: replaces a node's data.
     SetData(SetDataTxn),
-    /// 16: as setData, of the configuration node.
+    /// Type 16: replaces the data of the configuration node.
     Reconfig(SetDataTxn),
-    /// 7.
+    /// Type 7: replaces a node's ACL.
     SetAcl {
-        /// Of the node.
+        /// The node's path.
         path: Box<str>,
-        /// After fix-up. A null vector in a record means [`AclList::open`].
+        /// The list after fix-up. A null vector in a record means [`AclList::open`].
         acl: AclList,
         /// The resulting aversion.
         version: i32,
     },
-    /// 13: changes nothing; only inside a multi.
+    /// Type 13: a version check inside a multi. Changes nothing.
     Check {
-        /// Of the node.
+        /// The node's path.
         path: Box<str>,
         /// The node's version + 1, as ZooKeeper writes it.
         version: i32,
     },
-    /// 14. Failed iff any of them is an error; then nothing changes.
+    /// Type 14: a multi. If any operation is an error, the multi failed and changes nothing.
     Multi(Vec<TxnOp>),
 }
 
 impl TxnOp {
-    /// Copies large data, which will stay in the tree, into memory of the calling thread's own. Memory of a thread that
-    /// ends is not used again.
+    /// Copies large data, which will stay in the tree, into memory allocated by the calling thread. The allocator does
+    /// not reuse memory of a thread that has exited.
     pub fn adopt_large_data(&mut self) {
         let data = match self {
             TxnOp::Create(create) => &mut create.data,
@@ -104,24 +105,24 @@ impl TxnOp {
 /// Record of the four creates.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateTxn {
-    /// By record type; decides, with `ephemeral`, the owner of the node.
+    /// The record type. Together with `ephemeral`, it determines the node's owner.
     pub kind: CreateKind,
-    /// With its sequential suffix.
+    /// The path, including any sequential suffix.
     pub path: Box<str>,
-    /// See [`data_for_txn`] about who owns the bytes.
+    /// The data. See [`data_for_txn`] for its ownership.
     pub data: Option<Bytes>,
-    /// After fix-up. A null vector in a record means [`AclList::open`].
+    /// The list after fix-up. A null vector in a record means [`AclList::open`].
     pub acl: AclList,
-    /// Types 1 and 15 only: the session owns it.
+    /// Whether the session owns the node. Types 1 and 15 only.
     pub ephemeral: bool,
-    /// The parent's resulting cversion; -1 in records of ancient logs means one more than now.
+    /// The parent's resulting cversion. In very old logs, -1 means the current value plus one.
     pub parent_cversion: i32,
-    /// Type 21 only: milliseconds.
+    /// The TTL in milliseconds. Type 21 only.
     pub ttl: i64,
 }
 
 impl CreateTxn {
-    /// The stat of the node that it makes, when `session` has it made.
+    /// Returns the stat of the node when `session` creates it.
     pub(crate) fn stat(&self, owners: OwnerRules, session: SessionId, zxid: i64, time: i64) -> StatPersisted {
         let ephemeral_owner = match self.kind {
             CreateKind::Container => owner::CONTAINER,
@@ -144,16 +145,16 @@ impl CreateTxn {
 /// Record of setData and reconfig.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SetDataTxn {
-    /// Of the node.
+    /// The node's path.
     pub path: Box<str>,
-    /// See [`data_for_txn`] about who owns the bytes.
+    /// The data. See [`data_for_txn`] for its ownership.
     pub data: Option<Bytes>,
     /// The resulting version.
     pub version: i32,
 }
 
 impl TxnOp {
-    /// Of the node that it is about, if that is one.
+    /// Returns the node's path, if the operation concerns a single node.
     pub fn path(&self) -> Option<&str> {
         match self {
             TxnOp::Create(create) => Some(&create.path),
@@ -184,13 +185,14 @@ impl TxnOp {
     }
 }
 
-/// Data from this size on rests in the tree as its own allocation, shared with replies and never copied again;
-/// smaller data is copied into the node's block. 4 KiB: below, one copy costs less than keeping a reference count hot.
+/// Data of at least this size has its own allocation in the tree, which replies share without copying. Smaller data is
+/// copied into the node's block, because below 4 KiB a copy is cheaper than reference counting.
 pub const LARGE_DATA_BYTES: usize = 4096;
 
-/// The bytes of a record's data. What is small may point into `frame`, which the txn then pins until it is applied;
-/// what is large gets an allocation of its own, because it will stay in the tree and must not pin a receive buffer.
-/// Whoever decodes records from a log uses this too.
+/// Returns the `Bytes` for a record's data. Log decoding uses this too.
+///
+/// Small data may point into `frame`, which the transaction then pins until it is applied. Large data is copied,
+/// because it stays in the tree and must not pin a receive buffer.
 pub fn data_for_txn(frame: Option<&Bytes>, data: &[u8]) -> Bytes {
     match frame {
         Some(frame) if data.len() < LARGE_DATA_BYTES && is_within(data, frame) => frame.slice_ref(data),

@@ -1,11 +1,13 @@
-//! Watches: who wants to hear of which path, and what each may be told once or for good.
+//! The registry of one-shot and persistent watches.
 //!
-//! Flow       reads and addWatch register -> `watch_fire` takes them when a change comes; checkWatches, removeWatches
-//!            and a closed connection take them away.
-//! Invariant  per (watcher, path) and list there is at most one registration, with the set of its modes; a registration
-//!            is linked under its path and under its watcher, so that adding and removing take constant time with a
-//!            hundred thousand watchers on one path or as many paths of one watcher.
-//! Absent     ZooKeeper's two tables as such: *data* is our lists Data and Recursive together, *child* is Child.
+//! Reads and addWatch register watches, and `watch_fire` triggers them. checkWatches looks them up. removeWatches and
+//! closing a connection remove them.
+//!
+//! Invariant: there is at most one registration per watcher, path and list, and it holds a set of modes. Each
+//! registration is linked both under its path and under its watcher. Adding and removing therefore take constant time,
+//! even with 100,000 watchers on a path or 100,000 paths for a watcher.
+//!
+//! ZooKeeper's *data* table corresponds to the lists `Data` and `Recursive` together, and its *child* table to `Child`.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,25 +15,26 @@ use alloc::vec::Vec;
 use crate::arena::{Arena, Shards};
 use crate::hash::{self, Beginnings};
 
-/// A connection that watches: its slot on this server, chosen by the caller and free again after `remove_watcher`.
+/// Identifies a watching connection by its slot on this server. The caller chooses it, and can reuse it after
+/// `remove_watcher`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WatcherId(pub u32);
 
-/// What a registration asks for.
+/// The kind of watch to register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Watch {
-    /// getData or exists: once.
+    /// A one-shot watch set by getData or exists.
     Data,
-    /// getChildren: once.
+    /// A one-shot watch set by getChildren.
     Child,
-    /// addWatch mode 0: both of the above, for good.
+    /// addWatch mode 0: a persistent data and child watch.
     Persistent,
-    /// addWatch mode 1: the node and everything below, for good, no NodeChildrenChanged.
+    /// addWatch mode 1: a persistent watch on the node and all descendants. It never reports NodeChildrenChanged.
     PersistentRecursive,
 }
 
 impl Watch {
-    /// From addWatch's mode.
+    /// Converts from addWatch's mode.
     pub const fn from_add_mode(mode: i32) -> Option<Watch> {
         match mode {
             0 => Some(Watch::Persistent),
@@ -41,14 +44,14 @@ impl Watch {
     }
 }
 
-/// What checkWatches and removeWatches look for.
+/// The kind of watch that checkWatches and removeWatches select.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WatcherType {
-    /// 1: of getChildren.
+    /// 1: watches set by getChildren.
     Children,
-    /// 2: of getData and exists.
+    /// 2: watches set by getData and exists.
     Data,
-    /// 3: any.
+    /// 3: any watch.
     Any,
     /// 4: addWatch mode 0.
     Persistent,
@@ -57,7 +60,7 @@ pub enum WatcherType {
 }
 
 impl WatcherType {
-    /// From the wire.
+    /// Converts from the wire value.
     pub const fn from_wire(raw: i32) -> Option<WatcherType> {
         match raw {
             1 => Some(WatcherType::Children),
@@ -69,7 +72,7 @@ impl WatcherType {
         }
     }
 
-    /// Where such watches are, and under which mode bits.
+    /// Returns the lists and mode bits under which such watches are stored.
     const fn places(self) -> &'static [(List, u8)] {
         match self {
             WatcherType::Children => &[(List::Child, STANDARD)],
@@ -81,7 +84,7 @@ impl WatcherType {
     }
 }
 
-/// Lists of a path.
+/// One of the three registration lists of a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum List {
     Data,
@@ -91,9 +94,9 @@ pub(crate) enum List {
 
 pub(crate) const LISTS: usize = 3;
 
-/// Goes when it fires.
+/// Mode bit of a one-shot watch, which is removed when it fires.
 pub(crate) const STANDARD: u8 = 1;
-/// Stays.
+/// Mode bit of a watch that remains after it fires.
 pub(crate) const PERSISTENT: u8 = 2;
 const ALL: u8 = STANDARD | PERSISTENT;
 
@@ -132,7 +135,7 @@ impl Default for Registration {
 pub(crate) struct WatchedPath {
     pub(crate) path: Box<str>,
     pub(crate) heads: [u32; LISTS],
-    /// Watchers in Data or Recursive, each once.
+    /// The number of distinct watchers in the `Data` and `Recursive` lists.
     pub(crate) data_watchers: u32,
 }
 
@@ -145,9 +148,9 @@ impl Default for WatchedPath {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watcher {
     pub(crate) head: u32,
-    /// Paths that it watches in Data or Recursive, each once.
+    /// The number of distinct paths that it watches in the `Data` and `Recursive` lists.
     pub(crate) data_paths: u32,
-    /// The last trigger that told it, so that one trigger tells it once.
+    /// The last trigger that notified it, so that each trigger notifies it only once.
     pub(crate) told: u64,
 }
 
@@ -166,19 +169,19 @@ pub struct Watches {
     pub(crate) trigger: u64,
 }
 
-/// Sums over the data table, as the `wchs` command shows them.
+/// Totals of the data table, as reported by the `wchs` command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WatchTotals {
-    /// Watchers with at least one.
+    /// The number of watchers with at least one watch.
     pub connections: usize,
-    /// Paths with at least one.
+    /// The number of paths with at least one watch.
     pub paths: usize,
-    /// Pairs of watcher and path.
+    /// The number of (watcher, path) pairs.
     pub watches: usize,
 }
 
 impl Watches {
-    /// None yet. `seed` keys the hash of paths, which clients choose.
+    /// Creates an empty registry. `seed` keys the path hash, since clients choose the paths.
     pub fn new(seed: u64) -> Watches {
         Watches {
             paths: Arena::new(),
@@ -193,7 +196,7 @@ impl Watches {
         }
     }
 
-    /// Registers. The same again changes nothing; other modes are added.
+    /// Registers a watch. Repeating it has no effect, and a different mode is added to the existing ones.
     pub fn add(&mut self, watcher: WatcherId, path: &str, watch: Watch) {
         let at = self.path_or_new(path);
         match watch {
@@ -207,7 +210,7 @@ impl Watches {
         }
     }
 
-    /// Whether the watcher has such a watch on exactly this path.
+    /// Returns whether the watcher has a watch of this kind on exactly this path.
     pub fn contains(&self, watcher: WatcherId, path: &str, kind: WatcherType) -> bool {
         let Some(at) = self.find_path(path) else {
             return false;
@@ -219,12 +222,12 @@ impl Watches {
         kind.places().iter().any(has)
     }
 
-    /// Takes such watches away; false if there was none.
+    /// Removes the watcher's watches of this kind from `path`. Returns false if there were none.
     pub fn remove(&mut self, watcher: WatcherId, path: &str, kind: WatcherType) -> bool {
         if !self.contains(watcher, path, kind) {
             return false;
         }
-        let at = self.find_path(path).expect("it contains one");
+        let at = self.find_path(path).expect("the path was just found to have a watch");
         for &(list, modes) in kind.places() {
             if let Some(registration) = self.find(watcher, at, list) {
                 self.take_modes(registration, modes);
@@ -233,7 +236,7 @@ impl Watches {
         true
     }
 
-    /// The connection is closed: all its watches go.
+    /// Removes all watches of a closed connection.
     pub fn remove_watcher(&mut self, watcher: WatcherId) {
         let Some(state) = self.watchers.get(watcher.0 as usize) else {
             return;
@@ -245,20 +248,20 @@ impl Watches {
             at = next;
         }
         let state = &self.watchers[watcher.0 as usize];
-        assert!(state.head == NONE && state.data_paths == 0, "all its registrations went");
+        assert!(state.head == NONE && state.data_paths == 0, "all of the watcher's registrations were removed");
     }
 
-    /// Whether nobody watches anything.
+    /// Returns whether no watch is registered.
     pub fn is_empty(&self) -> bool {
         self.counts == [0; LISTS]
     }
 
-    /// ZooKeeper's `watch_count`: pairs of watcher and path in the data table, plus those in the child table.
+    /// Returns ZooKeeper's `watch_count`: the (watcher, path) pairs in the data table plus those in the child table.
     pub fn len(&self) -> usize {
         self.totals.watches + self.counts[List::Child as usize]
     }
 
-    /// Sums over the data table.
+    /// Returns the totals of the data table.
     pub fn totals(&self) -> WatchTotals {
         self.totals
     }
@@ -267,7 +270,7 @@ impl Watches {
         self.find_path_hashed(path, hash::bytes(self.seed, path.as_bytes()))
     }
 
-    /// The hashes of `path` and of all above it, for [`Watches::find_path_hashed`].
+    /// Returns the hashes of `path` and its ancestors, for [`Watches::find_path_hashed`].
     pub(crate) fn hashes_above<'p>(&self, path: &'p str) -> Beginnings<'p> {
         Beginnings::new(self.seed, path.as_bytes())
     }
@@ -334,7 +337,7 @@ impl Watches {
         self.counts[list as usize] += 1;
     }
 
-    /// Takes modes off a registration, and the registration away when none is left.
+    /// Clears `modes` from a registration, and removes the registration if none remain.
     pub(crate) fn take_modes(&mut self, at: u32, modes: u8) {
         self.registrations[at].modes &= !modes;
         if self.registrations[at].modes == 0 {
@@ -370,8 +373,8 @@ impl Watches {
         }
     }
 
-    /// Whether a registration in `list` makes no difference to the data table's pairs of watcher and path: the child table
-    /// has its own count, and the data table may have the pair by its other list.
+    /// Returns whether a registration in `list` leaves the data table's pair count unchanged. That is the case for the
+    /// child table, which has its own count, and if the data table's other list already has the pair.
     fn counts_elsewhere(&self, watcher: WatcherId, path: u32, list: List) -> bool {
         let other = match list {
             List::Child => return true,

@@ -1,10 +1,11 @@
-//! Firing: which watchers a change tells, and what clients that come back have missed.
+//! Fires watches for a change, and finds the events that a reconnecting client missed.
 //!
-//! Flow       `Effects::changes` -> `fire` -> the caller's closure per notification, which checks READ and sends.
-//! Invariant  one trigger (table, path, event) tells a watcher once, however many of its watches match; a standard watch
-//!            on exactly the path is used up by it even if the notification is suppressed or filtered. The child table
-//!            hears of a deletion after the data table, and skips whom that told.
-//! Absent     order among watchers. Ancestors are climbed only while somebody has a recursive watch.
+//! The caller passes each of `Effects::changes` to `fire`. Its closure checks READ and sends each notification.
+//! Watchers are notified in no particular order. Ancestors are searched only while a recursive watch exists.
+//!
+//! Invariant: one trigger (table, path, event) notifies a watcher once, however many of its watches match. It consumes
+//! a one-shot watch on that exact path, even if the notification is suppressed or filtered. A deletion fires the data
+//! table first, and then the child table for watchers not yet notified.
 
 use crate::acl::AclList;
 use crate::effects::{Change, ChangeKind};
@@ -26,26 +27,26 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// As in a WatcherEvent.
+    /// Returns the value used in a WatcherEvent.
     pub const fn to_wire(self) -> i32 {
         self as i32
     }
 }
 
-/// A notification on its way to one watcher.
+/// A notification for one watcher.
 #[derive(Clone, Copy, Debug)]
 pub struct Notification<'a> {
-    /// Whom.
+    /// The recipient.
     pub watcher: WatcherId,
-    /// What.
+    /// The event type.
     pub kind: EventKind,
-    /// Of which node.
+    /// The node's path.
     pub path: &'a str,
-    /// Who lacks READ here is told nothing.
+    /// The ACL to check. A watcher without READ must not be notified.
     pub acl: &'a AclList,
 }
 
-/// A list of setWatches.
+/// One of the path lists in a setWatches request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rewatch {
     /// dataWatches.
@@ -61,7 +62,7 @@ pub enum Rewatch {
 }
 
 impl Watches {
-    /// Tells everybody whom a change concerns.
+    /// Calls `notify` for each watcher that the change affects.
     pub fn fire(&mut self, change: &Change<'_>, mut notify: impl FnMut(Notification<'_>)) {
         if self.is_empty() {
             return;
@@ -86,7 +87,7 @@ impl Watches {
         self.fire_list(List::Child, parent, EventKind::ChildrenChanged, change.parent_acl, &mut notify);
     }
 
-    /// Tells those on exactly `path`, and uses up their standard watches.
+    /// Notifies the watchers of exactly `path`, and consumes their one-shot watches.
     fn fire_list(
         &mut self,
         list: List,
@@ -110,7 +111,7 @@ impl Watches {
         }
     }
 
-    /// Tells those with a recursive watch on `path` or above.
+    /// Notifies the watchers with a recursive watch on `path` or an ancestor.
     fn fire_recursive(
         &mut self,
         path: &str,
@@ -154,8 +155,8 @@ impl Watches {
         }
     }
 
-    /// Takes one path of setWatches from a client that has come back and last saw `relative_zxid`: registers the watch
-    /// again, or returns the event that it has missed. To be called list by list in the order of [`Rewatch`].
+    /// Handles one path of a setWatches request from a reconnected client that last saw `relative_zxid`. Either
+    /// registers the watch again or returns the missed event. Call this list by list, in the order of [`Rewatch`].
     pub fn rewatch(
         &mut self,
         tree: &Tree,

@@ -1,14 +1,14 @@
-//! What the `wchp` and `wchc` commands show: the data table by path and by watcher.
+//! Reports for the `wchp` and `wchc` commands: the data table by path and by watcher.
 //!
-//! Absent     a bound: a report takes time in proportion to the watches, like ZooKeeper's, which is why those commands
-//!            are not among the allowed ones by default.
+//! As in ZooKeeper, a report takes time proportional to the number of watches, so these commands are not allowed by
+//! default.
 
 use alloc::vec::Vec;
 
 use crate::watch::{List, NONE, WatcherId, Watches};
 
 impl Watches {
-    /// Each path of the data table with its watchers: what the `wchp` command shows.
+    /// Reports each path in the data table with its watchers, for the `wchp` command.
     pub fn by_path(&self, mut report: impl FnMut(&str, &[WatcherId])) {
         let mut watchers = Vec::new();
         for (_, entry) in self.paths.slots().filter(|(_, entry)| entry.data_watchers > 0) {
@@ -26,7 +26,7 @@ impl Watches {
         }
     }
 
-    /// Each watcher with its paths in the data table: what the `wchc` command shows.
+    /// Reports each watcher with its paths in the data table, for the `wchc` command.
     pub fn by_watcher(&self, mut report: impl FnMut(WatcherId, &[&str])) {
         for (id, watcher) in (0..).zip(&self.watchers).filter(|(_, watcher)| watcher.data_paths > 0) {
             let mut paths = Vec::new();

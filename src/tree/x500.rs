@@ -1,14 +1,17 @@
-//! X.500 names as text: whether Java can parse one, which is all that an `x509` entry of an ACL has to pass.
+//! Checks whether Java can parse an X.500 name, which is the only requirement for an `x509` ACL entry.
 //!
-//! Flow       name = parts by `,` `;` `+`; a part = type `=` value; a value is hex behind `#`, quoted, or plain with escapes.
-//! Invariant  it says what `javax.security.auth.x500.X500Principal` says, but where that loses count: it takes a `+` behind
-//!            an escaped backslash, or behind a quoted value with escaped quotes, for a part of the value.
-//! Absent     the name's meaning: identities and entries are compared byte for byte.
+//! A name consists of `type=value` parts separated by `,`, `;` or `+`. A value is hex after `#`, quoted, or plain text
+//! with escapes.
+//!
+//! The result matches `javax.security.auth.x500.X500Principal`, except where Java miscounts escapes: it treats a `+`
+//! after an escaped backslash, or after a quoted value with escaped quotes, as part of the value.
+//!
+//! Names are not interpreted. Identities and entries are compared byte for byte.
 
 use core::iter::Peekable;
 use core::str::Chars;
 
-/// Types that have names.
+/// The attribute types that can be given by name.
 const TYPES: [&str; 21] = [
     "CN",
     "C",
@@ -33,16 +36,16 @@ const TYPES: [&str; 21] = [
     "SERIALNUMBER",
 ];
 
-/// Characters that may stand behind a backslash, besides two hexadecimal digits. Within quotes a space may not.
+/// Characters allowed after a backslash, besides two hex digits. The space is not allowed inside quotes.
 const ESCAPABLE: &str = ",=\n+<>#;\\\" ";
 
-/// Whether `text` is a name. The empty one is.
+/// Returns whether `text` is a valid name. The empty string is valid.
 pub fn is_name(text: &str) -> bool {
     let mut rest = text.chars().peekable();
     text.is_empty() || is_sequence(&mut rest).is_some()
 }
 
-/// For the fuzzer: what follows a separator cannot mend what is wrong before it, and names can be joined.
+/// Fuzz target: checks that a valid name stays valid when another part is prepended.
 pub fn fuzz_x500_name(input: &[u8]) {
     let Ok(text) = core::str::from_utf8(input) else { return };
     if is_name(text) && !text.is_empty() {
@@ -50,7 +53,7 @@ pub fn fuzz_x500_name(input: &[u8]) {
     }
 }
 
-/// Parts up to the end. `None` if one is wrong.
+/// Parses all remaining parts. Returns `None` if one is invalid.
 fn is_sequence(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     loop {
         attribute_type(rest)?;
@@ -62,7 +65,7 @@ fn is_sequence(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
         }
         match rest.next() {
             None => return Some(()),
-            Some(separator) => debug_assert!(ends_value(separator), "a value ends at one"),
+            Some(separator) => debug_assert!(ends_value(separator), "a value ends at a separator"),
         }
     }
 }
@@ -71,7 +74,7 @@ fn ends_value(next: char) -> bool {
     matches!(next, ',' | ';' | '+')
 }
 
-/// A known name in any case, or numbers with dots between them.
+/// Parses an attribute type: a known name (case-insensitive) or a dotted object id.
 fn attribute_type(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     let mut name = alloc::string::String::new();
     loop {
@@ -97,7 +100,7 @@ fn is_object_id(text: &str) -> bool {
     (first == 2 || (first < 2 && second < 40)) && numbers.all(is_number)
 }
 
-/// One DER value, whole.
+/// Parses a hex value, which must be exactly one DER value.
 fn hex_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     rest.next();
     let mut der = alloc::vec::Vec::new();
@@ -122,7 +125,7 @@ fn hex_pair(high: char, rest: &mut Peekable<Chars<'_>>) -> Option<u8> {
     u8::try_from(high << 4 | low).ok()
 }
 
-/// What stands behind a backslash.
+/// Parses the escape sequence after a backslash.
 fn escaped(rest: &mut Peekable<Chars<'_>>, may_be: &str) -> Option<()> {
     let next = rest.next()?;
     if next.is_ascii_hexdigit() {
@@ -159,7 +162,7 @@ fn plain_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
 mod tests {
     use super::*;
 
-    /// As Java 17 says.
+    /// The expected results were obtained from Java 17.
     #[test]
     fn names_are_what_java_can_parse() {
         for good in [

@@ -1,10 +1,11 @@
-//! Znodes in memory: a slab of fixed chunks, and what one node costs.
+//! The in-memory layout of znodes, and the chunked slab that stores them.
 //!
-//! Layout     96 bytes in the slab and one heap block that holds the name and small data. What few nodes have (children,
-//!            a changed ACL, large data) lives in a side box. With the index's 9 to 11 bytes and malloc's 8 to 23 a leaf
-//!            stays under 128 bytes beside its path and value; the full path is not kept, only its last component.
-//! Invariant  growing the slab copies nothing; ids are reused, last freed first; a free slot is marked so.
-//! Absent     paths: they are built by climbing `parent`.
+//! A node takes 96 bytes in the slab, plus one heap block for its name and small data. Fields that few nodes need
+//! (children, a changed ACL, large data) are in a separate box. With 9 to 11 bytes for the index and 8 to 23 for the
+//! allocator, a leaf costs under 128 bytes in addition to its name and data. Full paths are not stored; they are built
+//! by following `parent`.
+//!
+//! Invariant: growing the slab copies no nodes. Ids are reused in LIFO order, and free slots are marked.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,7 +20,7 @@ pub(crate) type NodeId = u32;
 
 /// No node.
 pub(crate) const NONE: NodeId = u32::MAX;
-/// The root's id: the first node ever made.
+/// The root's id. The root is always the first node created.
 pub(crate) const ROOT: NodeId = 0;
 
 const CHUNK_NODES: usize = 1024;
@@ -30,17 +31,17 @@ const NO_DIGEST: u32 = 1 << 29;
 const FREE: u32 = 1 << 28;
 const NAME_LEN: u32 = FREE - 1;
 
-/// A znode's data: where it rests decides how a reply takes it along.
+/// A znode's data. The variant tells a reply whether to copy or share it.
 #[derive(Clone, Copy, Debug)]
 pub enum Data<'t> {
-    /// Small: copy it.
+    /// Small data, which should be copied.
     Slice(&'t [u8]),
-    /// Large: share it.
+    /// Large data, which should be shared.
     Shared(&'t Bytes),
 }
 
 impl Data<'_> {
-    /// The bytes, wherever they rest.
+    /// Returns the bytes.
     pub fn as_slice(&self) -> &[u8] {
         match self {
             Data::Slice(bytes) => bytes,
@@ -52,7 +53,7 @@ impl Data<'_> {
 /// One node. Sibling links form the parent's list of children, newest first.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    /// Name, then the data unless it is null or large.
+    /// The name, followed by the data unless that is null or large.
     block: Box<[u8]>,
     inner: Option<Box<Inner>>,
     pub(crate) czxid: i64,
@@ -61,20 +62,21 @@ pub(crate) struct Node {
     pub(crate) mtime: i64,
     pub(crate) owner: i64,
     pub(crate) version: i32,
-    /// The next free slot while this one is free.
+    /// The parent's id. In a free slot, the next free slot.
     pub(crate) parent: NodeId,
     pub(crate) next: NodeId,
     pub(crate) prev: NodeId,
     /// Entry in the ACL table, of which this node holds one reference.
     pub(crate) acl: u32,
-    /// CRC-32 of path and data, so that a change of the stat alone hashes 60 bytes. Unused where digests do not count.
+    /// CRC-32 of path and data, so that a stat change hashes only 60 bytes. Unused if digests are disabled or exclude
+    /// the node.
     pub(crate) content_crc: u32,
-    /// 32 bits of the path's hash, for the index when it grows.
+    /// 32 bits of the path's hash, which locate the node in the index.
     pub(crate) hash: u32,
     meta: u32,
 }
 
-/// What most nodes do not have.
+/// The fields that most nodes do not need.
 #[derive(Clone, Debug)]
 pub(crate) struct Inner {
     pub(crate) pzxid: i64,
@@ -82,12 +84,12 @@ pub(crate) struct Inner {
     pub(crate) aversion: i32,
     pub(crate) first_child: NodeId,
     pub(crate) child_count: u32,
-    /// Nodes below this one, at any depth, as far as they are counted: see `descendants`.
+    /// The number of descendants, excluding pending changes (see the `descendants` module).
     pub(crate) descendants: u32,
     large: Option<Box<Bytes>>,
 }
 
-const _: () = assert!(size_of::<Node>() == 96, "memory per znode is a promise");
+const _: () = assert!(size_of::<Node>() == 96, "the documented memory use per znode depends on this size");
 const _: () = assert!(size_of::<Inner>() == 40);
 
 impl Node {
@@ -111,12 +113,12 @@ impl Node {
         }
     }
 
-    /// A node that is nobody's child yet.
+    /// Creates a node that is not yet linked to a parent.
     pub(crate) fn new(name: &str, data: Option<&[u8]>, shared: Option<&Bytes>, stat: &StatPersisted) -> Node {
-        assert!(name.len() <= NAME_LEN as usize, "a name fits a frame, a frame is smaller than 256 MiB");
+        assert!(name.len() <= NAME_LEN as usize, "a name fits in a frame, which is smaller than 256 MiB");
         let mut node = Node::free(NONE);
         node.meta = name.len() as u32 | NULL_DATA;
-        // At once as long as it will be.
+        // Allocate the block at its final size.
         let small = data.filter(|data| data.len() < LARGE_DATA_BYTES).unwrap_or_default();
         node.block = [name.as_bytes(), small].concat().into();
         node.set_stat(stat);
@@ -154,12 +156,12 @@ impl Node {
         }
     }
 
-    /// Reads both of its cache lines.
+    /// Prefetches the node by reading both of its cache lines.
     pub(crate) fn peek(&self) -> u8 {
         self.block.len() as u8 ^ self.meta as u8
     }
 
-    /// Reads both ends of what it holds by reference.
+    /// Prefetches the node's heap block by reading both ends.
     pub(crate) fn peek_block(&self) -> u8 {
         self.block.first().copied().unwrap_or_default() ^ self.block.last().copied().unwrap_or_default()
     }
@@ -186,7 +188,7 @@ impl Node {
         }
         match &self.inner {
             Some(inner) if self.meta & LARGE != 0 => {
-                Some(Data::Shared(inner.large.as_ref().expect("LARGE says that it is there")))
+                Some(Data::Shared(inner.large.as_ref().expect("the LARGE flag implies large data")))
             }
             _ => Some(Data::Slice(&self.block[self.name_len()..])),
         }
@@ -197,7 +199,7 @@ impl Node {
         self.data().map_or(0, |data| data.as_slice().len())
     }
 
-    /// Replaces the data. `shared` is the same bytes in an allocation that may stay, if there is one.
+    /// Replaces the data. `shared`, if given, is the same data in an allocation that the node can keep.
     pub(crate) fn set_data(&mut self, data: Option<&[u8]>, shared: Option<&Bytes>) {
         let name_len = self.name_len();
         if self.meta & LARGE != 0 {
@@ -227,7 +229,7 @@ impl Node {
         self.block = block.into_boxed_slice();
     }
 
-    /// Whether the tree digest leaves this node out: everything below /zookeeper.
+    /// Returns whether the node is excluded from the tree digest, as is everything below /zookeeper.
     pub(crate) fn is_outside_digest(&self) -> bool {
         self.meta & NO_DIGEST != 0
     }
@@ -236,7 +238,7 @@ impl Node {
         self.meta |= NO_DIGEST;
     }
 
-    /// The side box, made on first use with what its absence stood for.
+    /// Returns the extra fields, allocating them with their default values on first use.
     pub(crate) fn inner_mut(&mut self) -> &mut Inner {
         let pzxid = self.czxid;
         self.inner.get_or_insert_with(|| {
@@ -282,7 +284,7 @@ impl Node {
 pub(crate) struct Slab {
     chunks: Vec<Box<[Node; CHUNK_NODES]>>,
     first_free: NodeId,
-    /// Slots ever used: ids are below this.
+    /// The number of slots ever used. All ids are below this.
     used: u32,
     count: u32,
 }
@@ -292,12 +294,12 @@ impl Slab {
         Slab { chunks: Vec::new(), first_free: NONE, used: 0, count: 0 }
     }
 
-    /// Nodes that exist.
+    /// Returns the number of nodes.
     pub(crate) fn len(&self) -> u32 {
         self.count
     }
 
-    /// One more than the greatest id ever given.
+    /// Returns one more than the greatest id ever assigned.
     pub(crate) fn id_bound(&self) -> NodeId {
         self.used
     }
@@ -321,10 +323,10 @@ impl Slab {
 
     fn next_unused(&mut self) -> NodeId {
         let id = self.used;
-        assert!(id < NONE, "four thousand million znodes");
+        assert!(id < NONE, "node ids are exhausted");
         if id as usize == self.chunks.len() * CHUNK_NODES {
             let chunk: Box<[Node]> = (0..CHUNK_NODES).map(|_| Node::free(NONE)).collect();
-            self.chunks.push(chunk.try_into().expect("the chunk has the chunk's length"));
+            self.chunks.push(chunk.try_into().expect("the chunk has CHUNK_NODES slots"));
         }
         self.used += 1;
         id
@@ -333,7 +335,7 @@ impl Slab {
     pub(crate) fn remove(&mut self, id: NodeId) -> Node {
         let first_free = self.first_free;
         let node = core::mem::replace(self.slot_mut(id), Node::free(first_free));
-        assert!(!node.is_free(), "node {id} is gone already");
+        assert!(!node.is_free(), "node {id} was already removed");
         self.first_free = id;
         self.count -= 1;
         node

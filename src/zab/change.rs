@@ -1,9 +1,9 @@
-//! Change: a client's wish for other members, as the configuration that it comes to.
+//! Computes the new configuration for a reconfig request.
 //!
-//! Flow       the three texts of a reconfig request -> [`Change::apply`] to the present configuration -> the next one, or why
-//!            there is none.
-//! Invariant  what comes out is a configuration that members can work with: nobody shares an address, enough vote.
-//! Absent     whether it may be done now: a quorum of the new members must be in step, which the leader knows.
+//! [`MembershipChange::apply`] applies the request's three text fields to the current configuration. The result is
+//! always usable: no address is shared, and there are enough voters.
+//!
+//! The leader separately checks that a quorum of the new members is in sync.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -15,33 +15,33 @@ use ids::Sid;
 
 use crate::config::{EnsembleConfig, MemberSpec};
 
-/// What a reconfig request says, as ZooKeeper's clients write it. `members` beats the other two.
+/// The fields of a reconfig request, as ZooKeeper clients send them. If `members` is set, the other two are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Change<'a> {
-    /// Members to add, or to give another line: `server.N=host:port:port[:role];[host:]port`, joined by commas. zkCli's help
-    /// leaves `server.` out, and ZooKeeper takes that.
+    /// Members to add or replace: a comma-separated list of `server.N=host:port:port[:role];[host:]port`. The `server.`
+    /// prefix is optional, as in zkCli's help and in ZooKeeper.
     pub joining: Option<&'a str>,
-    /// Ids of members to remove, joined by commas.
+    /// Comma-separated ids of the members to remove.
     pub leaving: Option<&'a str>,
-    /// Everybody, in lines or joined by commas; groups and weights too.
+    /// The complete new member list, including groups and weights, separated by newlines or commas.
     pub members: Option<&'a str>,
 }
 
-/// Why a change comes to no configuration. All of it is the client's doing.
+/// Why a reconfig request is invalid. All variants are client errors.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// A text that is none of servers; it says what should have stood there.
+    /// A text is malformed. The value describes the expected syntax.
     Text(&'static str),
-    /// Single members are added to and removed from majorities only.
+    /// Members can be added or removed individually only with majority quorums.
     Hierarchical,
     /// Two members, or two ports of one, share an address.
     Address(Sid),
-    /// So few would vote, and so many must.
+    /// The new configuration has too few voters.
     Voters {
         /// Voters of the new configuration.
         found: usize,
-        /// The least.
+        /// The minimum number of voters.
         needed: usize,
     },
 }
@@ -51,25 +51,29 @@ impl fmt::Display for ChangeError {
         match self {
             ChangeError::Text(expected) => write!(f, "expected {expected}"),
             ChangeError::Hierarchical => {
-                f.write_str("members of an ensemble with groups are changed all at once, not one by one")
+                f.write_str("an ensemble with groups cannot be changed incrementally: give the complete member list")
             }
-            ChangeError::Address(sid) => write!(f, "server {} has an address twice or another's", sid.to_u64()),
-            ChangeError::Voters { found, needed } => write!(f, "{found} would vote, and {needed} must"),
+            ChangeError::Address(sid) => {
+                write!(f, "server {} uses an address twice or shares one with another server", sid.to_u64())
+            }
+            ChangeError::Voters { found, needed } => {
+                write!(f, "too few voters: the new configuration has {found}, but needs at least {needed}")
+            }
         }
     }
 }
 
 impl core::error::Error for ChangeError {}
 
-/// What a line of `joining` should be.
+/// The error for a malformed entry in `joining`.
 const JOINING: ChangeError = ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
 
 impl Change<'_> {
-    /// The configuration that `current` becomes, as `version`. `voters_min` is 2 where a single server would take itself for
-    /// a standalone one (`standaloneEnabled`), else 1.
+    /// Applies the change to `current` and returns the new configuration with `version`. `voters_min` is 2 if a single
+    /// server would run standalone (`standaloneEnabled`), and otherwise 1.
     ///
     /// # Errors
-    /// When the texts do not make sense, or not together with what is there.
+    /// If a text is malformed, or the change does not yield a valid configuration.
     pub fn apply(
         &self,
         current: &EnsembleConfig,
@@ -95,7 +99,7 @@ impl Change<'_> {
         let mut members = current.members().clone();
         for id in parts(self.leaving) {
             let sid = id.parse().ok().filter(|sid| i64::try_from(*sid).is_ok());
-            members.remove(&Sid::new(sid.ok_or(ChangeError::Text("ids joined by commas"))?));
+            members.remove(&Sid::new(sid.ok_or(ChangeError::Text("comma-separated server ids"))?));
         }
         for line in parts(self.joining) {
             let (id, spec) = line.split_once('=').ok_or(JOINING)?;
@@ -119,7 +123,8 @@ fn parse(text: &str) -> Result<EnsembleConfig, ChangeError> {
     EnsembleConfig::parse(text).map_err(|error| ChangeError::Text(error.expected))
 }
 
-/// As ZooKeeper compares them. A client address without a host is every host's own.
+/// Checks for duplicate addresses as ZooKeeper does. Wildcard client addresses are local to each host and never
+/// conflict.
 fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
     let mut taken: BTreeSet<(String, u16)> = BTreeSet::new();
     for (sid, spec) in config.members() {

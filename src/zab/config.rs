@@ -1,9 +1,12 @@
-//! Who is in the ensemble: the members of one version of the configuration, and the text in which servers exchange it.
+//! One version of the ensemble's membership, and the text format in which servers exchange it.
 //!
-//! Flow       text of a notification, of NEWLEADER or of /zookeeper/config -> `parse`; `to_text` -> the same places.
-//! Invariant  the verifier is the members' own; what `to_text` writes, `parse` reads as the same configuration.
-//! Absent     escapes and continued lines, which Java's reader of such text knows and its writer never uses: a backslash
-//!            is an error here. The secure client port, which no released ZooKeeper writes: read over.
+//! The text appears in election notifications, in NEWLEADER and in /zookeeper/config.
+//!
+//! Invariant: the quorum verifier always matches the members, and parsing the output of `to_text` gives the same
+//! configuration.
+//!
+//! Java's parser supports escapes and continuation lines, but its writer never emits them, so a backslash is an error
+//! here. The secure client port, which no released ZooKeeper writes, is ignored.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -15,34 +18,34 @@ use ids::Sid;
 
 use crate::quorum::Verifier;
 
-/// Where a member listens for the others.
+/// An address at which a member listens for other members.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MemberAddress {
-    /// Name or number of the host; an IPv6 number without its brackets.
+    /// A host name or IP address. IPv6 addresses have no brackets.
     pub host: Box<str>,
-    /// Learners connect to the leader here.
+    /// The port on which the member, as leader, accepts learners.
     pub quorum_port: u16,
-    /// Elections are held here.
+    /// The port for leader elections.
     pub election_port: u16,
 }
 
 /// One line of the server list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberSpec {
-    /// At least one; more than one only where multi-address is on.
+    /// The member's addresses. There is at least one, and more only if multi-address is enabled.
     pub addresses: Vec<MemberAddress>,
-    /// Whether it only observes.
+    /// Whether the member is an observer.
     pub is_observer: bool,
-    /// Where clients connect, when the list says so.
+    /// The client host and port, if the list includes them.
     pub client: Option<(Box<str>, u16)>,
 }
 
-/// Text that is no configuration.
+/// A syntax error in configuration text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConfigTextError {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What should have stood there.
+    /// The expected syntax.
     pub expected: &'static str,
 }
 
@@ -59,16 +62,18 @@ impl core::error::Error for ConfigTextError {}
 pub struct EnsembleConfig {
     version: u64,
     members: BTreeMap<Sid, MemberSpec>,
-    /// Together with `weights`: empty where majorities decide.
+    /// The groups of a hierarchical quorum. Empty, as is `weights`, for majority quorums.
     groups: BTreeMap<u64, BTreeSet<Sid>>,
-    /// Of every voter, where groups decide.
+    /// Each voter's weight in a hierarchical quorum.
     weights: BTreeMap<Sid, u64>,
     verifier: Verifier,
 }
 
 impl EnsembleConfig {
-    /// Majorities decide unless there are groups or weights; then every voter that has no weight gets 1, as in Java.
-    /// A member's addresses are put in the order of their hosts.
+    /// Creates a configuration, sorting each member's addresses by host.
+    ///
+    /// It uses majority quorums unless there are groups or weights. In that case, voters without a weight get 1, as in
+    /// Java.
     pub fn new(
         version: u64,
         mut members: BTreeMap<Sid, MemberSpec>,
@@ -76,7 +81,7 @@ impl EnsembleConfig {
         mut weights: BTreeMap<Sid, u64>,
     ) -> EnsembleConfig {
         members.values_mut().for_each(|member| member.addresses.sort());
-        // There is no text for a group of nobody, and it weighs nothing.
+        // An empty group has no text form and no weight.
         groups.retain(|_, members| !members.is_empty());
         let voters: BTreeSet<Sid> =
             members.iter().filter(|(_, member)| !member.is_observer).map(|(sid, _)| *sid).collect();
@@ -91,10 +96,10 @@ impl EnsembleConfig {
         EnsembleConfig { version, members, groups, weights, verifier }
     }
 
-    /// Reads the text form. An empty text is the configuration of version 0 without members.
+    /// Parses the text form. An empty text gives version 0 with no members.
     ///
     /// # Errors
-    /// On the first line that is no part of a configuration.
+    /// On the first invalid line.
     pub fn parse(text: &str) -> Result<EnsembleConfig, ConfigTextError> {
         let mut lines = Lines::default();
         for (line, number) in text.split(['\n', '\r']).zip(1..) {
@@ -107,7 +112,7 @@ impl EnsembleConfig {
         Ok(EnsembleConfig::new(lines.version, lines.members, lines.groups, lines.weights))
     }
 
-    /// Writes the text form: members by sid, the version last and without a line end, as Java has it.
+    /// Formats the text form as Java does: members in sid order, then the version without a trailing newline.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         // Writing to a string cannot fail.
@@ -142,53 +147,53 @@ impl EnsembleConfig {
         write!(out, "version={:x}", self.version)
     }
 
-    /// The zxid of the transaction that made it, or 0 where reconfiguration is off.
+    /// Returns the zxid of the transaction that created this configuration, or 0 if reconfiguration is disabled.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// The same members under another version.
+    /// Returns a copy with a different version.
     pub fn with_version(&self, version: u64) -> EnsembleConfig {
         EnsembleConfig { version, ..self.clone() }
     }
 
-    /// Whether members, addresses, groups and weights are those of `other`, whatever the versions.
+    /// Returns whether members, addresses, groups and weights equal those of `other`, ignoring the version.
     pub fn is_same_membership(&self, other: &EnsembleConfig) -> bool {
         self.members == other.members && self.groups == other.groups && self.weights == other.weights
     }
 
-    /// Whether groups or weights decide, and not majorities.
+    /// Returns whether quorums are based on groups and weights instead of majorities.
     pub fn is_hierarchical(&self) -> bool {
         !self.groups.is_empty() || !self.weights.is_empty()
     }
 
-    /// Which sets of members decide.
+    /// Returns the quorum verifier.
     pub fn verifier(&self) -> &Verifier {
         &self.verifier
     }
 
-    /// Everybody who votes.
+    /// Returns the voters.
     pub fn voters(&self) -> &BTreeSet<Sid> {
         self.verifier.voters()
     }
 
-    /// Everybody who only observes.
+    /// Returns the observers.
     pub fn observers(&self) -> impl Iterator<Item = Sid> {
         self.members.iter().filter(|(_, member)| member.is_observer).map(|(sid, _)| *sid)
     }
 
-    /// Everybody, by sid.
+    /// Returns all members, by sid.
     pub fn members(&self) -> &BTreeMap<Sid, MemberSpec> {
         &self.members
     }
 
-    /// The line of `sid`.
+    /// Returns the entry of member `sid`.
     pub fn member(&self, sid: Sid) -> Option<&MemberSpec> {
         self.members.get(&sid)
     }
 }
 
-/// A host as text before a port: IPv6 numbers in brackets.
+/// Formats a host that precedes a port, with brackets around IPv6 addresses.
 struct Host<'a>(&'a str);
 
 impl fmt::Display for Host<'_> {
@@ -197,7 +202,7 @@ impl fmt::Display for Host<'_> {
     }
 }
 
-/// What has been read so far. Of a key that comes twice the last counts.
+/// The parser's state. If a key appears twice, the last value wins.
 #[derive(Default)]
 struct Lines {
     version: u64,
@@ -211,13 +216,13 @@ impl Lines {
     fn take(&mut self, line: &str) -> Result<(), &'static str> {
         let (key, value) = split(line).ok_or("key=value without a backslash")?;
         if let Some(id) = key.strip_prefix("server.") {
-            let sid = sid(id).ok_or("a sid after server.")?;
+            let sid = sid(id).ok_or("a server id after \"server.\"")?;
             self.members.insert(sid, member(value).ok_or("host:port:port[:role][;[host:]port]")?);
         } else if let Some(id) = key.strip_prefix("group.") {
-            self.group(number(id).ok_or("a number after group.")?, value)?;
+            self.group(number(id).ok_or("a number after \"group.\"")?, value)?;
         } else if let Some(id) = key.strip_prefix("weight.") {
-            let sid = sid(id).ok_or("a sid after weight.")?;
-            self.weights.insert(sid, number(value).ok_or("a weight")?);
+            let sid = sid(id).ok_or("a server id after \"weight.\"")?;
+            self.weights.insert(sid, number(value).ok_or("a non-negative integer weight")?);
         } else if key == "version" {
             let parsed = u64::from_str_radix(value, 16).ok();
             self.version = parsed.filter(|version| i64::try_from(*version).is_ok()).ok_or("a version in hex")?;
@@ -230,19 +235,19 @@ impl Lines {
     fn group(&mut self, group: u64, value: &str) -> Result<(), &'static str> {
         let mut members = BTreeSet::new();
         for id in value.split(':') {
-            let sid = sid(id.trim()).ok_or("sids joined by colons")?;
+            let sid = sid(id.trim()).ok_or("colon-separated server ids")?;
             if !self.grouped.insert(sid) {
-                return Err("a server in one group only");
+                return Err("each server to be in only one group");
             }
             members.insert(sid);
         }
-        // A group that comes twice leaves its first members without one; they stay taken, which only refuses more.
+        // If a group is defined twice, its earlier members stay in `grouped`. That only makes the check stricter.
         self.groups.insert(group, members);
         Ok(())
     }
 }
 
-/// Key and value, as Java's properties separate them.
+/// Splits a line into key and value, as Java properties do.
 fn split(line: &str) -> Option<(&str, &str)> {
     if line.contains('\\') {
         return None;
@@ -253,7 +258,7 @@ fn split(line: &str) -> Option<(&str, &str)> {
     Some((key, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_space)))
 }
 
-/// Not negative as Java's long, and no sign before it.
+/// Parses a number without a sign that fits in a Java long.
 fn number(text: &str) -> Option<u64> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -269,7 +274,7 @@ fn port(text: &str) -> Option<u16> {
     number(text.trim()).and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
 }
 
-/// What stands behind `server.N=`.
+/// Parses the value after `server.N=`.
 fn member(text: &str) -> Option<MemberSpec> {
     let mut parts = text.split(';');
     let mut member = MemberSpec { addresses: Vec::new(), is_observer: false, client: None };
@@ -284,7 +289,7 @@ fn member(text: &str) -> Option<MemberSpec> {
     Some(member)
 }
 
-/// One address, and whether it names the role of an observer.
+/// Parses one address, and returns whether its role is observer.
 fn address(text: &str) -> Option<(MemberAddress, bool)> {
     let (host, rest) = split_host(text)?;
     let mut parts = rest.split(':');
@@ -304,7 +309,7 @@ fn client(text: &str) -> Option<(Box<str>, u16)> {
     Some((host.into(), port(rest)?))
 }
 
-/// Host without brackets, and what follows its colon.
+/// Splits the text into the host (without brackets) and the part after its colon.
 fn split_host(text: &str) -> Option<(&str, &str)> {
     let (host, rest) = match text.strip_prefix('[') {
         Some(inner) => inner.split_once("]:")?,
@@ -314,10 +319,10 @@ fn split_host(text: &str) -> Option<(&str, &str)> {
     (!host.is_empty() && !host.contains(is_odd)).then_some((host, rest))
 }
 
-/// Reads `bytes` as a peer's configuration.
+/// Fuzz target: parses `bytes` as a peer's configuration.
 ///
 /// # Panics
-/// When what was read is not read again from its own text, which is a bug.
+/// If a parsed configuration does not survive a round trip through its text form, which is a bug.
 pub fn fuzz_config_text(bytes: &[u8]) {
     let Ok(text) = core::str::from_utf8(bytes) else { return };
     if let Ok(config) = EnsembleConfig::parse(text) {
@@ -334,7 +339,7 @@ mod tests {
 
     use super::*;
 
-    /// As a Java server of six wrote it.
+    /// Written by a Java server in an ensemble of six.
     const SIX: &str = "server.1=127.0.0.1:32021:32031:participant\nserver.2=127.0.0.1:32022:32032:participant\n\
         server.3=127.0.0.1:32023:32033:participant\nserver.4=127.0.0.1:32024:32034:participant\n\
         server.5=127.0.0.1:32025:32035:observer\nserver.6=127.0.0.1:32026:32036:participant\nversion=0";
@@ -416,7 +421,7 @@ mod tests {
             assert_eq!(error.line, 2, "{line}");
             assert!(error.to_string().contains("line 2"));
         }
-        assert!(EnsembleConfig::parse("group.1=1:2\ngroup.2=2:3").is_err(), "a server has one group");
+        assert!(EnsembleConfig::parse("group.1=1:2\ngroup.2=2:3").is_err(), "a server can be in only one group");
     }
 
     proptest! {

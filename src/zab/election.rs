@@ -1,30 +1,34 @@
-//! Fast leader election: servers without a leader tell each other whom they would follow, until a quorum names the same.
+//! Fast leader election: servers without a leader exchange votes until a quorum agrees.
 //!
-//! Flow       `start` -> votes to all voters; a vote that beats ours becomes ours and goes to all; a quorum for ours ->
-//!            a moment for a better vote to arrive -> `Elected`. Or: a quorum follows somebody who says that it leads ->
-//!            `Elected`. Whoever asks while we have a leader is told who it is.
-//! Invariant  only votes of voters for voters are counted or kept, so nothing that strangers send takes memory; our own vote
-//!            only gets better within a round; while we look, our proposal is what the others were last told.
-//! Absent     promises. An election is a guess at who can lead: what makes it safe is that the leader must then win a quorum
-//!            for a new epoch and must not be behind anyone of it. Hence nothing here is ever written to disk. Also absent:
-//!            the oracle of ensembles of two, and giving up a leadership because of what voters say (Java's default is off).
+//! `start` sends this server's vote to all voters. On receiving a better vote, the server adopts it and sends it to
+//! all. Once a quorum agrees, it waits briefly for a better vote and then emits `Elected`. It also emits `Elected` if a
+//! quorum already follows a server that reports itself as leading. A server that has a leader answers looking servers
+//! with that leader.
 //!
-//! # Ending at once
+//! Invariant: only votes by voters for voters are counted or stored, so unknown peers cannot consume memory. Within a
+//! round, this server's vote only improves. While it is looking, its proposal is the vote that it last sent.
 //!
-//! A quorum's votes may come in before the vote of a server with more history, so Java waits 200 ms once it has a quorum.
-//! That is most of the time an election takes. Among Ringkeeper members it ends at once when nobody is left to wait for:
-//! every voter that can be reached has voted for the same leader in the same round, or follows it already.
+//! An election only suggests a leader. Safety comes from the next step, in which the leader must win a quorum for a new
+//! epoch and must not be behind any member of it. Nothing here is therefore written to disk. Not implemented: the
+//! oracle for ensembles of two, and resigning because of voters' notifications (off by default in Java).
 //!
-//! Safe, because the wait never was a guarantee: whoever was unreachable may come back a moment after it with more history
-//! than the winner, and Zab has to cope. No transaction is committed without the disks of a quorum; a new leader needs
-//! ACKEPOCH of a quorum, so of one that has the transaction, and gives up when anyone of them is ahead of it. Electing too
-//! early therefore costs no commit, only time: who gives up starts again, and by then has heard the better vote.
+//! # Skipping the final wait
 //!
-//! Live, because "cannot be reached" is never final: who is heard again is waited for again, and who comes back when all is
-//! over finds an established leader and joins it. Two servers may disagree on who can be reached. Then one of them waits
-//! while the other already follows, as between two Java servers that heard the last vote at different times; the follower's
-//! attempts to connect take longer than the wait. A proposed leader that cannot be reached ourselves never makes us hurry.
-//! A Java voter that can be reached always brings the wait back, as Java does not know the shortcut.
+//! A quorum's votes may arrive before the vote of a server with a longer history, so Java waits 200 ms after reaching a
+//! quorum. That is most of an election's duration. Among Ringkeeper members, the election ends as soon as every
+//! reachable voter has voted for the same leader in the same round, or already follows it.
+//!
+//! This is safe, because the wait was never a guarantee: an unreachable server with a longer history may return just
+//! after it, and Zab must handle that. A transaction is committed only when a quorum has it on disk. A new leader needs
+//! ACKEPOCH from a quorum, which includes a member with that transaction, and it gives up if any of them is ahead. An
+//! early decision therefore costs only time, never a commit. The leader that gives up starts a new election, and by
+//! then has received the better vote.
+//!
+//! It is also live, because unreachability is never permanent. A server is waited for again as soon as it is heard, and
+//! one that returns after the election joins the established leader. Two servers may disagree about which voters are
+//! reachable. One then waits while the other already follows, just like two Java servers that receive the last vote at
+//! different times; the follower's connection retries outlast the wait. The wait is not skipped if the proposed leader
+//! is unreachable, or if any reachable voter runs Java, which lacks this shortcut.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -40,24 +44,25 @@ use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, P
 
 mod counting;
 
-/// Answers to servers that do not vote, per second. Two servers that both take the other for a stranger would otherwise
-/// answer each other for ever. Enough for some hundred observers that all lose their leader at once, which ask again.
+/// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
+/// non-voter would reply to each other forever. It is enough for a few hundred observers that lose their leader at
+/// once, and they retry anyway.
 const STRANGER_ANSWERS_MAX: u32 = 1024;
-/// Over which they are counted, ms.
+/// The window over which those replies are counted.
 const STRANGER_WINDOW_MS: i64 = 1000;
-/// Servers without a vote that are told of the election's end without having to ask again.
+/// The maximum number of non-voting servers that are sent the election's result without asking again.
 const ASKERS_MAX: usize = 256;
 
-/// How long things take.
+/// Election timing and options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ElectionSettings {
     /// How long to wait for a better vote once a quorum agrees, ms (Java's finalizeWait).
     pub settle_ms: i64,
-    /// Time until the vote is sent again, ms; doubles every time.
+    /// The initial interval before the vote is resent, in ms. It doubles each time.
     pub resend_min_ms: i64,
-    /// Where the doubling ends, ms.
+    /// The maximum resend interval, in ms.
     pub resend_max_ms: i64,
-    /// Whether a newer configuration in a peer's notification is handed up (reconfigEnabled).
+    /// Whether a newer configuration in a peer's notification is reported to the caller (reconfigEnabled).
     pub takes_newer_config: bool,
 }
 
@@ -67,95 +72,95 @@ impl Default for ElectionSettings {
     }
 }
 
-/// What this server has to show for itself.
+/// The history with which this server enters an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Candidacy {
-    /// The last transaction in its log; after a reign, the epoch's first zxid. `None`: its data is gone, it abstains.
+    /// The last zxid in its log; after a term, the epoch's first zxid. `None` if it has lost its data and abstains.
     pub last: Option<Zxid>,
-    /// The last epoch whose history it took over.
+    /// The last epoch whose history it adopted.
     pub current_epoch: Epoch,
 }
 
-/// What the election wants done.
+/// An action that the election asks the caller to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ElectionAction {
-    /// Tell `to`. Never ourselves.
+    /// Send a notification to another server.
     Send {
-        /// Whom.
+        /// The recipient, which is never this server.
         to: Sid,
-        /// What.
+        /// The notification.
         notification: Notification,
     },
-    /// Dial whoever has no connection.
+    /// Dial every server that has no connection.
     ConnectAll,
-    /// The election is over: lead when it is us, follow or observe otherwise.
+    /// The election is over. Lead if this server was elected, and otherwise follow or observe.
     Elected {
-        /// Whom to follow.
+        /// The elected leader.
         leader: Sid,
         /// The vote that won.
         vote: Vote,
-        /// The round in which it did.
+        /// The round in which it won.
         round: i64,
     },
-    /// A peer knows a newer committed configuration. `on_config` when it is accepted.
+    /// A peer has a newer committed configuration. Call `on_config` if it is accepted.
     NewerConfig(Arc<EnsembleConfig>),
 }
 
-/// What is only there while an election runs.
+/// The state of an election in progress.
 #[derive(Debug)]
 struct Running {
-    /// With which it was started.
+    /// The candidacy passed to `start`.
     candidacy: Candidacy,
-    /// What we voted for before we heard anybody.
+    /// This server's vote before it received any other.
     initial: Vote,
     /// Votes of this round, ours included (Java's recvset).
     received: BTreeMap<Sid, CountedVote>,
-    /// What those say who have a leader, whatever their round (Java's outofelection).
+    /// Votes of servers that already have a leader, from any round (Java's outofelection).
     established: BTreeMap<Sid, CountedVote>,
-    /// When our proposal wins unless something better comes. Set while a quorum agrees with it.
+    /// When our proposal wins unless a better vote arrives. Set while a quorum agrees with it.
     decide_at: Option<Millis>,
     resend_at: Millis,
     resend_interval_ms: i64,
 }
 
-/// One server's part in elections, and its answers in between.
+/// One server's election state. It also answers other servers between elections.
 #[derive(Debug)]
 pub struct Election {
     me: Sid,
     settings: ElectionSettings,
     electorate: Electorate,
-    /// The committed configuration's text, which goes with every notification.
+    /// The committed configuration's text, which is sent with every notification.
     config_text: Arc<str>,
     state: PeerState,
-    /// Java's logical clock. Only in memory; never decreases but with a new configuration.
+    /// Java's logical clock. It is not persisted, and decreases only when the configuration changes.
     round: i64,
-    /// Whom we want, as we told everybody.
+    /// Our current vote, as last sent to all voters.
     proposal: Vote,
-    /// Whom we have; before the first election ourselves.
+    /// The vote for the current leader. Before the first election, a vote for this server.
     current: Vote,
-    /// The round that chose it.
+    /// The round in which `current` was chosen.
     current_round: i64,
     running: Option<Running>,
-    /// What voters said between the end of a reign and `start`. One each.
+    /// The last notification from each voter between the end of a term and `start`.
     early: BTreeMap<Sid, Notification>,
-    /// Voters that nobody need wait for.
+    /// Voters that the election does not wait for.
     unreachable: BTreeSet<Sid>,
-    /// What this server has, as it tells the others.
+    /// The data that this server reports in its notifications.
     holds: Holds,
-    /// What this server has saved, which shows whether it was just restored.
+    /// This server's saved epochs, which show whether it was just restored.
     epochs: Epochs,
-    /// Voters with the data of another ensemble: none of them is elected here, nor has a say in it.
+    /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign: BTreeSet<Sid>,
-    /// The newest configuration that was handed up.
+    /// The version of the newest configuration reported to the caller.
     handed_up: u64,
     stranger_answers: u32,
     stranger_window_end: Millis,
-    /// Observers of ours that asked while we looked. Java's have to ask again, up to a minute later.
+    /// Ringkeeper non-voters that asked during this election. Java observers have to ask again, up to a minute later.
     askers: BTreeSet<Sid>,
 }
 
 impl Election {
-    /// Of server `me`, which is looking but does nothing before `start`.
+    /// Creates the election state of server `me`. It is in the looking state, but does nothing until `start`.
     pub fn new(
         me: Sid,
         committed: Arc<EnsembleConfig>,
@@ -163,7 +168,7 @@ impl Election {
         candidacy: Candidacy,
         settings: ElectionSettings,
     ) -> Election {
-        assert!(settings.settle_ms >= 0 && settings.resend_min_ms > 0, "settings are checked when they are read");
+        assert!(settings.settle_ms >= 0 && settings.resend_min_ms > 0, "settings are validated when they are loaded");
         let config_text = committed.to_text().into();
         let electorate = Electorate::new(committed, last_seen);
         let mut election = Election {
@@ -193,10 +198,10 @@ impl Election {
         election
     }
 
-    /// Looks for a leader, in a new round: after start-up, and whenever there is none any more.
+    /// Starts an election in a new round. Call this at startup and whenever the leader is lost.
     pub fn start(&mut self, candidacy: Candidacy, now: Millis, out: &mut Vec<ElectionAction>) {
         self.state = PeerState::Looking;
-        // At the end of the numbers votes of two rounds look alike, which costs time and nothing else.
+        // If the counter saturates, votes of two rounds look alike, which only costs time.
         self.round = self.round.saturating_add(1);
         let initial = self.initial_vote(candidacy);
         self.proposal = initial;
@@ -217,7 +222,7 @@ impl Election {
         self.check();
     }
 
-    /// What `from` says. In every state; from anybody.
+    /// Handles a notification. It may come from any server, in any state.
     pub fn on_notification(
         &mut self,
         from: Sid,
@@ -226,7 +231,7 @@ impl Election {
         out: &mut Vec<ElectionAction>,
     ) {
         if from == self.me {
-            return; // Our own votes are counted as they are cast; this is somebody with our number.
+            return; // Our own votes are counted when cast, so this is another server using our id.
         }
         self.unreachable.remove(&from);
         self.foreign.remove(&from);
@@ -235,7 +240,8 @@ impl Election {
         if is_foreign && self.electorate.is_voter(from) {
             self.foreign.insert(from);
         }
-        // Another ensemble's member list is never adopted. A member that is restored late needs that of the earlier ones.
+        // Never adopt another ensemble's member list. A member that is restored late does need the list of those
+        // restored earlier.
         let shares_members = if self.epochs.seed().is_some() { !is_unrelated } else { !is_foreign };
         if shares_members && self.hands_up_config(notification, out) {
             return;
@@ -248,14 +254,15 @@ impl Election {
                 self.send(from, self.current, self.current_round, out);
             }
         } else {
-            // Who has no vote is answered as a stranger is, and would answer that for ever.
+            // A non-voter must not reply: it would get the reply for non-voters, and the exchange would never end.
             let is_voter = self.electorate.is_voter(self.me);
             if is_looking && is_voter && notification.round < self.round {
                 self.send(from, self.proposal, self.round, out);
             }
             self.count(from, notification, now, out);
-            // One of ours that began to look a moment after us has dropped our vote, as it had a leader then. Java waits
-            // until it is sent again; nobody answers an answer, as the better of two votes is one.
+            // A Ringkeeper member that started looking just after us dropped our vote, because it still had a leader.
+            // Resend it now, where Java waits for the resend timer. This cannot loop, because only the side with the
+            // better vote replies.
             let is_behind = self.state == PeerState::Looking
                 && notification.is_ringkeeper
                 && is_looking
@@ -269,27 +276,27 @@ impl Election {
         self.check();
     }
 
-    /// The clock has reached `next_deadline`, or anything else made the caller look.
+    /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
     pub fn on_tick(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
         self.settle(now, out);
         let Some(running) = &mut self.running else { return };
         if now >= running.resend_at {
             running.resend_interval_ms = running.resend_interval_ms.saturating_mul(2).min(self.settings.resend_max_ms);
             running.resend_at = now.plus(running.resend_interval_ms);
-            // Both, where Java has one or the other: what is queued already is merely replaced by itself.
+            // Java either reconnects or resends. Doing both is harmless, as a queued vote is replaced by the same vote.
             out.push(ElectionAction::ConnectAll);
             self.propose(out);
         }
         self.check();
     }
 
-    /// When `on_tick` has something to do, if nothing else happens.
+    /// Returns when `on_tick` must next be called, if nothing else happens.
     pub fn next_deadline(&self) -> Option<Millis> {
         let running = self.running.as_ref()?;
         Some(running.decide_at.map_or(running.resend_at, |at| at.min(running.resend_at)))
     }
 
-    /// Whether `sid` can be reached at the moment: there is a connection, or it is not yet known that none can be made.
+    /// Records whether `sid` is reachable: it has a connection, or no connection attempt has failed yet.
     pub fn on_reachable(&mut self, sid: Sid, is_reachable: bool, now: Millis, out: &mut Vec<ElectionAction>) {
         if is_reachable {
             self.unreachable.remove(&sid);
@@ -300,13 +307,13 @@ impl Election {
         self.check();
     }
 
-    /// `sid` has failed detection: nobody waits for it until it is heard again.
+    /// Records that the failure detector suspects `sid`. The election does not wait for it until it is heard again.
     pub fn on_suspect(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionAction>) {
         self.on_reachable(sid, false, now, out);
     }
 
-    /// Another configuration is committed or proposed. With other members the rounds begin again from nothing, and an
-    /// election that is under way begins anew.
+    /// Handles a newly committed or proposed configuration. New committed members reset the round counter. If the
+    /// members or the proposal changed, a running election restarts.
     pub fn on_config(
         &mut self,
         committed: Arc<EnsembleConfig>,
@@ -332,13 +339,13 @@ impl Election {
         self.check();
     }
 
-    /// This server has taken over the history of `epoch`, or leads it. From now on it says so: who comes late can only count
-    /// equal votes.
+    /// Reports `epoch` in future votes, once this server leads it or has adopted its history. A server that joins late
+    /// can only count equal votes.
     pub fn refresh_epoch(&mut self, epoch: Epoch) {
         self.current.epoch = epoch.to_u32().into();
     }
 
-    /// What this server has now. The others hear it with the next notification.
+    /// Sets the data that this server reports, starting with the next notification.
     pub fn set_holds(&mut self, holds: Holds) {
         self.holds = holds;
     }
@@ -348,7 +355,7 @@ impl Election {
         self.epochs = epochs;
     }
 
-    /// A reconfiguration named `leader`, and everybody takes its place without an election.
+    /// Accepts `leader` without an election, because a reconfiguration designated it.
     pub fn designate(&mut self, leader: Sid, last: Zxid) {
         self.current = Vote { epoch: -1, zxid: last.to_wire(), leader: sid_to_wire(leader) };
         self.current_round = -1;
@@ -357,40 +364,41 @@ impl Election {
         self.check();
     }
 
-    /// Tells every voter whom we have, after it was named. Whoever comes back is greeted with what it was told last: of the
-    /// leader before, it would take itself for that one.
+    /// Sends the designated leader to every voter. A reconnecting server is resent the last notification; if that still
+    /// named the previous leader, that server would believe it still leads.
     pub fn announce(&self, out: &mut Vec<ElectionAction>) {
         for sid in self.electorate.voters().iter().filter(|sid| **sid != self.me) {
             self.send(*sid, self.current, self.current_round, out);
         }
     }
 
-    /// What we are doing, as others are told.
+    /// Returns the state reported to other servers.
     pub fn state(&self) -> PeerState {
         self.state
     }
 
-    /// The leader that was elected or named last, and why; before that, this server.
+    /// Returns the vote for the last elected or designated leader. Before that, it is a vote for this server.
     pub fn current_vote(&self) -> Vote {
         self.current
     }
 
-    /// Whom we want, while we look.
+    /// Returns this server's vote in the running election.
     pub fn proposal(&self) -> Vote {
         self.proposal
     }
 
-    /// The round that we are in, or were in last.
+    /// Returns the current or most recent round.
     pub fn round(&self) -> i64 {
         self.round
     }
 
-    /// Who votes.
+    /// Returns the voting configurations.
     pub fn electorate(&self) -> &Electorate {
         &self.electorate
     }
 
-    /// Whether this server votes by its role. One that is in no configuration is a voter whom nobody counts.
+    /// Returns whether this server's role is participant. A server that is in no configuration is a participant whose
+    /// vote is not counted.
     fn is_participant(&self) -> bool {
         self.electorate.committed().member(self.me).is_none_or(|member| !member.is_observer)
     }
@@ -414,14 +422,14 @@ impl Election {
         }
     }
 
-    /// Hands a newer configuration up, each version once. True when its members are others, so that the election goes on
-    /// under it or, if it is not accepted, with the next notification.
+    /// Reports a newer configuration to the caller, once per version. Returns true if its members differ. The election
+    /// then continues under that configuration or, if the caller rejects it, with the next notification.
     fn hands_up_config(&mut self, notification: &Notification, out: &mut Vec<ElectionAction>) -> bool {
         let is_asked = self.state == PeerState::Looking && self.settings.takes_newer_config;
         let Some(text) = notification.config.as_ref().filter(|text| is_asked && **text != self.config_text) else {
             return false;
         };
-        // A text that is none is ignored, and the rest of the notification counts.
+        // Ignore an unparsable configuration, but still process the rest of the notification.
         let Ok(config) = EnsembleConfig::parse(text) else { return false };
         if config.version() <= self.handed_up.max(self.electorate.committed().version()) {
             return false;
@@ -432,8 +440,8 @@ impl Election {
         is_other
     }
 
-    /// Servers without a vote are always told what we have; while we look that is what we had, in the present round. Those
-    /// of ours are told again when we have a leader.
+    /// Replies to a non-voter with the current leader or, during an election, with the previous leader and the current
+    /// round. Ringkeeper non-voters are notified again when the election ends.
     fn answer_stranger(&mut self, to: Sid, is_ringkeeper: bool, now: Millis, out: &mut Vec<ElectionAction>) {
         if now >= self.stranger_window_end {
             self.stranger_window_end = now.plus(STRANGER_WINDOW_MS);
@@ -449,7 +457,7 @@ impl Election {
     }
 
     fn send(&self, to: Sid, vote: Vote, round: i64, out: &mut Vec<ElectionAction>) {
-        assert!(to != self.me, "what we tell ourselves does not leave");
+        assert!(to != self.me, "notifications are never sent to ourselves");
         let notification = Notification {
             state: self.state,
             vote,
@@ -463,14 +471,17 @@ impl Election {
     }
 
     fn check(&self) {
-        assert!(self.running.is_none() || self.state == PeerState::Looking, "who has a leader does not look");
-        assert!(self.early.len() <= self.electorate.voters().len(), "only voters are heard early");
-        assert!(self.unreachable.len() <= self.electorate.voters().len(), "only voters are waited for");
+        assert!(
+            self.running.is_none() || self.state == PeerState::Looking,
+            "an election runs only in the looking state"
+        );
+        assert!(self.early.len() <= self.electorate.voters().len(), "early notifications are kept only for voters");
+        assert!(self.unreachable.len() <= self.electorate.voters().len(), "only voters are tracked as unreachable");
         if let Some(running) = &self.running {
             let is_voter = |sid: &Sid| self.electorate.is_voter(*sid);
-            assert!(running.received.keys().chain(running.established.keys()).all(is_voter), "only voters count");
+            assert!(running.received.keys().chain(running.established.keys()).all(is_voter), "only voters are counted");
             let own = running.received.get(&self.me);
-            assert!(own.is_none_or(|own| *own == self.mine()), "we count the vote that we told the others");
+            assert!(own.is_none_or(|own| *own == self.mine()), "our counted vote is the one that we sent");
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Who votes now: the committed configuration and, while a new one is proposed but not committed, that one as well.
+//! The configurations that vote: the committed one and, during a reconfiguration, the proposed one.
 //!
-//! Flow       an entry of the log that carries a configuration -> `note` -> committed with its entry (`activate`), or cut off
-//!            with it (`truncate`).  A leader's NEWLEADER -> `be_told`.
-//! Invariant  a quorum here is one in every configuration that may be in force, so whatever becomes of the proposed one, no
-//!            two quorums miss each other. A configuration's version is the zxid of its entry.
+//! `note` picks up a proposed configuration from a log entry. It takes effect when the entry is committed (`activate`),
+//! and is dropped if the entry is truncated (`truncate`). `on_new_leader` takes one from a leader's NEWLEADER.
+//!
+//! Invariant: a quorum must be a quorum in every configuration that may be in effect, so any two quorums intersect
+//! whether or not the proposal is committed. A configuration's version is the zxid of its entry.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -12,23 +13,24 @@ use ids::{Epoch, Sid, Zxid};
 
 use crate::config::EnsembleConfig;
 
-/// Finds the configuration in an entry that carries one: the one thing about entries that the protocol has to know.
+/// Extracts the configuration from a log entry that contains one. The protocol does not otherwise inspect entries.
 pub type ConfigReader = fn(&[u8]) -> Option<EnsembleConfig>;
 
 /// One configuration, or two during a reconfiguration.
 #[derive(Clone, Debug)]
 pub struct Electorate {
     committed: Arc<EnsembleConfig>,
-    /// `None` where members never change (`reconfigEnabled=false`).
+    /// `None` if reconfiguration is disabled (`reconfigEnabled=false`).
     reader: Option<ConfigReader>,
-    /// Only when its version is higher than the committed one's.
+    /// Set only if its version is higher than the committed one's.
     proposed: Option<Arc<EnsembleConfig>>,
-    /// Of both, so that asking for them costs nothing.
+    /// The voters of both configurations, cached.
     voters: BTreeSet<Sid>,
 }
 
 impl Electorate {
-    /// `last_seen` is the last configuration that was proposed; it counts when it is newer than the committed one.
+    /// Creates an electorate. `last_seen` is the last proposed configuration, and is used only if it is newer than
+    /// `committed`.
     pub fn new(committed: Arc<EnsembleConfig>, last_seen: Option<Arc<EnsembleConfig>>) -> Electorate {
         let proposed = last_seen.filter(|last_seen| last_seen.version() > committed.version());
         let mut electorate = Electorate { committed, reader: None, proposed, voters: BTreeSet::new() };
@@ -36,7 +38,7 @@ impl Electorate {
         electorate
     }
 
-    /// The same, which changes as the log says.
+    /// Sets the reader that finds configurations in log entries. `None` disables reconfiguration.
     pub fn reading(self, reader: Option<ConfigReader>) -> Electorate {
         Electorate { reader, ..self }
     }
@@ -46,15 +48,15 @@ impl Electorate {
         self.voters = self.committed.voters().iter().chain(of_proposed).copied().collect();
     }
 
-    /// An entry was logged. If it carries a configuration, that one counts from now on, beside the present one.
+    /// Inspects a logged entry. If it contains a configuration, that becomes the proposed one.
     pub fn note(&mut self, entry: &[u8]) {
         if let Some(config) = self.reader.and_then(|reader| reader(entry)) {
             self.propose(Some(Arc::new(config)));
         }
     }
 
-    /// The leader's word about what will be in force when its history is. What this member has logged, and the leader has not
-    /// had cut, is part of that history.
+    /// Takes the configuration from NEWLEADER, which takes effect with the leader's history. A newer proposal in this
+    /// member's log is kept, because the leader did not truncate it and it is part of that history.
     pub fn be_told(&mut self, config: Arc<EnsembleConfig>) {
         let is_newer = self.proposed.as_ref().is_none_or(|proposed| config.version() > proposed.version());
         if self.reader.is_some() && is_newer {
@@ -62,20 +64,21 @@ impl Electorate {
         }
     }
 
-    /// What the log on disk carries last, after it was read again.
+    /// Sets the proposed configuration, for example to the last one in a reloaded log.
     pub fn propose(&mut self, config: Option<Arc<EnsembleConfig>>) {
         self.proposed = config.filter(|config| config.version() > self.committed.version());
         self.count_voters();
     }
 
-    /// The first leader of an ensemble whose members may change gives their list its first version.
+    /// Proposes the first version of an unversioned configuration. Called by the first leader of an ensemble with
+    /// reconfiguration enabled.
     pub fn begin_versions(&mut self, epoch: Epoch) {
         if self.reader.is_some() && self.committed.version() == 0 && self.proposed.is_none() {
             self.propose(Some(Arc::new(self.committed.with_version(Zxid::new(epoch, 0).to_u64()))));
         }
     }
 
-    /// Everything up to `upto` is committed. Whether another configuration is in force by that.
+    /// Activates the proposed configuration if the commit of `upto` includes it. Returns whether it did.
     pub fn activate(&mut self, upto: Zxid) -> bool {
         let Some(config) = self.proposed.take_if(|proposed| proposed.version() <= upto.to_u64()) else { return false };
         self.committed = config;
@@ -83,7 +86,8 @@ impl Electorate {
         true
     }
 
-    /// Somebody who knows says that this is in force. Older news are none.
+    /// Adopts a configuration that another member reports as committed. Returns false if it is not newer, or
+    /// reconfiguration is disabled.
     pub fn adopt(&mut self, config: Arc<EnsembleConfig>) -> bool {
         if self.reader.is_none() || config.version() <= self.committed.version() {
             return false;
@@ -93,56 +97,56 @@ impl Electorate {
         true
     }
 
-    /// Everything behind `last` never was.
+    /// Drops the proposed configuration if its entry comes after `last`.
     pub fn truncate(&mut self, last: Zxid) {
         self.propose(self.proposed.clone().filter(|proposed| proposed.version() <= last.to_u64()));
     }
 
-    /// The versions of both: whoever has seen these has seen all of it.
+    /// Returns the versions of the committed and proposed configurations, which together identify the electorate.
     pub fn versions(&self) -> (u64, Option<u64>) {
         (self.committed.version(), self.proposed.as_ref().map(|proposed| proposed.version()))
     }
 
-    /// Whether members can change at all.
+    /// Returns whether reconfiguration is enabled.
     pub fn is_dynamic(&self) -> bool {
         self.reader.is_some()
     }
 
-    /// The configuration in force.
+    /// Returns the configuration in effect.
     pub fn committed(&self) -> &Arc<EnsembleConfig> {
         &self.committed
     }
 
-    /// The one that shall follow it, while there is one.
+    /// Returns the proposed configuration, if any.
     pub fn proposed(&self) -> Option<&Arc<EnsembleConfig>> {
         self.proposed.as_ref()
     }
 
-    /// Everybody who votes in either.
+    /// Returns the voters of both configurations.
     pub fn voters(&self) -> &BTreeSet<Sid> {
         &self.voters
     }
 
-    /// Whether `sid` votes in either.
+    /// Returns whether `sid` is a voter in either configuration.
     pub fn is_voter(&self, sid: Sid) -> bool {
         self.voters.contains(&sid)
     }
 
-    /// Whether others may elect `sid`: it has weight, and a vote in the configuration in force. Who has not heard of the proposed
-    /// one would never agree to a member that only votes there.
+    /// Returns whether others may vote for `sid`: it must be a voter with non-zero weight in the committed
+    /// configuration. Members that have not seen the proposal would never accept a voter that appears only there.
     pub fn may_lead(&self, sid: Sid) -> bool {
         let verifier = self.committed.verifier();
         verifier.is_voter(sid) && verifier.weight(sid) > 0
     }
 
-    /// Whether those for whom `contains` is true are a quorum in one that may be in force. Enough to believe a leader that
-    /// has won already: it had to have a quorum of both.
+    /// Returns whether the servers selected by `contains` are a quorum in either configuration. That is enough to join
+    /// an established leader, which already needed a quorum of both.
     pub fn may_be_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
         self.committed.verifier().is_quorum(&contains)
             || self.proposed.as_ref().is_some_and(|proposed| proposed.verifier().is_quorum(&contains))
     }
 
-    /// Whether those for whom `contains` is true are a quorum in both.
+    /// Returns whether the servers selected by `contains` are a quorum in both configurations.
     pub fn is_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
         self.committed.verifier().is_quorum(&contains)
             && self.proposed.as_ref().is_none_or(|proposed| proposed.verifier().is_quorum(&contains))
@@ -172,7 +176,7 @@ mod tests {
         electorate.note(b"server.2=b:1:2\nversion=9");
         assert!(electorate.activate(Zxid::from_u64(9)));
         assert!(!electorate.is_voter(Sid::new(1)) && electorate.is_voter(Sid::new(2)));
-        assert!(!electorate.adopt(config("server.1=a:1:2\nversion=7")), "that is old");
+        assert!(!electorate.adopt(config("server.1=a:1:2\nversion=7")), "an older configuration is ignored");
     }
 
     #[test]
@@ -198,6 +202,6 @@ mod tests {
         assert!(both.is_voter(Sid::new(1)) && both.is_voter(Sid::new(5)));
         let older = config("server.9=z:1:2\nversion=5");
         let one = Electorate::new(committed, Some(older));
-        assert!(quorum(&one, &[1, 2]) && !one.is_voter(Sid::new(9)), "the same version is no newer one");
+        assert!(quorum(&one, &[1, 2]) && !one.is_voter(Sid::new(9)), "a proposal with the same version is ignored");
     }
 }

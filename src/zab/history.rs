@@ -1,10 +1,10 @@
-//! History: the newest proposals, kept in memory for members that are a little behind, and the marks that say how far
-//! the log, the disk and the ensemble have come.
+//! An in-memory cache of the newest proposals, and the appended, durable and committed positions.
 //!
-//! Flow       `append` -> (disk) `on_durable` -> (quorum, or the leader's word) `commit`.
-//! Invariant  what is kept has no gap and ends with the last proposal; durable <= appended, committed <= appended. Who
-//!            is further behind than `before` is served from the log on disk, or with a snapshot.
-//! Absent     whether a proposal is part of the history for ever: the leader's affair.
+//! A proposal is added by `append`. `on_durable` marks it as on disk, and `commit` as committed by a quorum or by the
+//! leader. The caller decides what is committed.
+//!
+//! Invariant: the cache has no gap and ends with the last proposal; durable <= appended, and committed <= appended. A
+//! learner that is further behind than `before` is served from the log on disk or from a snapshot.
 
 use alloc::collections::VecDeque;
 
@@ -13,94 +13,96 @@ use ids::Zxid;
 
 use crate::settings::Limits;
 
-/// Entries kept, at most, but for the last one and what is not committed yet. ZooKeeper keeps 500; a member that restarts misses more.
+/// The maximum number of cached entries. The last entry and uncommitted entries are always kept. ZooKeeper keeps 500,
+/// but a restarting member usually misses more.
 pub const KEPT_ENTRIES_MAX: usize = 50_000;
 
-/// See the head of the file.
+/// The cached proposals and the log's positions.
 #[derive(Debug)]
 pub struct History {
     entries: VecDeque<(Zxid, Bytes)>,
     bytes: usize,
-    /// Bytes of entries kept, at most, with the same exceptions.
+    /// The maximum bytes of cached entries, with the same exceptions as [`KEPT_ENTRIES_MAX`].
     bytes_max: usize,
-    /// The last proposal that is not kept any more: everything above it is here.
+    /// The last proposal that is not cached. All later ones are.
     before: Zxid,
     durable: Zxid,
     committed: Zxid,
 }
 
 impl History {
-    /// Of a log that ends with `last`, all of it durable. Whatever it holds counts as applied: recovery has done so. As
-    /// much is kept as the limits have it by default.
+    /// Creates the history of a log that ends at `last`, with the default cache size. The whole log is treated as
+    /// durable and, after recovery, as applied.
     pub fn new(last: Zxid) -> History {
         let bytes_max = Limits::default().kept_bytes;
         History { entries: VecDeque::new(), bytes: 0, bytes_max, before: last, durable: last, committed: last }
     }
 
-    /// The same, of which so many bytes are kept.
+    /// Sets the maximum size of the cache in bytes.
     pub fn keeping(self, bytes_max: usize) -> History {
         History { bytes_max, ..self }
     }
 
-    /// Bytes that may be on their way to one learner: a part of what is kept, so that who keeps up finds the rest here.
+    /// Returns the maximum bytes in flight to one learner. It is a fraction of the cache, so that a learner that keeps
+    /// up is served from memory.
     pub fn window_bytes(&self) -> usize {
         self.bytes_max / 4
     }
 
-    /// The last proposal appended.
+    /// Returns the last appended proposal.
     pub fn last(&self) -> Zxid {
         self.entries.back().map_or(self.before, |entry| entry.0)
     }
 
-    /// What is kept begins behind this.
+    /// Returns the zxid after which the cache begins.
     pub fn before(&self) -> Zxid {
         self.before
     }
 
-    /// The last that the own disk holds.
+    /// Returns the last proposal on this member's disk.
     pub fn durable(&self) -> Zxid {
         self.durable
     }
 
-    /// The last that is delivered, or may be.
+    /// Returns the last proposal that has been or may be delivered.
     pub fn committed(&self) -> Zxid {
         self.committed
     }
 
-    /// Takes the next proposal.
+    /// Appends the next proposal.
     ///
     /// # Panics
-    /// If it doesn't rise.
+    /// If `zxid` is not greater than the last one.
     pub fn append(&mut self, zxid: Zxid, entry: Bytes) {
-        assert!(zxid > self.last(), "{zxid} behind {}", self.last());
+        assert!(zxid > self.last(), "appended {zxid} after {}", self.last());
         self.bytes += entry.len();
         self.entries.push_back((zxid, entry));
         self.forget();
     }
 
-    /// The disk's word.
+    /// Records that the log is durable up to `upto`.
     ///
     /// # Panics
-    /// If it confirms what was not appended.
+    /// If `upto` was not appended.
     pub fn on_durable(&mut self, upto: Zxid) {
-        assert!(upto <= self.last(), "the disk confirmed {upto}, appended is only {}", self.last());
+        assert!(upto <= self.last(), "the disk confirmed {upto}, but only {} was appended", self.last());
         self.durable = self.durable.max(upto);
     }
 
-    /// Everything up to here counts.
+    /// Records that everything up to `upto` is committed.
     ///
     /// # Panics
-    /// If it was not appended.
+    /// If `upto` was not appended.
     pub fn commit(&mut self, upto: Zxid) {
-        assert!(upto <= self.last(), "{upto} is committed, appended is only {}", self.last());
+        assert!(upto <= self.last(), "{upto} is committed, but only {} was appended", self.last());
         self.committed = self.committed.max(upto);
         self.forget();
     }
 
-    /// Everything behind `last` never was: the leader doesn't have it. `applied` says how far the state still goes.
+    /// Discards the proposals after `last`, which the leader does not have.
     pub fn truncate(&mut self, last: Zxid) {
         while self.entries.back().is_some_and(|entry| entry.0 > last) {
-            let (_, entry) = self.entries.pop_back().expect("just seen");
+            let (_, entry) = self.entries.pop_back().expect("the last entry was just checked");
             self.bytes -= entry.len();
         }
         if self.before > last {
@@ -110,18 +112,19 @@ impl History {
         self.committed = self.committed.min(last);
     }
 
-    /// Another history, up to `last`, takes the place of this one.
+    /// Replaces the history with one that ends at `last` and has an empty cache.
     pub fn replace(&mut self, last: Zxid) {
         *self = History::new(last).keeping(self.bytes_max);
     }
 
-    /// What is kept above `after`, oldest first. The caller has seen that nothing in between is missing.
+    /// Returns the cached proposals after `after`, oldest first. The caller must check that the cache reaches back that
+    /// far.
     pub fn after(&self, after: Zxid) -> impl Iterator<Item = &(Zxid, Bytes)> {
         let start = self.entries.partition_point(|entry| entry.0 <= after);
         self.entries.range(start..)
     }
 
-    /// The last proposal up to `zxid` and the first above it, of what is kept.
+    /// Returns the last proposal at or before `zxid`, and the first cached one after it.
     pub fn around(&self, zxid: Zxid) -> (Zxid, Option<Zxid>) {
         let next = self.entries.partition_point(|entry| entry.0 <= zxid);
         let floor = next.checked_sub(1).map_or(self.before, |at| self.entries[at].0);
@@ -133,7 +136,7 @@ impl History {
             && self.entries.len() > 1
             && self.entries[0].0 <= self.committed.min(self.durable)
         {
-            let (zxid, entry) = self.entries.pop_front().expect("just seen");
+            let (zxid, entry) = self.entries.pop_front().expect("the first entry was just checked");
             self.bytes -= entry.len();
             self.before = zxid;
         }

@@ -1,15 +1,18 @@
-//! Learner: follows or observes a leader. Takes its history over, then logs what it proposes and promises only what the
-//! own disk holds.
+//! Learner: follows or observes a leader. It adopts the leader's history, logs proposals and acknowledges them once
+//! durable.
 //!
-//! Flow       connect -> hello -> LEADERINFO -> (promise on disk) -> ACKEPOCH -> DIFF, TRUNC or SNAP -> history ->
-//!            NEWLEADER -> (log, then epoch on disk) -> ACK -> UPTODATE -> PROPOSAL -> Append -> (disk) -> ACK; COMMIT -> Deliver.
-//! Invariant  the ACK of NEWLEADER says that the log holds everything before it and that the epoch is written down, in
-//!            that order (ZOOKEEPER-3911, 4643, 4646, 4785). Proposals have no gap within an epoch. A snapshot replaces the
-//!            own log only together with the epoch: until then the disk has the old state, whole (ZOOKEEPER-3642).
-//! Absent     retries. Whatever goes wrong ends the term: the member looks for a leader again.
+//! 1. It sends a hello, receives LEADERINFO, saves its promise and replies ACKEPOCH.
+//! 2. It receives DIFF, TRUNC or SNAP, the history and NEWLEADER. It syncs the log, saves the epoch and replies ACK.
+//! 3. After UPTODATE it serves. Each PROPOSAL is appended and then acknowledged, and each COMMIT is delivered.
 //!
-//! Entries are logged as they come, before NEWLEADER too: they are a prefix of this leader's history, so that the log
-//! stays one that an elected leader had. Java keeps them in memory until NEWLEADER.
+//! Invariant: the ACK of NEWLEADER means that the log and then the epoch are on disk, in that order (ZOOKEEPER-3911,
+//! 4643, 4646, 4785). Proposals have no gap within an epoch. A snapshot replaces the local log only together with the
+//! epoch; until then the disk keeps the complete old state (ZOOKEEPER-3642).
+//!
+//! Once connected, there are no retries: any failure ends the term and starts a new election.
+//!
+//! Entries are logged as they arrive, even before NEWLEADER, whereas Java keeps them in memory until then. This is safe
+//! because they are a prefix of an elected leader's history.
 
 mod members;
 mod origin;
@@ -26,56 +29,57 @@ use crate::outbox::{Action, CloseReason, Epochs, News, Outbox, Standing};
 use crate::settings::Limits;
 use crate::vote::ABSTAINING;
 
-/// The first pause between attempts to reach the leader: it may be elected a moment later than it is followed.
+/// The first retry delay when connecting. The leader may finish its election slightly later than its learners.
 const RETRY_FIRST_MS: i64 = 10;
-/// Attempts that may be refused. With the usual pauses they take as long as ZooKeeper's five: a leader that is gone by then
-/// would keep its voters from an election. Who gets no answer at all goes on until the time is up.
+/// The maximum number of refused connection attempts. With the default delays they take as long as ZooKeeper's five;
+/// waiting longer for a dead leader would delay the next election. Unanswered attempts run until the deadline.
 const TRIES_MAX: u32 = 8;
 
-/// Before a member serves, a leader of our own kind may be at work for others: so many times the usual patience.
+/// The factor on the suspect timeout before this member serves, when a Ringkeeper leader may be busy with other
+/// learners.
 const PATIENCE_WHILE_SYNCING: i64 = 4;
 
-/// How far the term has come.
+/// The stage of the learner's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Stage {
-    /// The leader is being reached, or tried again at this time.
+    /// Connecting to the leader, or waiting until `retry_at` to try again.
     Connecting { retry_at: Option<Millis>, pause_ms: i64, tries: u32 },
-    /// Hello was said.
+    /// The hello was sent.
     Greeting,
-    /// The promise is being written down.
+    /// Saving the new epoch as accepted.
     Promising,
-    /// The promise is given.
+    /// ACKEPOCH was sent.
     Promised,
-    /// The log is being cut.
+    /// Truncating the log.
     Cutting { last: Zxid },
-    /// A snapshot is being loaded.
+    /// Loading a snapshot.
     Loading,
-    /// History comes.
+    /// Receiving the history.
     Streaming,
-    /// NEWLEADER has come, and the log is being synced.
+    /// NEWLEADER has arrived, and the log is being synced.
     Syncing,
-    /// The epoch is being written down.
+    /// Saving the new epoch as current.
     Taking,
-    /// NEWLEADER is acknowledged.
+    /// NEWLEADER was acknowledged.
     Taken,
-    /// In step.
+    /// In sync and serving clients.
     Serving,
 }
 
-/// How a term ended.
+/// Why a learner's term ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// For the log.
+    /// The reason, for the log.
     pub reason: &'static str,
-    /// The leader was silent: it must not be waited for.
+    /// The leader was silent, so the next election must not wait for it.
     pub is_suspect: bool,
-    /// The own log cannot be brought in line: next time everything is asked for.
+    /// The local log cannot be reconciled with the leader's, so the next term must request a snapshot.
     pub wants_all: bool,
-    /// Whom the leader has named to lead next.
+    /// The successor that the leader named, if any.
     pub successor: Option<Sid>,
 }
 
-/// See the head of the file.
+/// A follower's or observer's state for one term.
 #[derive(Debug)]
 pub struct Learner {
     me: Sid,
@@ -84,27 +88,27 @@ pub struct Learner {
     link: LinkId,
     is_observer: bool,
     electorate: Electorate,
-    /// Everything is to be sent, whatever the own log holds.
+    /// Whether to request a snapshot, regardless of the local log.
     wants_all: bool,
     first_counter: u32,
     stage: Stage,
     epoch: Epoch,
     leader_is_ringkeeper: bool,
-    /// It has nothing, and nobody has said that it may begin so: it abstains if its leader has something.
+    /// This member has no data and is not a founder. It abstains if its leader has data.
     is_new: bool,
-    /// Its promise does not count.
+    /// Whether its promise must not count toward the quorum.
     abstains: bool,
     /// It was restored, and has not synchronised with a leader since.
     is_just_restored: bool,
-    /// Which ensemble this is, by the leader's word; `None` if that keeps no id.
+    /// The ensemble id that the leader sent. `None` if the leader does not store ids.
     named: Option<Origin>,
-    /// That it is decided is written down, or is being written down.
+    /// Whether the decided ensemble id has been saved or is being saved.
     is_deciding: bool,
     /// A snapshot is loaded and not yet adopted.
     is_adopting: bool,
-    /// The leader has said that it will hand over.
+    /// The leader has announced a handover.
     is_paused: bool,
-    /// No proposal has come since DIFF, TRUNC or SNAP: the first one may be anywhere.
+    /// No proposal has arrived since DIFF, TRUNC or SNAP, so the next one may have any zxid.
     is_first: bool,
     acked: Zxid,
     heard: Millis,
@@ -112,31 +116,31 @@ pub struct Learner {
     failure: Option<Failure>,
 }
 
-/// Who learns from whom.
+/// The parameters of a new [`Learner`].
 #[derive(Clone, Debug)]
 pub struct LearnerParts {
-    /// Who.
+    /// This member's id.
     pub me: Sid,
-    /// Who decides, as far as it knows.
+    /// The voting configurations, as this member knows them.
     pub electorate: Electorate,
-    /// From whom.
+    /// The leader's id.
     pub leader: Sid,
-    /// Over which link.
+    /// The link to use for the leader.
     pub link: LinkId,
-    /// Everything is to be sent, whatever the own log holds.
+    /// Whether to request a snapshot, regardless of the local log.
     pub wants_all: bool,
-    /// Counter with which epochs begin.
+    /// The counter value at which epochs start.
     pub first_counter: u32,
-    /// It has nothing, and nobody has said that it may begin so.
+    /// Whether this member has no data and is not a founder.
     pub is_new: bool,
-    /// Others have data, so that its promise must not count.
+    /// Whether its promise must not count, because other members have data.
     pub abstains: bool,
-    /// How long it rests before it connects.
+    /// The delay before the first connection attempt.
     pub rest_ms: i64,
 }
 
 impl Learner {
-    /// Reaches for the leader.
+    /// Starts a term and begins connecting to the leader.
     pub fn new(parts: LearnerParts, limits: Limits, now: Millis, out: &mut Outbox) -> Learner {
         let LearnerParts { me, electorate, leader, link, wants_all, first_counter, is_new, abstains, rest_ms } = parts;
         let retry_at = (rest_ms > 0).then(|| now.plus(rest_ms));
@@ -170,49 +174,49 @@ impl Learner {
         }
     }
 
-    /// How it ended, if it has. The caller looks after every input.
+    /// Returns why the term ended, if it has. The caller checks this after every input.
     pub fn failure(&self) -> Option<Failure> {
         self.failure
     }
 
-    /// Whom it learns from.
+    /// Returns the leader's id.
     pub fn leader(&self) -> Sid {
         self.leader
     }
 
-    /// Over which link.
+    /// Returns the link to the leader.
     pub fn link(&self) -> LinkId {
         self.link
     }
 
-    /// Whether clients are served.
+    /// Returns whether this member serves clients.
     pub fn is_serving(&self) -> bool {
         self.stage == Stage::Serving
     }
 
-    /// Whether another leader will be named soon, and this member may be the one.
+    /// Returns whether a handover is in progress, in which this member may become the leader.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// Its leader was named by the one before, which only names our kind: if that comes to nothing, an election shall
-    /// decide soon.
+    /// Shortens the connect deadline after a handover, so that an election follows soon if it fails. A successor always
+    /// runs Ringkeeper.
     pub fn hurry(&mut self, until: Millis) {
         self.give_up_at = self.give_up_at.min(until);
         self.leader_is_ringkeeper = true;
     }
 
-    /// The leader's epoch, once it serves.
+    /// Returns the leader's epoch. It is final once this member serves.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Whether a loaded snapshot would be lost with the term.
+    /// Returns whether ending the term would discard a snapshot that is not yet adopted.
     pub fn is_adopting(&self) -> bool {
         self.is_adopting || self.stage == Stage::Loading
     }
 
-    /// Whether the next packet may be handed over. Until then it waits where it is.
+    /// Returns whether the next packet can be handled. Until then the caller must hold it back.
     pub fn takes_packets(&self) -> bool {
         !matches!(
             self.stage,
@@ -220,7 +224,7 @@ impl Learner {
         )
     }
 
-    /// The leader is reached.
+    /// Called when the connection to the leader is established.
     pub fn on_connected(&mut self, epochs: Epochs, now: Millis, out: &mut Outbox) {
         self.stage = Stage::Greeting;
         self.heard = now;
@@ -235,12 +239,12 @@ impl Learner {
         self.send(Packet::Hello(hello), out);
     }
 
-    /// What the leader says cannot be listened to now.
+    /// Records that this member is not reading from the link, so that the leader is not considered silent.
     pub fn on_deaf(&mut self, now: Millis) {
         self.heard = now;
     }
 
-    /// The leader is not reached, or is gone.
+    /// Called when connecting fails or the connection closes.
     pub fn on_closed(&mut self, now: Millis) {
         match &mut self.stage {
             Stage::Connecting { tries, .. } if *tries + 1 >= TRIES_MAX => self.fail("the leader cannot be reached"),
@@ -249,16 +253,16 @@ impl Learner {
                 *retry_at = Some(now.plus(*pause_ms));
                 *pause_ms = (*pause_ms * 2).min(self.limits.connect_retry_ms);
             }
-            _ => self.fail("the connection to the leader is gone"),
+            _ => self.fail("the connection to the leader was closed"),
         }
     }
 
-    /// A packet of the leader.
+    /// Handles a packet from the leader.
     ///
     /// # Panics
-    /// While none is taken.
+    /// If `takes_packets` is false.
     pub fn on_packet(&mut self, history: &mut History, epochs: Epochs, packet: Packet, now: Millis, out: &mut Outbox) {
-        assert!(self.takes_packets(), "the caller has asked");
+        assert!(self.takes_packets(), "the caller checks takes_packets first");
         self.heard = now;
         match (self.stage, packet) {
             (_, Packet::Ping { last }) => {
@@ -274,7 +278,8 @@ impl Learner {
                 self.on_ensemble(origin, epochs, out);
             }
             (Stage::Promised, packet) => self.on_plan(history, packet, out),
-            // To observers, too: a Java leader brings them up to date with these, and only then informs them.
+            // Observers accept these too: a Java leader synchronises them with PROPOSAL and COMMIT before it uses
+            // INFORM.
             (Stage::Streaming | Stage::Taken | Stage::Serving, Packet::Proposal { zxid, entry }) => {
                 self.on_proposal(history, zxid, entry, out);
             }
@@ -301,7 +306,7 @@ impl Learner {
             }
             (Stage::Streaming, Packet::NewLeader { epoch, config }) if epoch == self.epoch => {
                 if !self.learn_config(config.as_deref()) {
-                    return self.break_off(CloseReason::NoConfig, "the leader's list of members is none", out);
+                    return self.break_off(CloseReason::NoConfig, "the leader sent an invalid member list", out);
                 }
                 self.stage = Stage::Syncing;
                 self.take_epoch(history, epochs, out);
@@ -313,12 +318,12 @@ impl Learner {
                 self.send(Packet::Paused, out);
             }
             (Stage::Serving, Packet::HandOver { successor }) if self.is_paused => {
-                self.fail("it has handed over");
+                self.fail("the leader handed over to a successor");
                 self.failure.as_mut().expect("just set").successor = Some(successor);
             }
             (stage, packet) => {
                 let reason = CloseReason::OutOfTurn { packet: packet.name(), stage: stage.name() };
-                self.break_off(reason, "the leader said something out of turn", out);
+                self.break_off(reason, "the leader sent an unexpected packet", out);
             }
         }
     }
@@ -330,7 +335,7 @@ impl Learner {
             return;
         }
         if epoch < epochs.accepted {
-            return self.break_off(CloseReason::OldEpoch, "a later epoch than the leader's was promised", out);
+            return self.break_off(CloseReason::OldEpoch, "the leader's epoch is older than the accepted one", out);
         }
         if epoch == epochs.accepted {
             return self.promise(history, None, out);
@@ -339,12 +344,12 @@ impl Learner {
         out.push(Action::SaveEpochs { epochs: Epochs { accepted: epoch, ..epochs }, adopt: false });
     }
 
-    /// Only now, with the promise on disk, may it be given.
+    /// Sends ACKEPOCH. The promised epoch must already be on disk.
     fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
         self.stage = Stage::Promised;
         let (last, current_epoch) = match history.last() {
             _ if self.wants_all => (Zxid::ZERO, None),
-            // With 0 it would ask for a snapshot.
+            // Sending 0 here would request a snapshot.
             Zxid::ZERO if self.abstains => (Zxid::from_wire(ABSTAINING), current_epoch),
             last => (last, current_epoch.filter(|_| !self.abstains)),
         };
@@ -358,8 +363,8 @@ impl Learner {
         {
             out.push(Action::Tell(News::AdvancesRestoredState { leader: self.leader }));
         }
-        // Clients that were kept since the leader before may see only what is committed: nothing but what they have seen,
-        // or more from a leader that has led already, as transactions of its own epoch say.
+        // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
+        // transactions of its own epoch, which shows that it already has a quorum.
         let is_committed = |last: Zxid| last == history.last() || last.epoch() == self.epoch;
         if !matches!(packet, Packet::Diff { last } if is_committed(last)) {
             out.push(Action::Stand(Standing::Idle));
@@ -376,12 +381,12 @@ impl Learner {
             }
             packet => {
                 let reason = CloseReason::OutOfTurn { packet: packet.name(), stage: self.stage.name() };
-                self.break_off(reason, "the leader said something out of turn", out);
+                self.break_off(reason, "the leader sent an unexpected packet", out);
             }
         }
     }
 
-    /// The leader has everything up to `last`, so it stays.
+    /// Keeps and delivers the log up to `last`, which the leader also has.
     fn keep_upto(&mut self, history: &mut History, last: Zxid, out: &mut Outbox) {
         self.stage = Stage::Streaming;
         if last > history.committed() {
@@ -390,9 +395,9 @@ impl Learner {
         }
     }
 
-    /// The log is cut, and ends with `kept`; `None` if it could not be.
+    /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
     pub fn on_truncated(&mut self, history: &mut History, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        let Stage::Cutting { last } = self.stage else { unreachable!("a cut is asked for in one stage") };
+        let Stage::Cutting { last } = self.stage else { unreachable!("no truncation is pending") };
         self.heard = now;
         self.electorate.truncate(kept.unwrap_or(history.last()));
         match kept {
@@ -400,24 +405,25 @@ impl Learner {
                 history.truncate(last);
                 self.keep_upto(history, last, out);
             }
-            // What the leader names as common is not here: the logs parted earlier than it knows (ZOOKEEPER-3701).
+            // The log lacks the leader's common zxid: the histories diverged earlier than the leader knows
+            // (ZOOKEEPER-3701).
             kept => {
                 history.truncate(kept.unwrap_or(history.last()));
                 self.wants_all = true;
-                self.break_off(CloseReason::SyncFailed, "the log could not be cut where the leader's ends", out);
+                self.break_off(CloseReason::SyncFailed, "the log could not be truncated to match the leader's", out);
             }
         }
     }
 
-    /// The snapshot is loaded and holds everything up to `last`; `None` if it could not be.
+    /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, history: &mut History, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        assert_eq!(self.stage, Stage::Loading, "a snapshot is asked for in one stage");
+        assert_eq!(self.stage, Stage::Loading, "no snapshot is being loaded");
         self.heard = now;
         self.is_adopting = true;
         match last {
             Some(last) => {
                 history.replace(last);
-                // What the own log had is gone; NEWLEADER says what is in the state.
+                // The local log's proposed configuration no longer applies. NEWLEADER supplies the snapshot's.
                 self.electorate.propose(None);
                 self.stage = Stage::Streaming;
             }
@@ -425,11 +431,11 @@ impl Learner {
         }
     }
 
-    /// Whether it is, or was already, part of the log.
+    /// Appends a proposal. Returns whether it is now in the log.
     fn on_proposal(&mut self, history: &mut History, zxid: Zxid, entry: bytes::Bytes, out: &mut Outbox) -> bool {
         let last = history.last();
         if zxid <= last {
-            return true; // Behind a snapshot that held it already.
+            return true; // The preceding snapshot already contained it.
         }
         let begins_epoch = zxid.epoch() > last.epoch() && zxid.counter() == self.first_counter + 1;
         let follows = last.next() == Some(zxid) || begins_epoch;
@@ -448,7 +454,7 @@ impl Learner {
     fn on_commit(&mut self, history: &mut History, zxid: Zxid, out: &mut Outbox) {
         if zxid > history.last() {
             let reason = CloseReason::UnknownCommit { zxid };
-            return self.break_off(reason, "the leader commits what it has not proposed", out);
+            return self.break_off(reason, "the leader committed an unknown zxid", out);
         }
         if zxid > history.committed() {
             history.commit(zxid);
@@ -456,8 +462,8 @@ impl Learner {
         }
     }
 
-    /// The log first, then the epoch: the other way round, a crash between would leave a member that seems to know this
-    /// epoch's history and does not.
+    /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
+    /// claims this epoch's history without having it.
     fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         if self.stage == Stage::Syncing && history.durable() == history.last() {
             self.stage = Stage::Taking;
@@ -466,7 +472,7 @@ impl Learner {
         }
     }
 
-    /// The epochs are on disk.
+    /// Called when the epochs are on disk.
     pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
         self.heard = now;
         match self.stage {
@@ -476,7 +482,7 @@ impl Learner {
                 self.stage = Stage::Taken;
                 self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, out);
             }
-            // What is new is that the ensemble's id is decided.
+            // This save recorded that the ensemble id is decided.
             Stage::Serving => {}
             stage => unreachable!("epochs are not saved {}", stage.name()),
         }
@@ -485,7 +491,7 @@ impl Learner {
     fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         self.stage = Stage::Serving;
         self.heard = now;
-        // A quorum has what this member was brought up to date with, the members in it included.
+        // A quorum has the history that this member was sent, including any configuration in it.
         self.electorate.activate(history.committed().max(Zxid::new(self.epoch, 0)));
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, out);
         out.push(Action::Stand(Standing::Learning { leader: self.leader, link: self.link }));
@@ -494,7 +500,7 @@ impl Learner {
         self.acknowledge(history, out);
     }
 
-    /// The own disk holds more.
+    /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         match self.stage {
             Stage::Syncing => self.take_epoch(history, epochs, out),
@@ -503,7 +509,7 @@ impl Learner {
         }
     }
 
-    /// To our own kind one word for everything; Java counts each.
+    /// Acknowledges durable proposals: one cumulative ACK to Ringkeeper, or one per proposal to Java.
     fn acknowledge(&mut self, history: &History, out: &mut Outbox) {
         let durable = history.durable();
         if self.is_observer || durable <= self.acked {
@@ -519,10 +525,10 @@ impl Learner {
         self.acked = durable;
     }
 
-    /// Time has passed.
+    /// Handles timers.
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
         match self.stage {
-            Stage::Connecting { .. } if now >= self.give_up_at => self.fail("the leader was not reached in time"),
+            Stage::Connecting { .. } if now >= self.give_up_at => self.fail("connecting to the leader timed out"),
             Stage::Connecting { retry_at, pause_ms, tries } => {
                 if retry_at.is_some_and(|at| now >= at) {
                     self.stage = Stage::Connecting { retry_at: None, pause_ms, tries };
@@ -534,7 +540,7 @@ impl Learner {
                 let for_ms = now.to_i64() - self.heard.to_i64();
                 if for_ms > self.patience_ms() {
                     out.push(Action::Close { link: self.link, reason: CloseReason::Silent { for_ms } });
-                    self.fail("the leader is silent");
+                    self.fail("the leader stopped responding");
                     self.failure.as_mut().expect("just set").is_suspect = true;
                 }
             }
@@ -568,12 +574,12 @@ impl Learner {
 impl Stage {
     const fn name(self) -> &'static str {
         match self {
-            Stage::Connecting { .. } => "before hello",
-            Stage::Greeting => "in place of LEADERINFO",
-            Stage::Promising | Stage::Promised => "in place of DIFF, TRUNC or SNAP",
+            Stage::Connecting { .. } => "before the connection was established",
+            Stage::Greeting => "instead of LEADERINFO",
+            Stage::Promising | Stage::Promised => "instead of DIFF, TRUNC or SNAP",
             Stage::Cutting { .. } | Stage::Loading | Stage::Streaming => "before NEWLEADER",
             Stage::Syncing | Stage::Taking | Stage::Taken => "before UPTODATE",
-            Stage::Serving => "in step",
+            Stage::Serving => "after UPTODATE",
         }
     }
 }

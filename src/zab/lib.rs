@@ -1,5 +1,6 @@
-//! Zab: the members of an ensemble agree on one order of opaque payloads, on ZooKeeper's own wire. Pure: no clock, no I/O,
-//! no threads, no chance; time is an argument.
+//! The Zab protocol: ensemble members agree on one order of opaque payloads. It is wire-compatible with ZooKeeper.
+//!
+//! The crate is pure. It has no clock, I/O, threads or randomness; the time is passed as an argument.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,7 @@
-//! What members say to each other on the quorum port, as far as agreement is concerned.
+//! The Zab packets that members exchange on the quorum port.
 //!
-//! Absent     bytes (the server's codec), and what rides on the same connections for sessions: forwarded requests and
-//!            revalidation. Those never come here.
+//! The server's codec encodes them. Forwarded requests and session revalidation use the same connections, but do not
+//! pass through this crate.
 
 use alloc::boxed::Box;
 
@@ -10,24 +10,24 @@ use ids::{Epoch, Sid, Zxid};
 
 use crate::origin::Origin;
 
-/// One connection to the quorum port of this member, or from it to its leader's. Never used twice.
+/// Identifies a quorum-port connection, either accepted by this member or opened to its leader. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u64);
 
-/// A learner's first words.
+/// The first packet that a learner sends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// Who it is.
+    /// The learner's id.
     pub sid: Sid,
-    /// Whether it only observes (OBSERVERINFO in place of FOLLOWERINFO).
+    /// Whether it is an observer (OBSERVERINFO instead of FOLLOWERINFO).
     pub is_observer: bool,
     /// The last epoch that it has promised to a leader.
     pub accepted_epoch: Epoch,
     /// Version of the configuration that it knows to be committed.
     pub config_version: u64,
-    /// Whether it is one of us, and understands what only we say to each other. Java never sees it.
+    /// Whether it runs Ringkeeper and supports the protocol extensions. Java ignores this marker.
     pub is_ringkeeper: bool,
-    /// Where its data come from; `None` if it keeps no id.
+    /// The origin of its data. `None` if it does not store an ensemble id.
     pub origin: Option<Origin>,
 }
 
@@ -36,116 +36,117 @@ pub struct Hello {
 pub enum Packet {
     /// FOLLOWERINFO or OBSERVERINFO.
     Hello(Hello),
-    /// LEADERINFO: the epoch that this leader leads.
+    /// LEADERINFO: announces the leader's new epoch.
     LeaderInfo {
-        /// Its number.
+        /// The new epoch.
         epoch: Epoch,
-        /// Whether the leader is one of us. Only said to those who are.
+        /// Whether the leader runs Ringkeeper. Only sent to Ringkeeper learners.
         is_ringkeeper: bool,
     },
-    /// ENSEMBLE, of a leader to a learner that keeps the ensemble's id: which it is. Before LEADERINFO, before NEWLEADER, and
-    /// when it is decided.
+    /// ENSEMBLE: the leader sends the ensemble id to a learner that stores ids. It is sent before LEADERINFO, before
+    /// NEWLEADER, and when the id is decided.
     Ensemble {
-        /// Never a founder's.
+        /// The ensemble's identity. Never `Founder`.
         origin: Origin,
     },
-    /// ACKEPOCH: the learner has promised to hear no older leader.
+    /// ACKEPOCH: the learner promises to ignore leaders of older epochs.
     AckEpoch {
-        /// Its last logged transaction; -1 on the wire of a learner that abstains: its promise does not count.
+        /// Its last logged zxid. An abstaining learner sends -1, and its promise is not counted.
         last: Zxid,
-        /// The last epoch whose history it took over; `None` when it had promised this epoch before, which does not
-        /// count again.
+        /// The last epoch whose history it adopted. `None` if it had already promised this epoch, in which case the
+        /// promise is not counted again.
         current_epoch: Option<Epoch>,
     },
-    /// DIFF: keep what you have, more follows.
+    /// DIFF: the learner keeps its log, and the missing transactions follow.
     Diff {
-        /// The leader's last transaction; for the log only.
+        /// The leader's last transaction. Informational.
         last: Zxid,
     },
-    /// TRUNC: forget everything behind this.
+    /// TRUNC: the learner must discard the transactions after `last`.
     Trunc {
         /// The last transaction to keep.
         last: Zxid,
     },
-    /// SNAP: a whole state follows, as bytes outside of packets.
+    /// SNAP: a snapshot follows as raw bytes, outside any packet.
     Snap {
-        /// It holds everything up to here.
+        /// The snapshot contains everything up to this zxid.
         last: Zxid,
     },
-    /// NEWLEADER: what came before is the history that the epoch begins with.
+    /// NEWLEADER: the history sent so far is the new epoch's initial history.
     NewLeader {
         /// The epoch.
         epoch: Epoch,
         /// The leader's last seen configuration, as text.
         config: Option<Box<str>>,
     },
-    /// UPTODATE: a quorum has taken the history over; serve.
+    /// UPTODATE: a quorum has adopted the history, and the learner may serve clients.
     UpToDate,
-    /// PROPOSAL: log this.
+    /// PROPOSAL: the learner must log this transaction.
     Proposal {
-        /// Its place in the order.
+        /// The transaction's zxid.
         zxid: Zxid,
-        /// The transaction as logs keep it.
+        /// The transaction, in log format.
         entry: Bytes,
     },
-    /// ACK: it is on the sender's disk; with counter 0, the epoch's beginning is.
+    /// ACK: the proposal is on the sender's disk. A zxid with counter 0 acknowledges NEWLEADER.
     Ack {
-        /// What is.
+        /// The acknowledged zxid.
         zxid: Zxid,
     },
-    /// COMMIT: a quorum has it.
+    /// COMMIT: a quorum has the proposal on disk.
     Commit {
-        /// What was proposed.
+        /// The committed zxid.
         zxid: Zxid,
     },
-    /// COMMITANDACTIVATE: the same for a new configuration.
+    /// COMMITANDACTIVATE: commits a new configuration.
     CommitAndActivate {
-        /// What was proposed.
+        /// The committed zxid.
         zxid: Zxid,
-        /// Who leads from here on.
+        /// The leader under the new configuration.
         designated: Sid,
     },
     /// INFORM: proposal and commit in one, for observers.
     Inform {
-        /// Its place in the order.
+        /// The transaction's zxid.
         zxid: Zxid,
         /// The transaction.
         entry: Bytes,
     },
-    /// INFORMANDACTIVATE.
+    /// INFORMANDACTIVATE: an INFORM for a new configuration.
     InformAndActivate {
-        /// Its place in the order.
+        /// The transaction's zxid.
         zxid: Zxid,
-        /// Who leads from here on.
+        /// The leader under the new configuration.
         designated: Sid,
         /// The transaction.
         entry: Bytes,
     },
-    /// SYNC: everything that was proposed before the learner asked for it is committed.
+    /// SYNC: everything proposed before the learner's sync request is committed.
     Sync,
-    /// PAUSE, of a leader of our kind to a learner of our kind: leadership will be handed over, send no more requests.
+    /// PAUSE: a handover is starting, and the learner must stop forwarding requests. Only sent between Ringkeeper
+    /// members.
     Pause,
-    /// The answer: none follows.
+    /// The reply to PAUSE: no more requests follow.
     Paused,
-    /// HANDOVER: this term is over, and everything of it was sent.
+    /// HANDOVER: the term is over, and all of its packets were sent.
     HandOver {
-        /// Who leads next, if a quorum promises it an epoch.
+        /// The next leader, provided that a quorum promises it an epoch.
         successor: Sid,
     },
-    /// PING of the leader: I am alive, and this was proposed last.
+    /// PING: the leader's heartbeat.
     Ping {
         /// The last proposal.
         last: Zxid,
     },
-    /// The answer to it. What it carries about sessions is the shell's affair.
+    /// The reply to PING. The caller handles the session data that it carries.
     Pong {
-        /// As in the question.
+        /// Echoes the ping's `last`.
         last: Zxid,
     },
 }
 
 impl Packet {
-    /// The transaction that it brings for the log.
+    /// Returns the transaction to log, if the packet carries one.
     pub fn entry(&self) -> Option<&Bytes> {
         match self {
             Packet::Proposal { entry, .. } | Packet::Inform { entry, .. } | Packet::InformAndActivate { entry, .. } => {
@@ -155,7 +156,7 @@ impl Packet {
         }
     }
 
-    /// The protocol's word for it.
+    /// Returns the packet's name in the protocol.
     pub const fn name(&self) -> &'static str {
         match self {
             Packet::Hello(Hello { is_observer: false, .. }) => "FOLLOWERINFO",

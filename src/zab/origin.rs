@@ -1,25 +1,28 @@
-//! Origin: to which ensemble a member's data belong, so that nobody throws them away for another's.
+//! Ensemble ids, which record the ensemble that a member's data belongs to. They prevent that data from being
+//! overwritten with another ensemble's.
 //!
-//! Flow       a first leader makes an id -> it is saved with the epoch by whoever takes that over (tentative) -> a quorum has
-//!            saved it (decided) -> whoever has data of one id stops when a leader names another.
-//! Invariant  the id is a value as Paxos decides it, and the epoch is its ballot: a new leader has the latest epoch of a quorum,
-//!            so it goes on with an id that a quorum has saved.
-//! Absent     ids among members that keep none (ZooKeeper's, and Ringkeeper's before this): where those make up a quorum an id is
-//!            tentative again, and decides nothing.
+//! The first leader creates an id. Each member that adopts its epoch saves the id as tentative. Once a quorum has saved
+//! it, it is decided. A member with a decided id stops if a leader reports a different one.
+//!
+//! Invariant: the id is decided like a value in Paxos, with the epoch as the ballot. A new leader has the latest epoch
+//! in a quorum, so it keeps any id that a quorum has saved.
+//!
+//! ZooKeeper members and older Ringkeeper versions do not store ids. If they form a quorum, the id becomes tentative
+//! again and is not enforced.
 
 use core::fmt;
 
-/// Names an ensemble since its first start. By chance, or by the data that it began with.
+/// Identifies an ensemble from its first start. It is random, or derived from the data that the ensemble started with.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct EnsembleId(u64);
 
 impl EnsembleId {
-    /// As it is written down and sent.
+    /// Creates an id from its disk and wire value.
     pub const fn new(id: u64) -> EnsembleId {
         EnsembleId(id)
     }
 
-    /// As it is written down and sent.
+    /// Returns the disk and wire value.
     pub const fn to_u64(self) -> u64 {
         self.0
     }
@@ -31,22 +34,22 @@ impl fmt::Display for EnsembleId {
     }
 }
 
-/// What a member knows of where its data come from.
+/// What a member knows about which ensemble its data belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Origin {
-    /// Nothing: it is new, or comes from a version that kept no id.
+    /// The member is new, or was upgraded from a version that stored no id.
     #[default]
     Unknown,
-    /// It is new, and an operator has said that it may begin from nothing.
+    /// The member is new, and an operator has allowed it to start with empty data.
     Founder,
-    /// From the ensemble of this id, if there comes to be one.
+    /// The data belongs to this id, which a quorum may not have saved yet.
     Tentative(EnsembleId),
-    /// From the ensemble of this id.
+    /// The data belongs to this id, which a quorum has saved.
     Decided(EnsembleId),
 }
 
 impl Origin {
-    /// The id, decided or not.
+    /// Returns the id, whether tentative or decided.
     pub const fn id(self) -> Option<EnsembleId> {
         match self {
             Origin::Unknown | Origin::Founder => None,
@@ -54,37 +57,37 @@ impl Origin {
         }
     }
 
-    /// The id that a quorum has saved.
+    /// Returns the id if it is decided.
     pub const fn decided(self) -> Option<EnsembleId> {
         if let Origin::Decided(id) = self { Some(id) } else { None }
     }
 
-    /// The same behind a term in which no quorum kept it.
+    /// Downgrades a decided id to tentative, for a term in which no quorum stores it.
     #[must_use]
     pub const fn doubted(self) -> Origin {
         if let Origin::Decided(id) = self { Origin::Tentative(id) } else { self }
     }
 
-    /// Whether both have decided ids, and different ones.
+    /// Returns whether both ids are decided and differ.
     pub fn is_foreign_to(self, other: Origin) -> bool {
         matches!((self, other), (Origin::Decided(one), Origin::Decided(two)) if one != two)
     }
 }
 
-/// What a member of our kind says in elections about its data.
+/// What a Ringkeeper member reports about its data during elections.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Holds {
-    /// It has none.
+    /// It has no data.
     #[default]
     Nothing,
-    /// Some, of nobody knows which ensemble.
+    /// It has data of an unknown ensemble.
     Data,
-    /// Those of an ensemble.
+    /// It has data of this ensemble.
     DataOf(EnsembleId),
 }
 
 impl Holds {
-    /// Whether both have data, and of different ensembles.
+    /// Returns whether both have data of known, different ensembles.
     pub fn is_foreign_to(self, other: Holds) -> bool {
         matches!((self, other), (Holds::DataOf(one), Holds::DataOf(two)) if one != two)
     }

@@ -1,4 +1,4 @@
-//! What the protocol wants done. The shell carries it out, in order, and comes back with what happened.
+//! The protocol's output. The caller performs each action in order, and reports the results through `on_*` methods.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -13,20 +13,20 @@ use crate::origin::{EnsembleId, Holds, Origin};
 use crate::sync::SyncKind;
 use crate::vote::Notification;
 
-/// What a member keeps on disk about the terms that it has been in.
+/// The epoch state that a member stores on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Epochs {
-    /// Promised to a leader: none of an older epoch is heard.
+    /// The last epoch promised to a leader. Leaders of older epochs are rejected.
     pub accepted: Epoch,
-    /// Of the last leader whose history was taken over.
+    /// The epoch of the last leader whose history was adopted.
     pub current: Epoch,
-    /// Whose history that was.
+    /// The ensemble that this history belongs to.
     pub origin: Origin,
 }
 
 impl Epochs {
-    /// What a member has whose log ends with `last`. What was logged before an epoch was taken over is a part of some history,
-    /// and counts for nothing.
+    /// Returns the data held by a member whose log ends at `last`. Entries logged before any epoch was adopted are only
+    /// a partial history, and are ignored.
     pub fn holds(&self, last: Zxid) -> Holds {
         match self.origin {
             Origin::Decided(id) => Holds::DataOf(id),
@@ -35,30 +35,31 @@ impl Epochs {
         }
     }
 
-    /// Whether a member with these has no memory: it is new, or its disk was wiped. One that has taken an epoch over knows what it
-    /// has acknowledged, if only that there was nothing.
+    /// Returns whether the member is new or its disk was wiped. A member that has adopted an epoch is not blank: it
+    /// knows what it acknowledged, even if that was nothing.
     pub fn are_blank(&self) -> bool {
         self.current == Epoch::default() && self.origin.decided().is_none()
     }
 }
 
-/// What a member is to its clients.
+/// Whether and how a member serves clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// Nothing: it looks for a leader, or is being brought up to date.
+    /// Not serving: the member is looking for a leader or synchronising.
     Idle,
-    /// Its leader has handed over, and the next one is on its way: clients are kept, and what they ask for waits.
+    /// The leader has handed over, and its successor is not active yet. Clients stay connected, and their requests
+    /// wait.
     Between,
-    /// It leads and takes writes.
+    /// Leading and accepting writes.
     Leading {
-        /// Its epoch: the next zxid is its first.
+        /// The leader's epoch. The next zxid is the first of this epoch.
         epoch: Epoch,
     },
-    /// It follows or observes, is up to date, and forwards writes over this link.
+    /// Following or observing. The member is in sync and forwards writes to the leader.
     Learning {
-        /// To whom.
+        /// The leader's id.
         leader: Sid,
-        /// Over which link.
+        /// The link to the leader.
         link: LinkId,
     },
 }
@@ -66,181 +67,185 @@ pub enum Standing {
 /// Why a link is closed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CloseReason {
-    /// This member's part has changed; nothing is wrong with the peer.
+    /// This member's term has ended. The peer did nothing wrong.
     PartEnded,
-    /// Leadership was handed over. What was sent before must arrive.
+    /// Leadership was handed over. Packets already sent must still be delivered.
     HandedOver,
-    /// It said what nobody may say at that moment.
+    /// The peer sent a packet that is not allowed at this stage.
     OutOfTurn {
-        /// The packet.
+        /// The packet's name.
         packet: &'static str,
-        /// When.
+        /// A phrase that describes the stage, for the log.
         stage: &'static str,
     },
-    /// It was silent for too long.
+    /// The peer was silent for too long.
     Silent {
-        /// ms.
+        /// The duration of the silence, in ms.
         for_ms: i64,
     },
-    /// It answers, but what was proposed is not acknowledged.
+    /// The learner responds, but does not acknowledge proposals.
     Stuck {
-        /// ms without progress.
+        /// The time without progress, in ms.
         for_ms: i64,
     },
-    /// It acknowledges what was proposed, but so late that its clients are better off elsewhere.
+    /// The learner acknowledges proposals so late that its clients should use another member.
     Behind {
-        /// ms.
+        /// The lag, in ms.
         for_ms: i64,
     },
-    /// It has what this leader hasn't: it should lead.
+    /// The learner has a newer history than this leader, and should lead instead.
     Ahead,
-    /// It knows a newer configuration than this leader.
+    /// The learner has a newer configuration than this leader.
     NewerConfig,
-    /// Members have changed, and it is too far behind to be told in the place of that: it comes again and learns it at once.
+    /// The learner is too far behind to receive a reconfiguration in commit order. It learns of it when it reconnects.
     MissedChange,
-    /// Another connection with the same id has come.
+    /// A new connection from the same server id replaced this one.
     Superseded,
-    /// It leads, or has the data of, another ensemble than this member.
+    /// The peer leads another ensemble, or has another ensemble's data.
     OtherEnsemble,
-    /// It has the data of another ensemble than this leader. What was sent to it must arrive, because it stops on that.
+    /// The learner has another ensemble's data. Packets already sent must still be delivered, because they make it
+    /// stop.
     Foreign,
-    /// A leader of an older epoch than one that was promised.
+    /// The leader's epoch is older than the one that this member promised.
     OldEpoch,
-    /// A leader whose list of members is none.
+    /// The leader sent an invalid member list.
     NoConfig,
-    /// Proposals with a gap.
+    /// The leader's proposals have a gap.
     Gap {
-        /// Expected behind this.
+        /// The last zxid before the gap.
         after: Zxid,
-        /// What came.
+        /// The zxid that arrived.
         found: Zxid,
     },
-    /// A commit of what was never proposed.
+    /// The leader committed a zxid that it never proposed.
     UnknownCommit {
-        /// What it named.
+        /// The committed zxid.
         zxid: Zxid,
     },
-    /// The snapshot or the cut of the log did not work.
+    /// Loading the snapshot or truncating the log failed.
     SyncFailed,
-    /// There are more learners than one has room for.
+    /// The limit on learners, or on one learner's unanswered syncs, was reached.
     TooMany,
-    /// So many learners are being brought up to date in the way that it needs: it shall come again.
+    /// Too many syncs of the kind that this learner needs are in progress. It should retry.
     Crowded {
-        /// The way.
+        /// The kind of sync.
         kind: SyncKind,
-        /// How many, this one not counted.
+        /// The number in progress, excluding this one.
         under_way: usize,
     },
 }
 
-/// Something to do.
+/// An action for the caller to perform.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Action {
     /// Send a notification on the election port.
     Notify {
-        /// To whom.
+        /// The recipient.
         to: Sid,
-        /// What.
+        /// The notification.
         notification: Box<Notification>,
     },
-    /// Have a connection to every voter's election port.
+    /// Ensure that there is a connection to every voter's election port.
     ConnectAll,
-    /// Reach a leader's quorum port: `on_connected`, or `on_closed` with the same link.
+    /// Connect to a leader's quorum port. Report the result with `on_connected` or `on_closed`.
     Connect {
-        /// Whose.
+        /// The leader.
         to: Sid,
-        /// The name that the link gets.
+        /// The id of the new link.
         link: LinkId,
     },
     /// Send a packet.
     Send {
-        /// Where.
+        /// The link to send on.
         link: LinkId,
-        /// What.
+        /// The packet.
         packet: Packet,
     },
-    /// Close a link. Nothing that was sent before need arrive. `on_closed` does not follow.
+    /// Close a link, without calling `on_closed`. Queued packets may be dropped, unless the reason requires their
+    /// delivery.
     Close {
-        /// Which.
+        /// The link to close.
         link: LinkId,
-        /// For the log.
+        /// Why it is closed.
         reason: CloseReason,
     },
-    /// Append to the log: `on_durable`.
+    /// Append an entry to the log, and call `on_durable` once it is synced.
     Append {
-        /// Its place.
+        /// The entry's zxid.
         zxid: Zxid,
-        /// What.
+        /// The entry.
         entry: Bytes,
     },
-    /// Make this durable, together with the change to the state that a snapshot has brought if `adopt`: `on_saved`.
+    /// Save the epochs durably, then call `on_saved`. With `adopt`, switch to the received snapshot in the same atomic
+    /// step.
     SaveEpochs {
-        /// What.
+        /// The epochs to save.
         epochs: Epochs,
-        /// Whether the log and snapshot since `ReceiveSnapshot` take the place of those before.
+        /// Whether the snapshot and log received since `ReceiveSnapshot` replace the previous ones.
         adopt: bool,
     },
-    /// Cut the log behind `last`, and the state if it goes further: `on_truncated`.
+    /// Truncate the log after `last`, and roll back the state if it is further ahead. Then call `on_truncated`.
     Truncate {
-        /// The last to keep.
+        /// The last zxid to keep.
         last: Zxid,
     },
-    /// A whole state follows on this link, up to `last` at least. What is appended later goes to a log of its own
-    /// beside it, until it is adopted: `on_snapshot`.
+    /// Receive a snapshot from this link, then call `on_snapshot`. Until it is adopted, later appends go to a separate
+    /// log that belongs to it.
     ReceiveSnapshot {
-        /// Where it comes from.
+        /// The link to read from.
         link: LinkId,
-        /// What it holds at least.
+        /// The snapshot contains at least everything up to this zxid.
         last: Zxid,
     },
-    /// Forget the state in memory and what was not adopted, and load what the disk has: `on_reloaded`.
+    /// Discard the in-memory state and any unadopted snapshot, and reload from disk. Then call `on_reloaded`.
     Reload,
-    /// Look up a zxid in the log on disk: `on_located`.
+    /// Look up a zxid in the log on disk, then call `on_located`.
     LookUp {
-        /// For whom.
+        /// The link of the learner that needs the result.
         link: LinkId,
-        /// What.
+        /// The zxid to look up.
         zxid: Zxid,
     },
-    /// Send everything above `after` up to `upto` out of the log on disk, each entry as a proposal and its commit, or as
-    /// an inform: `on_history_sent`.
+    /// Send a range of the log on disk, each entry as PROPOSAL plus COMMIT, or as INFORM. Report progress with
+    /// `on_history_sent`.
     SendHistory {
-        /// Where to.
+        /// The link to send on.
         link: LinkId,
-        /// Not this.
+        /// The start of the range (exclusive).
         after: Zxid,
-        /// This too.
+        /// The end of the range (inclusive).
         upto: Zxid,
-        /// Whether the learner observes.
+        /// Whether to use INFORM, because the learner is an observer.
         as_inform: bool,
     },
-    /// Send the state as it is, behind a SNAP packet: `on_snapshot_sent` with its zxid.
+    /// Send a SNAP packet followed by the current state. Then call `on_snapshot_sent` with the state's zxid.
     SendSnapshot {
-        /// Where to.
+        /// The link to send on.
         link: LinkId,
     },
-    /// Other members are in force, or proposed: connections follow them, and the next start does.
+    /// The committed or proposed configuration changed. Update connections, and use it at the next start.
     Members {
-        /// In force.
+        /// The configuration in effect.
         committed: Arc<EnsembleConfig>,
-        /// Logged, and not known to be committed.
+        /// A configuration that is logged but not known to be committed.
         proposed: Option<Arc<EnsembleConfig>>,
     },
-    /// Apply everything up to here.
+    /// Apply all transactions up to `upto`.
     Deliver {
-        /// Committed.
+        /// The last committed zxid.
         upto: Zxid,
     },
-    /// Leadership is about to be handed over: clients' requests wait from now on, until this member takes a stand. What
-    /// was forwarded before stands on the link before anything that is sent from now on.
+    /// A handover is starting: hold client requests until the next `Stand` action. Requests already forwarded must
+    /// precede any later packet on the link.
     Pause,
-    /// End the process: this member has data, and the others have those of another ensemble. Nothing was changed on disk.
+    /// End the process: this member's data belongs to a different ensemble than the leader's. Nothing was changed on
+    /// disk.
     Refuse {
-        /// Who leads the others.
+        /// The other ensemble's leader.
         leader: Sid,
-        /// Whose data are here.
+        /// The ensemble id of the local data.
         ours: EnsembleId,
-        /// Whose are there.
+        /// The leader's ensemble id.
         theirs: EnsembleId,
     },
     /// End the process: this member was just restored, and the leader has other data. Nothing was changed on disk.
@@ -253,33 +258,33 @@ pub enum Action {
         /// The leader.
         leader: Sid,
     },
-    /// Clients are served from now on, or no longer.
+    /// Change whether and how clients are served.
     Stand(Standing),
-    /// Worth a line in the log.
+    /// Log an event.
     Tell(News),
 }
 
-/// What an operator wants to know.
+/// A protocol event to log for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum News {
     /// An election begins.
     Looking {
-        /// The last of the own log.
+        /// The last zxid in the local log.
         last: Zxid,
-        /// The own epoch.
+        /// This member's current epoch.
         epoch: Epoch,
     },
-    /// This member does not vote, and has found no leader for a while. Said again from time to time.
+    /// This member abstains and has had no leader for a while. Repeated periodically.
     Abstains {
-        /// Somebody who has data; `None` if it may not begin from nothing whatever others have.
+        /// A member known to have data. `None` if none is known, and this member is not allowed to start empty.
         because: Option<Sid>,
     },
-    /// A member has the data of another ensemble. Neither votes for the other.
+    /// A member has another ensemble's data. Neither votes for the other.
     Foreign {
-        /// Who.
+        /// The other member.
         member: Sid,
     },
-    /// This leader does not admit a member that has data from before the restore and cannot notice that itself.
+    /// This leader rejects a member that has data from before the restore and cannot detect that itself.
     Excluded {
         /// The member.
         member: Sid,
@@ -297,53 +302,53 @@ pub enum News {
     },
     /// An election has ended.
     Elected {
-        /// Who.
+        /// The elected leader.
         leader: Sid,
     },
-    /// This leader has its epoch.
+    /// A quorum has promised this leader's epoch.
     EpochBegins {
-        /// Its number.
+        /// The new epoch.
         epoch: Epoch,
     },
-    /// How a learner is brought up to date.
+    /// The leader starts synchronising a learner.
     Syncing {
-        /// Who.
+        /// The learner.
         learner: Sid,
-        /// Where its log ends.
+        /// The learner's last zxid.
         from: Zxid,
-        /// The protocol's word.
+        /// The method: "DIFF", "TRUNC" or "SNAP".
         by: &'static str,
     },
-    /// A learner has all and is told to serve.
+    /// A learner is in sync and may serve clients.
     Synced {
-        /// Who.
+        /// The learner.
         learner: Sid,
     },
-    /// A learner falls behind and is served from the disk, at its own pace.
+    /// A learner fell behind the cache and is served from disk at its own pace.
     Lagging {
-        /// Who.
+        /// The learner.
         learner: Sid,
-        /// The last that it was sent.
+        /// The last zxid that it was sent.
         at: Zxid,
     },
-    /// This leader gives up.
+    /// This leader resigns.
     Resigns {
-        /// Why.
+        /// The reason.
         reason: &'static str,
     },
     /// The leader hands over.
     HandsOver {
-        /// To whom.
+        /// The next leader.
         successor: Sid,
     },
-    /// The leader is given up.
+    /// This learner has left its leader.
     LeftLeader {
-        /// Who.
+        /// The former leader.
         leader: Sid,
-        /// Why.
+        /// The reason.
         reason: &'static str,
     },
 }
 
-/// The shell's to-do list.
+/// The actions for the caller to perform, in order.
 pub type Outbox = Vec<Action>;

@@ -1,11 +1,12 @@
-//! Peer: one member of the ensemble. Looks for a leader, then leads, follows or observes, until that ends.
+//! One ensemble member's state machine. It elects a leader, then leads, follows or observes until the term ends.
 //!
-//! Flow       settling (the disk has spoken about everything) -> looking (election) -> leading | learning -> settling ...
-//! Invariant  a member votes with what its disk holds, no more and no less: nothing of an earlier term is under way when
-//!            an election begins (ZOOKEEPER-2845, 4712). One operation on epochs, cut or snapshot at a time.
-//! Absent     clients and sessions; bytes; who dials whom on the election port (`switchboard`).
+//! After each term it first settles, by waiting for all disk operations to finish, and then starts the next election.
 //!
-//! Inputs are `on_<what happened>`, outputs are `Action`s. The shell hands a packet over only while `takes_packets`.
+//! Invariant: a member votes with exactly what is on its disk. No operation of an earlier term is pending when an
+//! election starts (ZOOKEEPER-2845, 4712). At most one epoch save, truncation or snapshot load runs at a time.
+//!
+//! Inputs are the `on_*` methods, and outputs are `Action`s. The caller passes a packet only while `takes_packets` is
+//! true. It also handles clients, sessions, encoding and election connections (`election_conns`).
 
 mod early;
 mod members;
@@ -36,44 +37,44 @@ use crate::vote::{Notification, PeerState};
 /// What a member is doing.
 #[derive(Debug)]
 enum Part {
-    /// Waits for its disk.
+    /// Waiting for pending disk operations.
     Settling,
-    /// Takes part in an election.
+    /// Taking part in an election.
     Looking,
-    /// Leads.
+    /// Leading.
     Leading(Box<Leader>),
-    /// Follows or observes.
+    /// Following or observing.
     Learning(Box<Learner>),
 }
 
-/// What is known when a member starts.
+/// A member's initial state and settings.
 #[derive(Debug)]
 pub struct Start {
-    /// Who it is.
+    /// This member's id.
     pub me: Sid,
-    /// The ensemble.
+    /// The committed configuration.
     pub config: Arc<EnsembleConfig>,
-    /// The configuration that its log holds last, committed or not.
+    /// The last configuration in the log, committed or not.
     pub seen: Option<Arc<EnsembleConfig>>,
-    /// How entries carry configurations; `None` where members never change.
+    /// Extracts configurations from log entries. `None` if reconfiguration is disabled.
     pub reader: Option<ConfigReader>,
-    /// Time limits of elections.
+    /// Election settings.
     pub election: ElectionSettings,
-    /// Time limits of terms.
+    /// Timeouts and limits during a term.
     pub limits: Limits,
-    /// What its disk says about epochs.
+    /// The epochs stored on disk.
     pub epochs: Epochs,
-    /// The last transaction that its disk holds; all are applied.
+    /// The last transaction on disk. All transactions up to it are applied.
     pub last: Zxid,
-    /// Counter with which epochs begin: 0, but in tests of their end. The first proposal has the next.
+    /// The counter at which epochs start; the first proposal gets the next value. 0, except in rollover tests.
     pub first_counter: u32,
-    /// What an ensemble is called that this member is the first to lead. Drawn by chance.
+    /// A random id for the ensemble, used if this member becomes its first leader.
     pub new_id: EnsembleId,
-    /// Whether it may begin from nothing, unless others have data (`db.autocreate`).
+    /// Whether this member may start empty if no other has data (`db.autocreate`).
     pub may_begin: bool,
 }
 
-/// See the head of the file.
+/// The Zab state machine of one ensemble member.
 #[derive(Debug)]
 pub struct Peer {
     me: Sid,
@@ -83,17 +84,17 @@ pub struct Peer {
     history: History,
     election: Election,
     part: Part,
-    /// Operations of the disk besides appending that have not ended.
+    /// This and the next three fields track pending disk operations other than appends.
     saving: Option<Epochs>,
     is_cutting: bool,
     is_loading: bool,
     is_reloading: bool,
-    /// The state in memory is a snapshot's that was not adopted.
+    /// The in-memory state comes from a snapshot that was not adopted.
     must_reload: bool,
     wants_all: bool,
     /// The latest epoch that a voter is known to have promised.
     promised_elsewhere: Epoch,
-    /// Who leads next, by the word of the last leader.
+    /// The successor that the last leader named.
     successor: Option<Sid>,
     first_counter: u32,
     newcomer: newcomer::Newcomer,
@@ -103,7 +104,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A member that has just started. It looks for a leader at the first tick.
+    /// Creates a member that has just started. It begins an election at the first tick.
     pub fn new(start: Start) -> Peer {
         let Start { me, config, seen, reader, election, limits, epochs, last, first_counter, new_id, may_begin } =
             start;
@@ -137,32 +138,32 @@ impl Peer {
         }
     }
 
-    /// Who it is.
+    /// Returns this member's id.
     pub fn me(&self) -> Sid {
         self.me
     }
 
-    /// The epochs that its disk holds.
+    /// Returns the epochs stored on disk.
     pub fn epochs(&self) -> Epochs {
         self.epochs
     }
 
-    /// What it has logged.
+    /// Returns the logged history.
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// The election, to be told who can be reached.
+    /// Returns the election state.
     pub fn election(&self) -> &Election {
         &self.election
     }
 
-    /// Whether it takes part in an election, with everything that it has logged on disk.
+    /// Returns whether this member is in an election, which implies that its whole log is on disk.
     pub fn is_looking(&self) -> bool {
         matches!(self.part, Part::Looking)
     }
 
-    /// Whom it follows or observes, once it is in step.
+    /// Returns the leader, which may be this member, once this member serves clients.
     pub fn leader(&self) -> Option<Sid> {
         match &self.part {
             Part::Leading(leader) if leader.is_active() => Some(self.me),
@@ -171,13 +172,13 @@ impl Peer {
         }
     }
 
-    /// The leader's record of each learner; empty at others.
+    /// Returns the handler of each learner. Empty unless this member leads.
     pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &Handler)> {
         let leader = if let Part::Leading(leader) = &self.part { Some(leader) } else { None };
         leader.into_iter().flat_map(|leader| leader.handlers())
     }
 
-    /// The protocol's word for what it does, as operators know it.
+    /// Returns the name of the current state, as ZooKeeper reports it to operators.
     pub fn part_name(&self) -> &'static str {
         match &self.part {
             Part::Settling | Part::Looking => "leaderelection",
@@ -192,14 +193,14 @@ impl Peer {
         }
     }
 
-    /// A name for a link that somebody has opened to this member.
+    /// Allocates an id for a new link.
     pub fn new_link(&mut self) -> LinkId {
         let link = LinkId(self.next_link);
         self.next_link += 1;
         link
     }
 
-    /// Whether the next packet of a link may be handed over.
+    /// Returns whether the next packet from `link` can be handled.
     pub fn takes_packets(&self, link: LinkId) -> bool {
         match &self.part {
             Part::Learning(learner) if learner.link() == link => learner.takes_packets(),
@@ -207,7 +208,7 @@ impl Peer {
         }
     }
 
-    /// A packet has come.
+    /// Handles a packet from the quorum port.
     pub fn on_packet(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
         match &mut self.part {
             Part::Leading(leader) => leader.on_packet(&mut self.history, link, packet, now, out),
@@ -222,7 +223,7 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// What a link has brought has to wait, as this member's log has no room: that is no silence of the other.
+    /// Records that `link` is not being read because the local log is full, so that the peer is not considered silent.
     pub fn on_deaf(&mut self, link: LinkId, now: Millis) {
         match &mut self.part {
             Part::Leading(leader) => leader.on_deaf(link, now),
@@ -231,7 +232,7 @@ impl Peer {
         }
     }
 
-    /// The leader is reached over a link that this member has asked for.
+    /// Called when a requested connection to the leader is established.
     pub fn on_connected(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
         match &mut self.part {
             Part::Learning(learner) if learner.link() == link => learner.on_connected(self.epochs, now, out),
@@ -239,7 +240,7 @@ impl Peer {
         }
     }
 
-    /// A link is gone, or could not be made.
+    /// Called when a link closes or fails to connect.
     pub fn on_closed(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
         self.early.remove(&link);
         match &mut self.part {
@@ -250,14 +251,14 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// Everything that was sent on a link has left.
+    /// Called when a link's send queue has drained.
     pub fn on_drained(&mut self, link: LinkId, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.on_drained(&mut self.history, link, out);
         }
     }
 
-    /// The log holds everything up to here.
+    /// Called when the log is durable up to `upto`.
     pub fn on_durable(&mut self, upto: Zxid, now: Millis, out: &mut Outbox) {
         self.history.on_durable(upto);
         match &mut self.part {
@@ -268,13 +269,13 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// Epochs are on disk.
+    /// Called when the epochs are on disk.
     ///
     /// # Panics
-    /// If none were to be saved.
+    /// If no save was requested.
     pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
         let before = self.epochs;
-        self.epochs = self.saving.take().expect("somebody has asked for it");
+        self.epochs = self.saving.take().expect("an epoch save was requested");
         match &mut self.part {
             Part::Leading(leader) => leader.on_saved(&mut self.history, now, out),
             Part::Learning(learner) => learner.on_saved(&self.history, before, now, out),
@@ -283,7 +284,7 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// The log is cut and ends with `kept`; `None` if it could not be.
+    /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
     pub fn on_truncated(&mut self, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
         self.is_cutting = false;
         match &mut self.part {
@@ -299,7 +300,7 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// A snapshot is loaded and holds everything up to `last`; `None` if it could not be.
+    /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
         self.is_loading = false;
         if let Part::Learning(learner) = &mut self.part {
@@ -308,58 +309,58 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// The state is what the disk has, which ends with `last`.
+    /// Called when the state has been reloaded from disk, where the log ends at `last`.
     pub fn on_reloaded(&mut self, last: Zxid, now: Millis, out: &mut Outbox) {
         self.is_reloading = false;
         self.history.replace(last);
         self.look_after(now, out);
     }
 
-    /// What the log on disk says.
+    /// Handles the result of a lookup in the log on disk.
     pub fn on_located(&mut self, link: LinkId, located: Located, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.on_located(&mut self.history, link, located, out);
         }
     }
 
-    /// A snapshot has been sent.
+    /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, link: LinkId, zxid: Zxid, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.on_snapshot_sent(&mut self.history, link, zxid, out);
         }
     }
 
-    /// A part of the log on disk has been sent.
+    /// Called when the log on disk has been sent up to `upto`.
     pub fn on_history_sent(&mut self, link: LinkId, upto: Zxid, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.on_history_sent(&mut self.history, link, upto, out);
         }
     }
 
-    /// A learner asks to be told when everything proposed so far is committed: SYNC.
+    /// Handles a learner's SYNC, which is answered once all current proposals are committed.
     pub fn on_sync(&mut self, link: LinkId, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.on_sync(&self.history, link, out);
         }
     }
 
-    /// The leader's next proposal. `flush` sends what was proposed in a turn.
+    /// Appends the leader's next proposal. `flush` sends the proposals of a turn.
     ///
     /// # Panics
-    /// If it doesn't lead, or the zxid does not follow.
+    /// If this member is not an active leader, or `zxid` is not a later zxid of its epoch.
     pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
         let Part::Leading(leader) = &mut self.part else { panic!("only a leader proposes") };
         leader.propose(&mut self.history, zxid, entry, now, out);
     }
 
-    /// Sends what was proposed.
+    /// Sends pending proposals to the learners.
     pub fn flush(&mut self, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.flush(&self.history, out);
         }
     }
 
-    /// A notification has come on the election port.
+    /// Handles a notification from the election port.
     pub fn on_notification(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
         self.hear_whether_unrelated(from, notification, out);
         self.hear_what_it_holds(from, notification.holds, now, out);
@@ -372,7 +373,7 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// Whether somebody's election port can be reached.
+    /// Records whether the election port of `sid` is reachable.
     pub fn on_reachable(&mut self, sid: Sid, is_reachable: bool, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.on_reachable(sid, is_reachable, now, &mut votes);
@@ -380,7 +381,7 @@ impl Peer {
         self.look_after(now, out);
     }
 
-    /// Hands leadership over, soon; `leaves` if this member is about to stop. Nothing happens if it does not lead.
+    /// Starts a handover if this member leads. `leaves` is set if this member is about to stop.
     pub fn hand_over(&mut self, leaves: bool, now: Millis, out: &mut Outbox) {
         if let Part::Leading(leader) = &mut self.part {
             leader.hand_over(leaves, now, out);
@@ -388,7 +389,7 @@ impl Peer {
         }
     }
 
-    /// Gives leadership up at once. Others are told by their connections.
+    /// Resigns immediately. The learners notice when their connections close.
     pub fn resign(&mut self, now: Millis, out: &mut Outbox) {
         if matches!(self.part, Part::Leading(_)) {
             self.end_part(None, out);
@@ -413,7 +414,7 @@ impl Peer {
         }
     }
 
-    /// The last leader has named `successor`: everybody takes its place without an election, as after a reconfiguration.
+    /// Accepts the `successor` named by the last leader without an election, as after a reconfiguration.
     fn on_named(&mut self, successor: Sid, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.designate(successor, self.history.last());
@@ -429,7 +430,7 @@ impl Peer {
     }
 
     fn on_elected(&mut self, leader: Sid, rest_ms: i64, now: Millis, out: &mut Outbox) {
-        assert!(matches!(self.part, Part::Looking), "an election is between parts");
+        assert!(matches!(self.part, Part::Looking), "an election ends only while looking");
         if leader == self.me {
             let electorate = self.electorate.clone();
             let mut leader = Leader::new(self.me, self.limits, electorate, self.epochs, &self.history, now, out);
@@ -444,7 +445,7 @@ impl Peer {
         }
         self.close_early(out);
         if self.is_unrelated(leader) {
-            // Without a hello, which would make that ensemble skip as many epochs as the restore did.
+            // Do not send a hello, which would make that ensemble skip as many epochs as the restore did.
             return out.push(Action::KeepRestoredData { leader });
         }
         let parts = LearnerParts {
@@ -461,8 +462,8 @@ impl Peer {
         self.part = Part::Learning(Box::new(Learner::new(parts, self.limits, now, out)));
     }
 
-    /// What every input ends with: operations that were asked for are noted, a part that is over ends, and a member that
-    /// has settled looks for a leader.
+    /// Runs after every input. Records requested disk operations, ends a finished term, and starts an election once
+    /// settled.
     fn look_after(&mut self, now: Millis, out: &mut Outbox) {
         self.note_saves(out);
         self.follow_members(now, out);
@@ -489,7 +490,7 @@ impl Peer {
         if let Some(suspect) = suspect {
             let mut votes = Vec::new();
             self.election.on_suspect(suspect, now, &mut votes);
-            assert!(votes.is_empty(), "no election is under way");
+            assert!(votes.is_empty(), "no election is running");
         }
         if let Some(news) = ended {
             out.push(Action::Tell(news));
@@ -503,7 +504,7 @@ impl Peer {
         self.check();
     }
 
-    /// Notes what the last input has asked of the disk: nothing new begins before it has ended.
+    /// Records the disk operations that the last input requested. No election starts until they finish.
     fn note_saves(&mut self, out: &Outbox) {
         for action in out {
             match action {
@@ -517,7 +518,7 @@ impl Peer {
 
     fn end_part(&mut self, successor: Option<Sid>, out: &mut Outbox) {
         self.successor = successor;
-        // Without a pause something that clients have asked for may be lost on the way.
+        // Without a PAUSE, forwarded client requests may have been lost.
         let mut keeps_clients = successor.is_some();
         match core::mem::replace(&mut self.part, Part::Settling) {
             Part::Leading(leader) => {
@@ -534,7 +535,7 @@ impl Peer {
         out.push(Action::Stand(if keeps_clients { Standing::Between } else { Standing::Idle }));
     }
 
-    /// An established ensemble reports the epoch that it runs in (ZOOKEEPER-1732).
+    /// Makes votes report the epoch in which the ensemble is running (ZOOKEEPER-1732).
     fn refresh_vote(&mut self) {
         let epoch = match &self.part {
             Part::Leading(leader) if leader.is_active() => leader.epoch(),
@@ -565,7 +566,7 @@ impl Peer {
         self.look(now, out);
     }
 
-    /// Begins an election with what the disk holds.
+    /// Starts an election with the history on disk.
     fn look(&mut self, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.start(self.candidacy(), now, &mut votes);
@@ -573,7 +574,7 @@ impl Peer {
     }
 
     fn check(&self) {
-        assert!(self.epochs.current <= self.epochs.accepted, "an epoch is promised before it is taken");
+        assert!(self.epochs.current <= self.epochs.accepted, "an epoch is accepted before it is current");
         assert!(self.history.durable() <= self.history.last() && self.history.committed() <= self.history.last());
         if let Part::Leading(leader) = &self.part {
             assert!(!leader.is_active() || leader.epoch() == self.epochs.current, "a leader leads in its epoch");

@@ -1,7 +1,9 @@
-//! Quorums: which sets of servers decide for all.
+//! Majority and hierarchical quorums.
 //!
-//! Invariant  any two quorums share a server, and a set that holds a quorum is one. Zab's safety rests on the first alone.
-//! Absent     the oracle of ensembles of two: such an ensemble has no member of ours.
+//! Invariant: any two quorums share a server, which is all that Zab's safety requires. Any superset of a quorum is also
+//! a quorum.
+//!
+//! ZooKeeper's oracle for ensembles of two is not supported.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -9,7 +11,7 @@ use alloc::vec::Vec;
 
 use ids::Sid;
 
-/// The rule of one configuration.
+/// Decides which sets of servers are a quorum of one configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Verifier {
     voters: BTreeSet<Sid>,
@@ -20,24 +22,25 @@ pub struct Verifier {
 enum Rule {
     /// More than half of the voters.
     Majority,
-    /// In more than half of the groups, more than half of the group's weight. Groups without weight are not listed.
+    /// More than half of the weight in more than half of the groups. Groups with zero weight are omitted.
     Hierarchical { groups: Box<[Group]>, weights: BTreeMap<Sid, u64> },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Group {
     members: Box<[(Sid, u64)]>,
-    /// Of all members, whether they vote or not. Wider than a weight, so that no sum of them overflows.
+    /// The total weight of all members, including non-voters. It is a `u128` so that the sum cannot overflow.
     weight: u128,
 }
 
 impl Verifier {
-    /// More than half of `voters` is a quorum; of no voters nothing is.
+    /// Creates a verifier that requires more than half of `voters`. Without voters, there is no quorum.
     pub fn majority(voters: BTreeSet<Sid>) -> Verifier {
         Verifier { voters, rule: Rule::Majority }
     }
 
-    /// Groups of servers with weights; a server that is not in `weights` has 1. Voters in no group count nowhere.
+    /// Creates a verifier for weighted groups. A server missing from `weights` has weight 1. Voters outside all groups
+    /// are not counted.
     pub fn hierarchical(
         voters: BTreeSet<Sid>,
         groups: &BTreeMap<u64, BTreeSet<Sid>>,
@@ -54,13 +57,14 @@ impl Verifier {
         Verifier { voters, rule: Rule::Hierarchical { groups: groups.into(), weights } }
     }
 
-    /// Whether `sids`, in any order and possibly repeated, hold a quorum. Those who do not vote do not count.
+    /// Returns whether `sids` contains a quorum. Order, duplicates and non-voters are ignored.
     pub fn contains_quorum(&self, sids: impl IntoIterator<Item = Sid>) -> bool {
         let sids: BTreeSet<Sid> = sids.into_iter().collect();
         self.is_quorum(|sid| sids.contains(&sid))
     }
 
-    /// Whether the voters for which `contains` is true are a quorum. Allocates nothing; asks once or not at all per voter.
+    /// Returns whether the voters selected by `contains` are a quorum. Does not allocate, and calls `contains` at most
+    /// once per voter.
     pub fn is_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
         match &self.rule {
             Rule::Majority => self.voters.iter().filter(|sid| contains(**sid)).count() > self.voters.len() / 2,
@@ -74,8 +78,8 @@ impl Verifier {
         }
     }
 
-    /// What `sid` weighs. With majorities everybody has 1, even those who do not vote; a server of weight 0 is never elected
-    /// by others.
+    /// Returns the weight of `sid`. With majority quorums it is always 1, even for non-voters. Other servers never vote
+    /// for a server of weight 0.
     pub fn weight(&self, sid: Sid) -> u64 {
         match &self.rule {
             Rule::Majority => 1,
@@ -83,12 +87,12 @@ impl Verifier {
         }
     }
 
-    /// Whether `sid` votes.
+    /// Returns whether `sid` is a voter.
     pub fn is_voter(&self, sid: Sid) -> bool {
         self.voters.contains(&sid)
     }
 
-    /// Everybody who votes.
+    /// Returns the voters.
     pub fn voters(&self) -> &BTreeSet<Sid> {
         &self.voters
     }
@@ -121,7 +125,7 @@ mod tests {
         let four = Verifier::majority(sids(1..=4));
         assert!(!contains(&four, [1, 2]));
         assert!(contains(&four, [1, 2, 4]));
-        assert!(!contains(&Verifier::majority(sids([])), []), "nobody decides nothing");
+        assert!(!contains(&Verifier::majority(sids([])), []), "there is no quorum without voters");
     }
 
     #[test]
@@ -129,7 +133,7 @@ mod tests {
         let three = Verifier::majority(sids(1..=3));
         assert!(!contains(&three, [1, 1, 1]));
         assert!(!contains(&three, [1, 8, 9]));
-        assert_eq!(three.weight(Sid::new(9)), 1, "with majorities everybody weighs 1");
+        assert_eq!(three.weight(Sid::new(9)), 1, "with majority quorums every weight is 1");
     }
 
     #[test]
@@ -166,7 +170,7 @@ mod tests {
 
     fn verifiers() -> impl Strategy<Value = Verifier> {
         let majority = btree_set(0u64..8, 0..8).prop_map(|voters| Verifier::majority(sids(voters)));
-        // Every sid has one group; groups and weights are few, so that ties are frequent.
+        // Each sid is in at most one group. Few groups and weights make ties frequent.
         let hierarchical =
             (btree_map(0u64..8, 0u64..3, 0..8), btree_map(0u64..8, 0u64..4, 0..8), btree_set(0u64..8, 0..9));
         let hierarchical = hierarchical.prop_map(|(homes, weights, voters)| {
@@ -180,7 +184,7 @@ mod tests {
         prop_oneof![majority, hierarchical]
     }
 
-    /// The subset of sids 0..8 that a byte names.
+    /// Returns the sids in 0..8 whose bits are set.
     fn subset(bits: u8) -> impl Iterator<Item = u64> + Clone {
         (0..8).filter(move |sid| bits & (1 << sid) != 0)
     }

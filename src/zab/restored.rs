@@ -1,11 +1,13 @@
-//! Restored ensembles: how members that were restored from a backup recognise each other, and the members that were not.
+//! Distinguishes members that were restored from the same backup from members with other data.
 //!
-//! Flow       each restored member derives a seed id from the restored state -> a quorum with the same seed elects a leader ->
-//!            that leader replaces the low bits of the seed with random ones, and the id is decided as any other (`origin`).
-//! Invariant  a member that was just restored neither votes for nor follows a leader with other data. Two restores of one state
-//!            end with different ids. Members that store no id, such as ZooKeeper's, are recognised by their epoch, because a
-//!            restore skips [`EPOCH_GAP`] epochs.
-//! Absent     a wire or disk format of its own: a seed is an ordinary id with a bit pattern.
+//! Each restored member derives a seed id from the restored state. A quorum with the same seed elects a leader. That
+//! leader fills the seed's low bits with random ones, and the resulting id is decided like any other (`origin`).
+//!
+//! Invariant: a newly restored member neither votes for nor follows a leader with other data. Two restores of the same
+//! state end up with different ids. Members that store no id, such as ZooKeeper's, are recognised by their epoch,
+//! because a restore skips [`EPOCH_GAP`] epochs.
+//!
+//! A seed needs no wire or disk format of its own. It is an ordinary id with this bit pattern:
 //!
 //! ```text
 //! bits 63..48 MARK    bits 47..20 hash of the restored state    bits 19..0 zero in a seed, random afterwards

@@ -1,42 +1,43 @@
-//! Limits of the protocol: of time, in ms, and of memory. Members need not agree on them; each enforces its own.
+//! The protocol's timeouts and memory limits.
 
-/// See the head of the file.
+/// Timeouts (in ms) and limits of the protocol. Each member enforces its own, so they may differ between members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// `tickTime`: the leader looks after its quorum once per tick, and pings Java members twice.
+    /// `tickTime`: the leader checks its quorum once per tick, and pings Java members twice per tick.
     pub tick_ms: i64,
-    /// `initLimit` in ms: each step until a quorum has taken a history over.
+    /// `initLimit` in ms: the timeout for each step until a quorum has adopted the leader's history.
     pub init_ms: i64,
-    /// `syncLimit` in ms: silence, or standstill, of a member that is in step.
+    /// `syncLimit` in ms: how long a synchronised member may be silent or make no progress.
     pub sync_ms: i64,
-    /// Pause between pings to our own kind.
+    /// The interval between pings to Ringkeeper members.
     pub heartbeat_ms: i64,
-    /// Silence of a leader of our own kind after which it is given up.
+    /// How long a Ringkeeper leader may be silent before its learners abandon it.
     pub suspect_ms: i64,
-    /// `leader.maxTimeToWaitForEpoch`: an elected leader that waits longer for a quorum to come gives up as soon as a voter
-    /// looks for another. From `init_ms` on it gives up in any case.
+    /// `leader.maxTimeToWaitForEpoch`: after waiting this long for a quorum, an elected leader resigns as soon as a
+    /// voter starts a new election. After `init_ms` it resigns in any case.
     pub epoch_ms: i64,
     /// `connectToLearnerMasterLimit` in ms: how long a learner tries to reach its leader.
     pub connect_ms: i64,
-    /// `leaderConnectDelayDuringRetryMs`: the longest rest between two such tries. The first ones are shorter.
+    /// `leaderConnectDelayDuringRetryMs`: the maximum backoff between connection attempts.
     pub connect_retry_ms: i64,
-    /// `quorumCnxnTimeoutMs`: how long somebody who has connected to the election port may take to say who they are.
+    /// `quorumCnxnTimeoutMs`: how long a peer on the election port may take to identify itself.
     pub hello_ms: i64,
-    /// `observer.election.DelayMs`: an observer that has lost its leader rests up to this before it asks for another.
+    /// `observer.election.DelayMs`: the maximum delay before an observer that lost its leader looks for another.
     pub observer_election_ms: i64,
-    /// `observer.reconnectDelayMs`: an observer that knows its leader rests up to this before it connects.
+    /// `observer.reconnectDelayMs`: the maximum delay before an observer connects to the new leader.
     pub observer_reconnect_ms: i64,
-    /// `leader.maxConcurrentSnapSyncs`: learners that are sent a whole state at a time. Voters are never refused.
+    /// `leader.maxConcurrentSnapSyncs`: the maximum number of concurrent snapshot syncs. Voters are never rejected.
     pub snap_syncs_max: usize,
-    /// `leader.maxConcurrentDiffSyncs`: learners that are sent what they miss at a time. Voters are never refused.
+    /// `leader.maxConcurrentDiffSyncs`: the maximum number of concurrent DIFF or TRUNC syncs. Voters are never
+    /// rejected.
     pub diff_syncs_max: usize,
-    /// Bytes of the newest proposals that are kept in memory for members that are a little behind. A quarter of it may be
-    /// on its way to one learner.
+    /// The size in bytes of the cache of recent proposals, for members that are slightly behind. A quarter of this may
+    /// be in flight to one learner.
     pub kept_bytes: usize,
 }
 
 impl Default for Limits {
-    /// ZooKeeper's sample configuration, and our own heartbeats.
+    /// Returns the values of ZooKeeper's sample configuration, with Ringkeeper's heartbeat defaults.
     fn default() -> Limits {
         Limits {
             tick_ms: 2000,

@@ -1,16 +1,21 @@
-//! Which connections carry elections: whom to dial, which of two connections stays, and what is sent on it next.
+//! Manages election-port connections: which servers to dial, which of two connections to keep, and what to send next.
 //!
-//! Flow       a message for a server, or a knock -> `Dial` -> `on_dialled` -> `Introduce` -> its queued message; frames of a
-//!            connection -> `sid_of` -> the election. What is known about who can be reached -> `Reachability`.
-//! Invariant  one connection per server, dialled by the larger sid; one dial per server at a time; one unsent message per
-//!            server, the newest. Strangers are bounded, so what they send takes no memory.
-//! Absent     sockets, name resolution, TLS and SASL: `on_dialled` means that bytes can be sent, `on_accepted` that the
-//!            other side has introduced itself.
+//! A pending notification or an incoming knock triggers `Dial`. After `on_dialled`, the manager emits `Introduce` and
+//! then the queued notification. The caller maps incoming frames to a server with `sid_of` and passes them to the
+//! election, along with `Reachability` changes.
 //!
-//! The smaller sid of two only knocks: it dials, introduces itself and hangs up, and the larger one dials back. Both sides
-//! give way to a newer connection, so half-open ones heal. Java never dials again by itself until the election's resend,
-//! which backs off to a minute; we do while we look for a leader, from 50 ms up to a second after each failure, so that a
-//! server that comes back is found at once and a dead one costs a connection attempt per second.
+//! Invariant: each server has at most one connection (dialled by the larger sid), one dial in progress, and one unsent
+//! notification (the newest). The number of unknown peers is bounded.
+//!
+//! The smaller sid only *knocks*: it dials, sends its initial message and disconnects, and the larger sid dials back.
+//! Both sides prefer the newer connection, which repairs half-open ones.
+//!
+//! Java redials only when the election resends its vote, which backs off to a minute. During an election, Ringkeeper
+//! redials with a backoff from 50 ms to one second. A restarted server is thus found quickly, and a dead one costs one
+//! attempt per second.
+//!
+//! The caller handles sockets, name resolution, TLS and SASL. `on_dialled` means that bytes can be sent, and
+//! `on_accepted` means that the peer has identified itself.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -25,46 +30,48 @@ mod peer;
 
 use peer::Peer;
 
-/// Servers in no configuration that may have a connection or be dialled back at one time.
+/// The maximum number of unknown peers (servers in no configuration) that are connected or being dialled back.
 const STRANGERS_MAX: usize = 256;
-/// How long a server that we have knocked at has to dial back before we knock again, ms. Java drops a good connection
-/// when it is knocked at, so this is long.
+/// How long a server has to dial back before it is knocked again. This is long because a knock makes Java drop a
+/// working connection.
 const DIAL_BACK_PATIENCE_MS: i64 = 1000;
-/// How long a connection may be silent, while we look for a leader and have said so on it, before it is made anew, ms. It
-/// may lead nowhere, though nobody has closed it; then TCP would find out in a quarter of an hour. Doubles every time, up to
-/// [`SILENCE_MAX_MS`]: who agrees with us says nothing, and Java says nothing new for up to a minute.
+/// How long a notification may go unanswered during an election before its connection is replaced. The connection may
+/// be dead without being closed, which TCP would take about 15 minutes to detect.
+///
+/// The timeout doubles each time, up to [`SILENCE_MAX_MS`], because a peer that agrees with us does not reply, and Java
+/// may stay silent for a minute.
 const SILENCE_MIN_MS: i64 = 3000;
-/// See [`SILENCE_MIN_MS`].
+/// The upper bound of the timeout that starts at [`SILENCE_MIN_MS`].
 const SILENCE_MAX_MS: i64 = 60_000;
-/// A connection of this age is not lost because the other side has just replaced it, ms.
+/// If a connection closes after this age, the cause is not assumed to be a replacement by the peer.
 const SETTLED_AGE_MS: i64 = 1000;
 
-/// One TCP connection of the election port, dialled or accepted. The shell numbers them and never uses one twice.
+/// Identifies a dialled or accepted TCP connection on the election port. The caller assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ElectionConnId(pub u64);
 
 /// Where a server listens for elections.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DialAddress {
-    /// Name or number of the host.
+    /// A host name or IP address.
     pub host: Box<str>,
     /// The port.
     pub port: u16,
 }
 
 impl DialAddress {
-    /// Whether it names every address of a host, which nobody can dial.
+    /// Returns whether this is a wildcard address, which cannot be dialled.
     fn is_wildcard(&self) -> bool {
         matches!(&*self.host, "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
     }
 }
 
-/// How often a dial is repeated.
+/// The backoff for failed dials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DialTiming {
-    /// After the first failure, ms; doubles every time.
+    /// The delay after the first failure, in ms. It doubles each time.
     pub retry_min_ms: i64,
-    /// Where the doubling ends, ms.
+    /// The maximum delay, in ms.
     pub retry_max_ms: i64,
 }
 
@@ -74,43 +81,43 @@ impl Default for DialTiming {
     }
 }
 
-/// What the switchboard wants done.
+/// An action that the connection manager asks the caller to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SwitchboardAction {
-    /// Connect, then say `on_dialled` or `on_dial_failed`.
+    /// Connect, then call `on_dialled` or `on_dial_failed`.
     Dial {
-        /// To this server.
+        /// The server to dial.
         sid: Sid,
-        /// Here.
+        /// The address to dial.
         address: DialAddress,
     },
-    /// Send the initial message, in one piece, and authenticate if that is on. The first thing on a dialled connection.
+    /// Send the initial message in one write, and authenticate if enabled. This comes first on a dialled connection.
     Introduce {
-        /// On this connection.
+        /// The connection.
         conn: ElectionConnId,
     },
-    /// Send a notification; `on_written` when it has left.
+    /// Send a notification, then call `on_written`.
     Write {
-        /// On this connection.
+        /// The connection.
         conn: ElectionConnId,
-        /// What.
+        /// The notification.
         notification: Notification,
     },
-    /// Close, after what was to be sent before. `on_closed` need not follow.
+    /// Close a connection after its pending writes. Calling `on_closed` is optional.
     Close {
-        /// This connection.
+        /// The connection.
         conn: ElectionConnId,
     },
-    /// For the election: whether there is any point in waiting for this server.
+    /// Inform the election whether it should wait for this server.
     Reachability {
-        /// Which.
+        /// The server.
         sid: Sid,
-        /// Whether.
+        /// Whether it is reachable.
         is_reachable: bool,
     },
 }
 
-/// The connections of one server's election port.
+/// Manages one server's election-port connections.
 #[derive(Debug)]
 pub struct Switchboard {
     me: Sid,
@@ -120,16 +127,17 @@ pub struct Switchboard {
 }
 
 impl Switchboard {
-    /// Of server `me`, without anybody to talk to before `on_config`.
+    /// Creates the manager for server `me`. It has no peers until `on_config`.
     pub fn new(me: Sid, timing: DialTiming) -> Switchboard {
         assert!(
             0 < timing.retry_min_ms && timing.retry_min_ms <= timing.retry_max_ms,
-            "settings are checked when read"
+            "settings are validated when they are loaded"
         );
         Switchboard { me, timing, is_looking: false, peers: BTreeMap::new() }
     }
 
-    /// Who is who now. Who is in no configuration any more is hung up on; who is new in the proposed one is dialled.
+    /// Updates the peers. Disconnects servers that are in neither configuration, and dials those that are only in the
+    /// proposed one.
     pub fn on_config(
         &mut self,
         committed: &EnsembleConfig,
@@ -164,12 +172,12 @@ impl Switchboard {
         self.check();
     }
 
-    /// Whether the election runs. While it does, lost connections are made again.
+    /// Records whether an election is running. While one is, lost connections are redialled.
     pub fn on_looking(&mut self, is_looking: bool, now: Millis, out: &mut Vec<SwitchboardAction>) {
         self.is_looking = is_looking;
         for peer in self.peers.values_mut() {
             if let Some(link) = &mut peer.link {
-                // What nobody answered while nobody asked means nothing.
+                // Silence from before this state change is irrelevant.
                 (link.is_unanswered, link.silent_since) = (false, None);
             }
             peer.failures = 0;
@@ -180,10 +188,10 @@ impl Switchboard {
         }
     }
 
-    /// A notification for `to`. It replaces one that has not left yet.
+    /// Queues a notification for `to`, replacing any unsent one.
     pub fn on_send(&mut self, to: Sid, notification: Notification, now: Millis, out: &mut Vec<SwitchboardAction>) {
-        assert!(to != self.me, "nobody dials itself");
-        // A stranger that has hung up since it asked has no address and no place.
+        assert!(to != self.me, "a server never dials itself");
+        // An unknown peer that disconnected after its request has no entry or address.
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.queued = Some(notification);
         if peer.link.is_some() {
@@ -204,10 +212,10 @@ impl Switchboard {
         self.check();
     }
 
-    /// The dial of `sid` has come to a connection on which bytes can be sent.
+    /// Called when the dial to `sid` has produced a writable connection.
     pub fn on_dialled(&mut self, sid: Sid, conn: ElectionConnId, now: Millis, out: &mut Vec<SwitchboardAction>) {
         let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else {
-            out.push(SwitchboardAction::Close { conn }); // Its server has left the configuration meanwhile.
+            out.push(SwitchboardAction::Close { conn }); // The server has since left the configuration.
             return;
         };
         peer.is_dialling = false;
@@ -218,8 +226,8 @@ impl Switchboard {
             out.push(SwitchboardAction::Introduce { conn });
             peer.attach(conn, now, out);
         } else {
-            // That a knock is taken says little (see `on_closed`); a server that lives dials back.
-            // A knock makes it drop what connection we have; without need we hang up in silence.
+            // An accepted knock does not prove that the server is alive (see `on_closed`); its dial-back does. A knock
+            // makes it drop any existing connection, so if there is one, close without sending anything.
             if peer.link.is_none() {
                 out.push(SwitchboardAction::Introduce { conn });
                 peer.not_before = now.plus(DIAL_BACK_PATIENCE_MS);
@@ -230,7 +238,7 @@ impl Switchboard {
         self.check();
     }
 
-    /// The dial of `sid` was refused or took too long.
+    /// Called when the dial to `sid` was refused or timed out.
     pub fn on_dial_failed(&mut self, sid: Sid, now: Millis, out: &mut Vec<SwitchboardAction>) {
         let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else { return };
         peer.is_dialling = false;
@@ -249,7 +257,7 @@ impl Switchboard {
         self.check();
     }
 
-    /// Somebody has dialled us and introduced itself as `sid`, which listens at `advertised`.
+    /// Called when a peer has connected and identified itself as `sid`, listening at `advertised`.
     pub fn on_accepted(
         &mut self,
         conn: ElectionConnId,
@@ -284,7 +292,7 @@ impl Switchboard {
         self.check();
     }
 
-    /// What was last written to `conn` has left.
+    /// Called when the last write to `conn` has completed.
     pub fn on_written(&mut self, conn: ElectionConnId, out: &mut Vec<SwitchboardAction>) {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
@@ -294,18 +302,19 @@ impl Switchboard {
         peer.write_next(out);
     }
 
-    /// `conn` is no more, or its peer broke the format and the shell has closed it.
+    /// Called when `conn` was closed by the peer, or by the caller after a protocol error.
     pub fn on_closed(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<SwitchboardAction>) {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         let Some(link) = peer.link.take() else { return };
         if !peer.is_stranger() {
-            // A process that is being killed still accepts connections for a while: nobody waits for a server whose
-            // connection is gone before there is another that lasts, or it is heard.
+            // A process that is being killed still accepts connections for a while. Treat the server as unreachable
+            // until it is heard from or has a lasting connection.
             peer.tell_reachable(sid, false, out);
         }
         if self.is_looking && !peer.is_stranger() {
-            // A young connection may have been replaced by one that we are just about to accept; a knock would undo it.
+            // The peer may have replaced a young connection with one that we are about to accept. A knock would destroy
+            // that one.
             let is_settled = now >= link.since.plus(SETTLED_AGE_MS);
             if !is_settled && sid > self.me {
                 peer.not_before = peer.not_before.max(now.plus(self.timing.retry_min_ms));
@@ -316,7 +325,7 @@ impl Switchboard {
         self.check();
     }
 
-    /// A notification has come on `conn`.
+    /// Called when a notification arrives on `conn`.
     pub fn on_heard(&mut self, conn: ElectionConnId) {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
@@ -326,7 +335,7 @@ impl Switchboard {
         }
     }
 
-    /// Gives up connections on which nobody has answered for too long.
+    /// Closes and redials connections that have gone unanswered for too long.
     fn give_up_silent(&mut self, now: Millis, out: &mut Vec<SwitchboardAction>) {
         let mut given_up = Vec::new();
         for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_stranger()) {
@@ -345,13 +354,14 @@ impl Switchboard {
         }
     }
 
-    /// Whose notifications `conn` carries. `None` when it has been replaced: what it still brings is not heard.
+    /// Returns the server on `conn`. Returns `None` if the connection was replaced, in which case its notifications are
+    /// ignored.
     pub fn sid_of(&self, conn: ElectionConnId) -> Option<Sid> {
         let carries = |peer: &Peer| peer.link.as_ref().is_some_and(|link| link.conn == conn);
         self.peers.iter().find(|(_, peer)| carries(peer)).map(|(sid, _)| *sid)
     }
 
-    /// The clock has reached `next_deadline`, or anything else made the caller look.
+    /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
     pub fn on_tick(&mut self, now: Millis, out: &mut Vec<SwitchboardAction>) {
         let is_due = |peer: &Peer| peer.retries && peer.not_before <= now;
         let due: Vec<Sid> = self.peers.iter().filter(|(_, peer)| is_due(peer)).map(|(sid, _)| *sid).collect();
@@ -364,12 +374,12 @@ impl Switchboard {
         self.check();
     }
 
-    /// When `on_tick` has something to do, if nothing else happens.
+    /// Returns when `on_tick` must next be called, if nothing else happens.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.peers.values().filter(|peer| peer.retries).map(|peer| peer.not_before).min()
     }
 
-    /// A connection to `sid`, now or as soon as its last failure allows.
+    /// Dials `sid` unless it is connected, either now or when its backoff ends.
     fn want(&mut self, sid: Sid, now: Millis, out: &mut Vec<SwitchboardAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         peer.retries = false;
@@ -393,7 +403,7 @@ impl Switchboard {
         }
     }
 
-    /// A stranger without a connection has no place here.
+    /// Removes an unknown peer that is neither connected nor being dialled.
     fn forget_stranger(&mut self, sid: Sid) {
         let is_idle = |peer: &Peer| peer.is_stranger() && peer.link.is_none() && !peer.is_dialling;
         if self.peers.get(&sid).is_some_and(is_idle) {
@@ -402,10 +412,10 @@ impl Switchboard {
     }
 
     fn check(&self) {
-        assert!(!self.peers.contains_key(&self.me), "nobody is connected to itself");
+        assert!(!self.peers.contains_key(&self.me), "a server is never its own peer");
         assert!(self.peers.values().all(|peer| !(peer.retries && peer.is_dialling)), "one dial at a time");
         let unsent = |peer: &Peer| peer.queued.is_some() && peer.link.as_ref().is_some_and(|link| !link.is_writing);
-        assert!(!self.peers.values().any(unsent), "what can be sent is");
+        assert!(!self.peers.values().any(unsent), "an idle connection has no queued notification");
     }
 }
 

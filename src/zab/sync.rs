@@ -1,8 +1,10 @@
-//! Sync: how a learner is brought to the leader's history, as one function of what both have. ZooKeeper's
-//! LearnerHandler.syncFollower decides the same.
+//! Chooses how to synchronise a learner with the leader's history, as ZooKeeper's `LearnerHandler.syncFollower` does.
 //!
-//! Flow       the learner's last zxid -> `decide` -> at once, or behind a look into the log on disk (`decide_from_log`).
-//! Invariant  a learner that is told to keep or cut its log ends with a prefix of the leader's, or is sent a snapshot.
+//! `decide` uses the learner's last zxid and the cached history. If that is not enough, the caller searches the log on
+//! disk and calls `decide_from_log`.
+//!
+//! Invariant: after a DIFF or TRUNC, the learner's log is a prefix of the leader's. If that cannot be guaranteed, it
+//! gets a snapshot.
 
 use ids::Zxid;
 
@@ -11,33 +13,33 @@ use crate::history::History;
 /// How a learner is brought up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Plan {
-    /// It keeps what it has, and gets everything behind this.
+    /// The learner keeps its log and receives everything after it.
     Diff {
-        /// The learner's last.
+        /// The learner's last zxid.
         after: Zxid,
     },
-    /// It forgets everything behind this, and gets what follows here.
+    /// The learner discards everything after `last`, then receives the leader's later transactions.
     Trunc {
-        /// The last that both have.
+        /// The last zxid that both have.
         last: Zxid,
     },
-    /// It is sent the whole state.
+    /// The learner receives a snapshot.
     Snap,
-    /// The log on disk has to be asked first what stands around the learner's last.
+    /// The learner's last zxid must first be looked up in the log on disk.
     LookUp,
 }
 
-/// What it costs a leader to bring a learner up to date. Of each kind only so many are under way at once.
+/// The kind of a sync, by its cost to the leader. Each kind has its own concurrency limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncKind {
-    /// It is sent what it misses: DIFF or TRUNC.
+    /// The learner receives the missing transactions: DIFF or TRUNC.
     Diff,
-    /// It is sent the whole state: SNAP.
+    /// The learner receives a snapshot: SNAP.
     Snap,
 }
 
 impl Plan {
-    /// Of what kind it is; `None` while that is not known.
+    /// Returns the kind of sync, or `None` if it is not decided yet.
     pub const fn kind(self) -> Option<SyncKind> {
         match self {
             Plan::Diff { .. } | Plan::Trunc { .. } => Some(SyncKind::Diff),
@@ -47,29 +49,29 @@ impl Plan {
     }
 }
 
-/// What the log on disk says about a zxid.
+/// The result of looking up a zxid in the log on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Located {
-    /// The last record up to it; `None` if the log doesn't reach back so far.
+    /// The last record at or before the zxid. `None` if the log does not reach back that far.
     pub floor: Option<Zxid>,
-    /// The first record above it.
+    /// The first record after the zxid.
     pub next: Option<Zxid>,
-    /// What follows is so much that a snapshot is the shorter way.
+    /// Whether the rest of the log is so long that a snapshot is cheaper.
     pub is_long: bool,
 }
 
-/// Decides about a learner whose log ends with `learner`. `base` is the last that is, or is about to be, committed: what
-/// the learner has beyond is cut, because nothing says that it stays.
+/// Chooses the plan for a learner whose log ends at `learner`. `base` is the last zxid that is, or is about to be,
+/// committed. The learner's entries after it are truncated, because they may never be committed.
 ///
-/// `is_ringkeeper`: a learner of our own kind can be cut to the end of an epoch that both know, where Java is sent a
-/// snapshot. That is what a deposed leader needs, which has proposals that nobody else has.
+/// A Ringkeeper learner (`is_ringkeeper`) can be truncated to the end of an epoch that both know, where Java needs a
+/// snapshot. This helps a deposed leader, which has proposals that no other member has.
 pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool) -> Plan {
     if learner == base {
         return Plan::Diff { after: learner };
     }
     if learner > base {
-        // A counter of 0 is no proposal but a former leader's mark, and says nothing about where its log ends.
-        // And a log cannot be cut before its first record: Java would keep that one.
+        // Counter 0 is a former leader's epoch marker, and does not show where its log ends. A log also cannot be
+        // truncated before its first record, because Java would keep that record.
         let is_cut = learner.counter() != 0 && base != Zxid::ZERO;
         return if is_cut { Plan::Trunc { last: base } } else { Plan::Snap };
     }
@@ -80,7 +82,7 @@ pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool)
     place(learner, floor, next, is_ringkeeper)
 }
 
-/// Decides with what the log on disk says.
+/// Chooses the plan from the result of a lookup in the log on disk.
 pub fn decide_from_log(learner: Zxid, located: Located, is_ringkeeper: bool) -> Plan {
     match located.floor {
         Some(floor) if !located.is_long => place(learner, floor, located.next, is_ringkeeper),
@@ -88,18 +90,19 @@ pub fn decide_from_log(learner: Zxid, located: Located, is_ringkeeper: bool) -> 
     }
 }
 
-/// Between two neighbours of the leader's history.
+/// Chooses the plan for a zxid that lies between the leader's consecutive records `floor` and `next`.
 fn place(learner: Zxid, floor: Zxid, next: Option<Zxid>, is_ringkeeper: bool) -> Plan {
     if floor == learner || learner.counter() == 0 {
         return Plan::Diff { after: learner };
     }
     match next {
         Some(next) if next.epoch() == learner.epoch() => Plan::Trunc { last: floor },
-        // One leader made all proposals of an epoch: who has one of them has all before it, and so both have this one.
+        // All proposals of an epoch come from one leader. A member with one of them has all earlier ones, so both have
+        // `floor`.
         Some(_) if is_ringkeeper && floor.epoch() == learner.epoch() && floor.counter() > 0 => {
             Plan::Trunc { last: floor }
         }
-        // Not a word about the learner's epoch is known here: where the histories part is anybody's guess.
+        // It is not known where the histories diverge.
         _ => Plan::Snap,
     }
 }
@@ -114,7 +117,7 @@ mod tests {
         Zxid::new(Epoch::new(epoch), counter)
     }
 
-    /// 1:2 is the last not kept; 1:3, 1:5, 2:1, 2:2 are.
+    /// Returns a history that caches 1:3, 1:5, 2:1 and 2:2. The last uncached entry is 1:2.
     fn history() -> History {
         let mut history = History::new(zxid(1, 2));
         for place in [zxid(1, 3), zxid(1, 5), zxid(2, 1), zxid(2, 2)] {
@@ -126,20 +129,20 @@ mod tests {
     #[test]
     fn the_decision_table_of_the_original() {
         let table = [
-            // The same last: nothing to do.
+            // The same last zxid: nothing to send.
             (zxid(2, 2), Plan::Diff { after: zxid(2, 2) }),
-            // Ahead, of this epoch or of another.
+            // Ahead, in this epoch or another.
             (zxid(2, 7), Plan::Trunc { last: zxid(2, 2) }),
             (zxid(3, 1), Plan::Trunc { last: zxid(2, 2) }),
             (zxid(3, 0), Plan::Snap),
-            // Found in what is kept, or just before it.
+            // In the cache, or just before it.
             (zxid(1, 5), Plan::Diff { after: zxid(1, 5) }),
             (zxid(1, 2), Plan::Diff { after: zxid(1, 2) }),
-            // Not found: a mark; within an epoch; at the end of one.
+            // Not found: an epoch marker, within an epoch, and at the end of an epoch.
             (zxid(2, 0), Plan::Diff { after: zxid(2, 0) }),
             (zxid(1, 4), Plan::Trunc { last: zxid(1, 3) }),
             (zxid(1, 6), Plan::Snap),
-            // Older than what is kept.
+            // Older than the cache.
             (zxid(1, 1), Plan::LookUp),
             (Zxid::ZERO, Plan::LookUp),
         ];

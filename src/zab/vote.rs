@@ -1,7 +1,7 @@
-//! Votes: who should lead and why, and what servers tell each other about it.
+//! Votes, and the notifications that carry them during elections.
 //!
-//! Invariant  numbers are Java's signed ones as they stand on the wire: observers vote with `i64::MIN` throughout, a server
-//!            that abstains has zxid -1, and both lose every comparison because they are negative.
+//! Numbers are signed, as on Java's wire. Observers vote with `i64::MIN` in every field, and an abstaining server sends
+//! zxid -1. Both lose every comparison because they are negative.
 
 use alloc::sync::Arc;
 
@@ -9,15 +9,15 @@ use ids::{Epoch, Sid, Zxid};
 
 use crate::origin::Holds;
 
-/// Of the vote of a server that does not vote.
+/// The value of each field in a non-voter's vote.
 const NOTHING: i64 = i64::MIN;
-/// The zxid of a server that abstains: its data is gone and nobody said that it may begin empty.
+/// The zxid of an abstaining server, which has no data and is not allowed to start empty.
 pub(crate) const ABSTAINING: i64 = -1;
 
-/// A proposal: this leader, because its history ends here. The order is the order of preference: epoch, zxid, sid.
+/// A proposed leader and the end of its history. Votes are ordered by preference: epoch, then zxid, then sid.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Vote {
-    /// The last epoch whose history the proposed leader took over (peerEpoch).
+    /// The last epoch whose history the proposed leader adopted (peerEpoch).
     pub epoch: i64,
     /// The last zxid of its history.
     pub zxid: i64,
@@ -26,29 +26,29 @@ pub struct Vote {
 }
 
 impl Vote {
-    /// What those say who do not vote.
+    /// The vote that non-voters send.
     pub const NONE: Vote = Vote { epoch: NOTHING, zxid: NOTHING, leader: NOTHING };
 
-    /// For `leader`, whose history ends at `zxid` and whose current epoch is `epoch`.
+    /// Creates a vote for `leader`, whose history ends at `zxid` and whose current epoch is `epoch`.
     pub fn new(leader: Sid, zxid: Zxid, epoch: Epoch) -> Vote {
         Vote { epoch: epoch.to_u32().into(), zxid: zxid.to_wire(), leader: sid_to_wire(leader) }
     }
 
-    /// The proposed leader; `None` when the vote is for nobody.
+    /// Returns the proposed leader, or `None` for an empty vote.
     pub fn leader(&self) -> Option<Sid> {
         u64::try_from(self.leader).ok().map(Sid::new)
     }
 
-    /// Whether it is for `sid`.
+    /// Returns whether the vote is for `sid`.
     pub fn is_for(&self, sid: Sid) -> bool {
         self.leader() == Some(sid)
     }
 }
 
-/// A sid as it stands in a vote.
+/// Converts a sid to its form in a vote.
 ///
 /// # Panics
-/// Above `i64::MAX`, which no configuration lets through.
+/// If it exceeds `i64::MAX`, which the configuration parser rejects.
 pub(crate) fn sid_to_wire(sid: Sid) -> i64 {
     i64::try_from(sid.to_u64()).expect("sids are not negative on the wire")
 }
@@ -56,18 +56,18 @@ pub(crate) fn sid_to_wire(sid: Sid) -> i64 {
 /// What a server is doing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum PeerState {
-    /// It has no leader and looks for one.
+    /// It is looking for a leader.
     Looking,
-    /// It follows one, and votes.
+    /// It follows a leader and votes.
     Following,
     /// It is the leader.
     Leading,
-    /// It follows one without a vote.
+    /// It follows a leader without voting.
     Observing,
 }
 
 impl PeerState {
-    /// From the wire; `None` when there is no such state.
+    /// Converts from the wire value. Returns `None` for an unknown state.
     pub const fn from_wire(raw: i32) -> Option<PeerState> {
         match raw {
             0 => Some(PeerState::Looking),
@@ -78,7 +78,7 @@ impl PeerState {
         }
     }
 
-    /// As on the wire.
+    /// Returns the wire value.
     pub const fn to_wire(self) -> i32 {
         match self {
             PeerState::Looking => 0,
@@ -89,29 +89,29 @@ impl PeerState {
     }
 }
 
-/// The one message of elections: a server's state and vote. It is a report, so hearing it twice changes nothing.
+/// The only election message: a server's state and vote. Receiving it twice has no further effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Notification {
-    /// What the sender is doing.
+    /// The sender's state.
     pub state: PeerState,
-    /// Whom it wants to lead, or whom it has.
+    /// The sender's proposed or current leader.
     pub vote: Vote,
-    /// The round of elections in which it voted so (electionEpoch).
+    /// The election round of the vote (electionEpoch).
     pub round: i64,
-    /// Format of the message: 2, or 0 of old servers, which leave parts out.
+    /// The message format: 2, or 0 for old servers, which omit some fields.
     pub version: i32,
-    /// The sender's committed configuration as text. Shared, because it goes to everybody.
+    /// The sender's committed configuration as text. It is shared because every recipient gets the same text.
     pub config: Option<Arc<str>>,
-    /// Whether the sender is one of us. Java neither says it nor sees it.
+    /// Whether the sender runs Ringkeeper. Java neither sends nor reads this marker.
     pub is_ringkeeper: bool,
-    /// What the sender has of its own, if it is one of us and says so.
+    /// The data that the sender has. Only Ringkeeper members report this.
     pub holds: Holds,
 }
 
-/// The format that is sent today.
+/// The notification format that this server sends.
 pub const NOTIFICATION_VERSION: i32 = 2;
 
-/// A vote as it is counted: with the state in which it was reported.
+/// A received vote, with the round and state in which it was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CountedVote {
     pub vote: Vote,
@@ -127,9 +127,11 @@ impl CountedVote {
         CountedVote { vote, round, state, version, is_ringkeeper }
     }
 
-    /// Whether both are votes for the same thing. Among those who look, everything must agree; among those who have a
-    /// leader, the leader and its epoch, since they may have come to it in different rounds and with different zxids; and
-    /// with old servers, which do not know their epoch, only the leader.
+    /// Returns whether two votes match.
+    ///
+    /// If either sender is looking, the whole vote and the round must be equal. If both have a leader, only the leader
+    /// and its epoch must be, since they may have joined in different rounds and with different zxids. Old servers do
+    /// not report their epoch, so for them only the leader is compared.
     pub fn agrees(&self, other: &CountedVote) -> bool {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote && self.round == other.round;

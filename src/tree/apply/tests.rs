@@ -1,4 +1,4 @@
-//! Applying: what each transaction does to nodes, parents and sessions.
+//! Tests of each transaction's effect on nodes, parents and sessions.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -17,7 +17,7 @@ use crate::request::Request;
 use crate::stat::StatPersisted;
 use crate::tree::TreeOptions;
 
-/// As much jute as a log of Java's needs.
+/// A minimal jute decoder, sufficient for a ZooKeeper log file.
 struct Jute<'a>(&'a [u8]);
 
 impl<'a> Jute<'a> {
@@ -120,7 +120,7 @@ fn unhex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(pair).collect()
 }
 
-/// The entries of a log file of Java's.
+/// Returns the transactions of a log file written by ZooKeeper.
 fn java_log() -> Vec<Txn> {
     let bytes = unhex(include_str!("../testdata/java_380_log.hex"));
     let mut log = Jute(&bytes[16..]);
@@ -140,7 +140,7 @@ fn options() -> TreeOptions {
     TreeOptions { owners: OwnerRules { extended_types: true, emulate_353: false }, digest: true }
 }
 
-/// Every node but the built-in ones' counts: path, data, ACL, stat.
+/// Returns the path, data, ACL and persisted stat of every node, sorted by path.
 fn dump(tree: &Tree) -> Vec<(String, Option<Vec<u8>>, AclList, StatPersisted)> {
     let mut nodes = Vec::new();
     let mut stack = Vec::from([tree.get("/").unwrap()]);
@@ -217,7 +217,7 @@ fn replaying_twice_changes_nothing() {
         tree.apply(txn, &mut Effects::deaf());
     }
     let once = dump(&tree);
-    // The last three again, as after a fuzzy snapshot: all of it is state, nothing counts up.
+    // Replay the last three, as after a fuzzy snapshot. Records assign state and increment nothing.
     for txn in &txns[13..] {
         tree.apply(txn, &mut Effects::deaf());
     }
@@ -251,7 +251,7 @@ fn stats_follow_the_rules() {
     server.ok(&create("/p/d"));
     let stat = server.stat("/p");
     assert_eq!((stat.cversion, stat.num_children, stat.pzxid), (7, 1, server.zxid.to_wire()));
-    assert_eq!((stat.mzxid, stat.version), (1, 0), "children do not count as changes of the node");
+    assert_eq!((stat.mzxid, stat.version), (1, 0), "child changes do not modify the node's mzxid or version");
     let Request::Create(mut sequential) = create_with("/p/s-", 2) else { unreachable!() };
     sequential.kind = CreateKind::Create2;
     let OpResult::Created { path, stat, .. } = server.ok(&Request::Create(sequential)) else { panic!() };
@@ -325,7 +325,7 @@ fn large_values_are_shared_and_counted() {
     assert_eq!(server.tree.approximate_data_size(), 44 + 6 + 100_000);
     server.ok(&set("/large", "small", -1));
     assert_eq!(server.text("/large"), "small");
-    assert_eq!(&first[..], &large[..], "who took the old value keeps it");
+    assert_eq!(&first[..], &large[..], "a reader keeps the old value");
     server.tree.check();
 }
 
@@ -390,5 +390,9 @@ fn what_does_not_fit_is_a_result_and_never_a_panic() {
         tree.check();
     }
     assert_eq!(tree.node_count(), 4);
-    assert_eq!(tree.get("/").unwrap().stat_persisted().cversion, 9, "a create of what exists raises the parent");
+    assert_eq!(
+        tree.get("/").unwrap().stat_persisted().cversion,
+        9,
+        "creating an existing node still advances the parent's cversion"
+    );
 }

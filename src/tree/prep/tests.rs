@@ -1,4 +1,4 @@
-//! Preparing: the order of checks, and writes prepared ahead of the tree.
+//! Tests of the order of checks, and of writes prepared before earlier ones are applied.
 
 use super::*;
 use crate::acl::AclEntry;
@@ -47,7 +47,7 @@ fn flags_and_ttl_are_checked_before_anything_else() {
     without.fails(&create_as(CreateKind::Create, "/t", 6, -1), Code::Unimplemented);
 }
 
-/// ZooKeeper logs such a request, and dies of it at each start.
+/// ZooKeeper logs such a request and then crashes on it at every start.
 #[test]
 fn create_ttl_without_a_ttl_mode_is_refused() {
     let mut server = Server::new();
@@ -157,7 +157,7 @@ fn the_sequential_counter_sticks_at_its_maximum() {
     server.fails(&create_with("/q/a", 2), Code::NodeExists);
     let pzxid = server.stat("/q").pzxid;
     assert_eq!(created(server.ok(&create_with("/q/b", 2))).1, "/q/b2147483647");
-    assert_eq!(server.stat("/q").pzxid, pzxid, "neither counter nor pzxid move any more");
+    assert_eq!(server.stat("/q").pzxid, pzxid, "cversion and pzxid no longer change");
     server.tree.change(id, |tree| tree.slab[id].inner_mut().cversion = -7);
     assert_eq!(created(server.ok(&create_with("/q/n", 2))).1, "/q/n-000000007");
     server.tree.check();
@@ -265,7 +265,7 @@ fn a_multi_sees_its_own_effects_and_takes_one_zxid() {
     server.tree.check();
 }
 
-/// ZooKeeper 3.8.0 stops at a create2 in the middle of a multi, and has another tree from then on.
+/// ZooKeeper 3.8.0 stops at a create2 in the middle of a multi, and its tree diverges.
 #[test]
 fn create2_in_a_multi_is_a_create_where_old_members_may_be() {
     let mut server = Server::new();
@@ -282,7 +282,7 @@ fn create2_in_a_multi_is_a_create_where_old_members_may_be() {
     assert_eq!(kinds(&txn), [1]);
     server.apply(txn);
     let txn = server.prepare(&create_as(CreateKind::Create2, "/c", 0, -1));
-    assert_eq!(txn.op.to_wire(), 15, "alone it is known to all");
+    assert_eq!(txn.op.to_wire(), 15, "all versions support create2 outside a multi");
     server.apply(txn);
     server.tree.check();
 }
@@ -295,13 +295,13 @@ fn a_failed_multi_changes_nothing_and_tells_who_failed() {
     let ops = [create("/a/b"), set("/a", "x", -1), check("/a", 9), create("/a/c"), delete("/a", -1)];
     let txn = server.prepare(&Request::Multi(ops.to_vec()));
     let TxnOp::Multi(records) = &txn.op else { panic!() };
-    assert!(matches!(records[0], TxnOp::Create(_)), "what came before the failure stays in the record");
+    assert!(matches!(records[0], TxnOp::Create(_)), "operations before the failure stay in the record");
     assert_eq!(txn.digest, Some(digest));
     let result = server.apply(txn);
     assert_eq!((result.header_code(), multi_codes(&result)), (0, Vec::from([0, 0, -103, -2, -2])));
     assert_eq!(server.tree.digest(), digest);
-    assert!(server.prep.overlay.is_empty(), "nothing of it stays outstanding");
-    // What the failed multi touched is as it was: the next sequence number too.
+    assert!(server.prep.overlay.is_empty(), "the failed multi leaves nothing in the overlay");
+    // The failed multi was rolled back completely, including the next sequence number.
     assert_eq!(created(server.ok(&create_with("/a/s-", 2))).1, "/a/s-0000000000");
     for bad in [set_acl("/a", &[OPEN], -1), Request::CloseSession, Request::Multi(Vec::new())] {
         server.fails(&Request::Multi(Vec::from([create("/z"), bad])), Code::MarshallingError);
@@ -377,7 +377,7 @@ fn the_end_of_a_session_lists_what_it_will_own() {
     let close = server.prepare(&Request::CloseSession);
     let TxnOp::CloseSession { paths: Some(paths) } = &close.op else { panic!() };
     assert_eq!(paths.iter().map(|path| &**path).collect::<Vec<_>>(), ["/old", "/p/new"]);
-    // Nothing of them is there for whoever comes next.
+    // Later requests already see the ephemerals as deleted.
     server.session = SessionId::new(2);
     let next = server.prepare(&create("/old"));
     let parent_gone = server.prepare(&delete("/p", -1));
@@ -507,7 +507,7 @@ fn usage_is_kept_without_transactions() {
     with_quota(&mut server, "/a/b", "count=-1,bytes=-1");
     server.ok(&create_data("/a/b/c", Some(b"22")));
     assert_eq!(server.text("/zookeeper/quota/a/b/zookeeper_stats"), "count=2,bytes=3");
-    assert_eq!(server.text(stats), "count=2,bytes=1", "only the deepest quota counts");
+    assert_eq!(server.text(stats), "count=2,bytes=1", "only the deepest quota is updated");
     server.ok(&delete("/zookeeper/quota/a/b/zookeeper_limits", -1));
     server.ok(&delete("/a/b/c", -1));
     assert_eq!(server.text(stats), "count=1,bytes=-1");
@@ -533,7 +533,7 @@ fn hard_limits_refuse_only_when_enforced() {
     server.ok(&create_data("/a/3", Some(b"1234567890")));
 }
 
-/// Each of these stops ZooKeeper for good, or fails every write below.
+/// In ZooKeeper, each of these either crashes the server permanently or makes every write in the subtree fail.
 #[test]
 fn odd_quota_nodes_do_no_harm() {
     let mut server = Server::new();

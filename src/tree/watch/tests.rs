@@ -1,4 +1,4 @@
-//! Watches: registering, firing, and what a client that comes back has missed.
+//! Tests of registering and firing watches, and of events that a reconnecting client missed.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -24,7 +24,7 @@ fn event(kind: EventKind, path: &str) -> (EventKind, String) {
     (kind, path.into())
 }
 
-/// The table of section "what fires" of the protocol: one row per kind of watch on /w, child /w/c.
+/// Sets `watches` on /w and returns the events for each of: create /w/c, delete /w/c, set /w and delete /w.
 fn run_row(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
     let mut row: [Vec<_>; 4] = Default::default();
     for (at, cell) in row.iter_mut().enumerate() {
@@ -63,7 +63,10 @@ fn standard_watches_fire_once_and_persistent_ones_stay() {
     server.watches.add(ME, "/w", Watch::Data);
     server.watches.add(ME, "/w", Watch::Persistent);
     assert_eq!(heard(&mut server, &create("/w")), [event(Created, "/w")]);
-    assert!(!server.watches.contains(ME, "/w", WatcherType::Data), "used up although the other told");
+    assert!(
+        !server.watches.contains(ME, "/w", WatcherType::Data),
+        "the one-shot watch is consumed although only one event was sent"
+    );
     assert_eq!(heard(&mut server, &set("/w", "x", -1)), [event(DataChanged, "/w")]);
     assert_eq!(heard(&mut server, &delete("/w", -1)), [event(Deleted, "/w")]);
     assert_eq!(heard(&mut server, &create("/w")), [event(Created, "/w")]);
@@ -122,7 +125,7 @@ fn notifications_carry_the_acl_to_filter_by() {
     let mut effects = crate::effects::Effects::new();
     server.tree.apply(&txn, &mut effects);
     let changes: Vec<_> = effects.changes().collect();
-    assert_eq!((changes[0].acl[0].perms, changes[0].parent_acl[0].perms), (1, 31), "the last ACL of what went");
+    assert_eq!((changes[0].acl[0].perms, changes[0].parent_acl[0].perms), (1, 31), "the deleted node's last ACL");
     let mut perms = Vec::new();
     server.watches.fire(&changes[0], |note| perms.push(note.acl[0].perms));
     assert_eq!(perms, [1]);
@@ -191,7 +194,7 @@ fn reports_cover_the_data_table() {
     assert_eq!((watches.totals(), watches.len()), (WatchTotals { connections: 2, paths: 1, watches: 2 }, 4));
 }
 
-/// ZooKeeper's manager, naively: path -> watcher -> set of modes.
+/// A naive model of ZooKeeper's watch manager: the set of modes per path and watcher.
 type Table = BTreeMap<String, BTreeMap<u32, BTreeSet<u8>>>;
 
 const NAIVE_STANDARD: u8 = 0;

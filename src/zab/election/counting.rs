@@ -1,10 +1,12 @@
-//! How votes are counted while we look.
+//! Counts votes during an election.
 //!
-//! Flow       a vote -> is it better than ours? then ours is the same -> what do all say? -> decided, or wait.
-//! Invariant  `received` holds votes of our round only, and ours is our proposal; `decide_at` is set exactly while we vote and
-//!            a quorum agrees with the proposal, and anew for each proposal.
-//! Absent     Java's deafness while it waits for a better vote: it drops whatever is not better, we count it. Our wait begins
-//!            when the quorum does and is not prolonged by what comes in, so it ends whatever comes in.
+//! A better vote replaces ours. After each vote, the tally either decides the election or keeps it waiting.
+//!
+//! Invariant: `received` holds only votes of our round, and our own entry is our proposal. `decide_at` is set exactly
+//! while this server is a voter and a quorum agrees with the proposal. It is reset for each new proposal.
+//!
+//! Java drops votes that are not better during its final wait; here they are counted. The wait starts when the quorum
+//! forms, and incoming votes do not extend it, so it always ends.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,18 +17,19 @@ use super::{ASKERS_MAX, Election, ElectionAction, Running};
 use crate::vote::{ABSTAINING, CountedVote, Notification, PeerState, Vote};
 
 impl Election {
-    /// Whether `new` is to be preferred. Who may not lead is only ever elected by itself.
+    /// Returns whether `new` is better than `old`. A vote for a server that may not lead is never adopted.
     fn beats(&self, new: &Vote, old: &Vote) -> bool {
         new.leader().is_some_and(|leader| self.electorate.may_lead(leader)) && new > old
     }
 
-    /// A voter's notification while we look.
+    /// Counts a voter's notification while this server is looking.
     pub(super) fn count(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Vec<ElectionAction>) {
         if self.running.is_none() {
             self.early.insert(from, notification.clone());
             return;
         }
-        // A joiner that does not know yet that it votes wants nobody. Its round counts: in an older one it would not hear us.
+        // A joining member that does not yet know that it is a voter votes for no server. Still adopt its round,
+        // because it would ignore votes from an older one.
         let is_newcomer = notification.vote.leader().is_none() && notification.state == PeerState::Looking;
         if !is_newcomer && !notification.vote.leader().is_some_and(|leader| self.electorate.is_voter(leader)) {
             return;
@@ -43,7 +46,7 @@ impl Election {
         let Some(running) = &mut self.running else { return };
         let initial = running.initial;
         if notification.vote.zxid == ABSTAINING {
-            // It may have voted before it heard of somebody with data.
+            // It may have voted before it learned that another member has data.
             running.received.remove(&from);
             if notification.is_ringkeeper {
                 self.unreachable.insert(from);
@@ -74,14 +77,15 @@ impl Election {
         }
     }
 
-    /// From somebody who has a leader: join it when a quorum has it and it says so itself.
+    /// Counts the vote of a server that has a leader. Joins that leader if a quorum follows it and it reports that it
+    /// leads.
     fn count_established(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
         let Some(running) = &mut self.running else { return };
         let theirs = CountedVote::new(notification, notification.version);
         let is_our_round = notification.round == self.round;
         if is_our_round {
-            // Without its version, as in Java: within a round the leader alone decides, so that it does not matter who has
-            // taken over the new epoch already.
+            // Drop the version, as Java does. Within a round only the leader is compared, so it does not matter which
+            // members have already adopted the new epoch.
             running.received.insert(from, CountedVote::new(notification, 0));
         }
         running.established.insert(from, theirs);
@@ -93,7 +97,7 @@ impl Election {
         }
     }
 
-    /// Whether a quorum of `votes` agrees with `theirs` and the leader itself is among those who say that it leads.
+    /// Returns whether a quorum of `votes` agrees with `theirs`, and the leader itself reports that it leads.
     fn electorate_has(&self, theirs: &CountedVote, votes: fn(&Running) -> &BTreeMap<Sid, CountedVote>) -> bool {
         let (Some(running), Some(leader)) = (&self.running, theirs.vote.leader()) else { return false };
         let votes = votes(running);
@@ -105,13 +109,13 @@ impl Election {
         leads && self.electorate.may_be_quorum(|sid| votes.get(&sid).is_some_and(|vote| vote.agrees(theirs)))
     }
 
-    /// Our proposal as a counted vote.
+    /// Returns our proposal as a counted vote.
     pub(super) fn mine(&self) -> CountedVote {
         let (vote, round) = (self.proposal, self.round);
         CountedVote { vote, round, state: PeerState::Looking, version: 0, is_ringkeeper: true }
     }
 
-    /// Another proposal, or the same in another round.
+    /// Switches to a new proposal, or to the same one in a new round, and sends it.
     fn adopt(&mut self, proposal: Vote, out: &mut Vec<ElectionAction>) {
         self.proposal = proposal;
         if let Some(running) = &mut self.running {
@@ -120,7 +124,7 @@ impl Election {
         self.propose(out);
     }
 
-    /// Tells every voter our proposal; what we tell ourselves is counted at once.
+    /// Sends our proposal to every other voter, and counts our own vote.
     pub(super) fn propose(&mut self, out: &mut Vec<ElectionAction>) {
         for to in self.electorate.voters().iter().filter(|to| **to != self.me) {
             self.send(*to, self.proposal, self.round, out);
@@ -135,8 +139,10 @@ impl Election {
         }
     }
 
-    /// Decides for our proposal when a quorum agrees with it and there is nothing to wait for any more. Only voters do: those
-    /// who look tell others nothing but whom they had, so an observer would elect the leader that has just died.
+    /// Elects our proposal once a quorum agrees and the final wait is over or unnecessary.
+    ///
+    /// Only voters decide this way. Looking servers send non-voters only their previous leader, so an observer would
+    /// elect the leader that has just died.
     pub(super) fn settle(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
         let mine = self.mine();
         let is_unanimous = self.is_unanimous();
@@ -152,7 +158,8 @@ impl Election {
         }
     }
 
-    /// Whether every voter that can be reached, and the proposed leader among them, is one of us and wants our proposal.
+    /// Returns whether the proposed leader is reachable, and every reachable voter runs Ringkeeper and supports our
+    /// proposal.
     fn is_unanimous(&self) -> bool {
         let Some(running) = &self.running else { return false };
         let mine = self.mine();

@@ -1,4 +1,4 @@
-//! One election, message by message. `network` has many at once.
+//! Tests of a single server's election, message by message. `network` tests many servers together.
 
 mod network;
 
@@ -12,7 +12,7 @@ pub(super) fn sid(raw: u64) -> Sid {
     Sid::new(raw)
 }
 
-/// Voters 1 to `voters` and observers behind them.
+/// Returns a configuration with voters 1 to `voters`, followed by `observers` observers.
 pub(super) fn config(voters: u64, observers: u64, version: u64) -> Arc<EnsembleConfig> {
     let line = |sid| format!("server.{sid}=h{sid}:1:2:{}\n", if sid <= voters { "participant" } else { "observer" });
     let lines: String = (1..=voters + observers).map(line).collect();
@@ -28,7 +28,7 @@ fn vote(leader: u64, epoch: u32, counter: u32) -> Vote {
     Vote::new(sid(leader), Zxid::new(Epoch::new(epoch), counter), Epoch::new(epoch))
 }
 
-/// As Java sends it.
+/// Returns a notification as a Java server sends it.
 fn says(state: PeerState, vote: Vote, round: i64) -> Notification {
     Notification { state, vote, round, version: 2, config: None, is_ringkeeper: false, holds: Holds::Nothing }
 }
@@ -39,7 +39,7 @@ fn looking(vote: Vote, round: i64) -> Notification {
 
 const START: Millis = Millis::new(1_000_000);
 
-/// An election and what it last wanted.
+/// An election under test, and the actions from its last input.
 struct Probe {
     election: Election,
     now: Millis,
@@ -52,7 +52,7 @@ impl Probe {
         Probe { election, now: START, out: Vec::new() }
     }
 
-    /// Server `me` of three voters and an observer, with history up to 1.5, looking in round 1.
+    /// Returns server `me` of three voters and one observer, with last zxid 1.5, looking in round 1.
     fn looking(me: u64) -> Probe {
         let mut probe = Probe::of(me, config(3, 1, 0), candidacy(1, 5));
         probe.start();
@@ -77,7 +77,7 @@ impl Probe {
         self
     }
 
-    /// Whom it told what: receiver, state, vote, round.
+    /// Returns the recipient, state, vote and round of each notification sent.
     fn told(&self) -> Vec<(u64, PeerState, Vote, i64)> {
         let sent = self.out.iter().filter_map(|action| match action {
             ElectionAction::Send { to, notification } => {
@@ -123,7 +123,7 @@ fn a_better_vote_is_adopted_and_passed_on() {
     let better = vote(1, 1, 6);
     probe.hears(1, &looking(better, 1));
     assert_eq!(probe.told(), [(1, PeerState::Looking, better, 1), (3, PeerState::Looking, better, 1)]);
-    assert_eq!(probe.hears(3, &looking(vote(3, 1, 4), 1)).told(), [], "a worse one is only counted");
+    assert_eq!(probe.hears(3, &looking(vote(3, 1, 4), 1)).told(), [], "a worse vote is counted but not passed on");
 }
 
 #[test]
@@ -258,13 +258,13 @@ fn strangers_and_observers_are_always_answered() {
         let question = looking(Vote::NONE, 9);
         probe.hears(1, &looking(vote(2, 1, 5), 3));
         assert_eq!(probe.hears(from, &question).told(), [(from, PeerState::Looking, vote(2, 1, 5), 3)]);
-        assert_eq!(probe.election.round(), 3, "a stranger's round is none of ours");
+        assert_eq!(probe.election.round(), 3, "a non-voter's round is not adopted");
         probe.after(200);
         probe.election.refresh_epoch(Epoch::new(2));
         let mine = Vote { epoch: 2, ..vote(2, 1, 5) };
         assert_eq!(probe.hears(from, &question).told(), [(from, PeerState::Leading, mine, 3)]);
         probe.hears(from, &says(PeerState::Following, vote(2, 2, 0), 1));
-        assert_eq!(probe.told().len(), 1, "whatever their state");
+        assert_eq!(probe.told().len(), 1, "non-voters are answered in any state");
     }
 }
 
@@ -324,7 +324,7 @@ fn the_vote_is_sent_again_ever_more_rarely() {
     }
     assert_eq!(waits, [200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200, 60_000, 60_000]);
     probe.start();
-    assert_eq!(probe.election.next_deadline(), Some(probe.now.plus(200)), "the next election begins anew");
+    assert_eq!(probe.election.next_deadline(), Some(probe.now.plus(200)), "a new election resets the interval");
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn a_vote_that_only_the_proposed_members_have_must_convince_both() {
     election.start(candidacy(1, 5), START, &mut out);
     assert_eq!(out.len(), 4, "members of both are asked");
     election.on_notification(sid(1), &looking(vote(3, 1, 5), 1), START, &mut out);
-    assert_eq!(election.next_deadline(), Some(START.plus(200)), "that is the resend's");
+    assert_eq!(election.next_deadline(), Some(START.plus(200)), "this is the resend deadline");
     out.clear();
     election.on_tick(START.plus(200), &mut out);
     assert!(!out.iter().any(|action| matches!(action, ElectionAction::Elected { .. })), "two of five are no quorum");
@@ -382,7 +382,7 @@ fn a_vote_that_only_the_proposed_members_have_must_convince_both() {
     assert!(out.iter().any(|action| matches!(action, ElectionAction::Elected { .. })));
 }
 
-/// As one of us sends it.
+/// Marks a notification as sent by a Ringkeeper member.
 fn ours(notification: Notification) -> Notification {
     Notification { is_ringkeeper: true, ..notification }
 }
@@ -391,17 +391,17 @@ fn ours(notification: Notification) -> Notification {
 fn among_ourselves_nobody_waits_once_all_agree() {
     let mut probe = Probe::looking(3);
     let agreed = ours(looking(vote(3, 1, 5), 1));
-    assert_eq!(probe.hears(1, &agreed).elected(), None, "the second has not voted");
+    assert_eq!(probe.hears(1, &agreed).elected(), None, "server 2 has not voted yet");
     assert_eq!(probe.hears(2, &agreed).elected(), Some((3, 1)));
 }
 
-/// Who still had a leader when our vote came has dropped it, and would hear it again after 200 ms only.
+/// A member that still had a leader dropped our vote, and would otherwise get it again only after 200 ms.
 #[test]
 fn who_votes_worse_than_we_have_told_it_is_told_again() {
     let mut probe = Probe::looking(2);
     probe.hears(1, &ours(looking(vote(1, 1, 5), 1)));
     assert_eq!(probe.told(), [(1, PeerState::Looking, vote(2, 1, 5), 1)]);
-    assert_eq!(probe.hears(3, &looking(vote(1, 1, 5), 1)).told(), [], "Java is not");
+    assert_eq!(probe.hears(3, &looking(vote(1, 1, 5), 1)).told(), [], "a Java member is not answered");
 }
 
 #[test]
@@ -462,15 +462,19 @@ fn a_newer_configuration_is_handed_up_once_where_that_is_wanted() {
     let (newer, notification) = (config(5, 0, 7), with_config(looking(vote(3, 9, 9), 1), &config(5, 0, 7)));
     let mut probe = Probe::looking(1);
     probe.hears(3, &notification);
-    assert_eq!(probe.election.proposal(), vote(3, 9, 9), "where it is not, the vote counts as ever");
+    assert_eq!(probe.election.proposal(), vote(3, 9, 9), "with reconfiguration off, the vote is counted as usual");
     let mut probe = Probe::looking(1);
     probe.election.settings.takes_newer_config = true;
     assert_eq!(probe.hears(3, &notification).out, [ElectionAction::NewerConfig(newer.clone())]);
     probe.hears(3, &notification);
-    assert_eq!(probe.election.proposal(), vote(3, 9, 9), "it was not accepted, so the election goes on");
+    assert_eq!(
+        probe.election.proposal(),
+        vote(3, 9, 9),
+        "the configuration was not accepted, so the election continues"
+    );
     probe.out.clear();
     probe.election.on_config(newer, None, probe.now, &mut probe.out);
-    assert_eq!((probe.told().len(), probe.election.round()), (4, 1), "it was, so it begins anew");
+    assert_eq!((probe.told().len(), probe.election.round()), (4, 1), "an accepted configuration restarts the election");
 }
 
 #[test]
@@ -491,7 +495,7 @@ fn configurations_that_are_old_broken_or_come_late_are_ignored() {
     probe.election.settings.takes_newer_config = true;
     let broken = Notification { config: Some("server.1=?".into()), ..looking(vote(2, 1, 6), 1) };
     probe.hears(2, &broken);
-    assert_eq!(probe.election.proposal(), vote(2, 1, 6), "the rest still counts");
+    assert_eq!(probe.election.proposal(), vote(2, 1, 6), "the vote is still counted");
     probe.hears(3, &with_config(looking(vote(3, 1, 7), 1), &config(9, 0, 0)));
     assert_eq!(probe.election.proposal(), vote(3, 1, 7));
     probe.hears(2, &looking(vote(3, 1, 7), 1));
@@ -518,7 +522,7 @@ fn whoever_calls_itself_by_our_number_is_not_heard() {
     assert_eq!(probe.election.round(), 1);
 }
 
-/// As a proposed configuration has it, when only its leader knows of that.
+/// This happens with a proposed configuration that only its leader knows.
 #[test]
 fn a_joiner_that_does_not_know_yet_that_it_votes_is_met_in_its_round() {
     let mut probe = Probe::of(1, config(1, 0, 5), candidacy(1, 5));
@@ -530,7 +534,7 @@ fn a_joiner_that_does_not_know_yet_that_it_votes_is_met_in_its_round() {
     assert_eq!(probe.after(200).elected(), Some((1, 4)));
 }
 
-/// Server 2, which has not heard of the proposal, would never vote for 3.
+/// Server 2 has not received the proposal, and would never vote for server 3.
 #[test]
 fn who_votes_only_in_the_proposed_configuration_is_elected_by_nobody_else() {
     let mut probe = Probe::of(1, config(2, 0, 5), candidacy(1, 5));

@@ -1,8 +1,10 @@
-//! Crowd: how many learners are brought up to date at once. After an outage hundreds of observers may come together, and what
-//! they are sent takes the disk and the links from those who vote.
+//! Limits how many learners synchronise at once.
 //!
-//! Invariant  voters count and are never refused: writes need them. An observer over the limit is let go, and comes again.
-//! Absent     a queue. Whoever comes again may find another way to be brought up to date, or another leader.
+//! After an outage, hundreds of observers may reconnect together and take disk and network capacity from the voters. An
+//! observer over the limit is disconnected and retries. Voters count toward the limit but are never rejected, because
+//! writes need them.
+//!
+//! There is no queue, because a retry may find a different sync method or a different leader.
 
 use super::Leader;
 use crate::message::LinkId;
@@ -10,7 +12,7 @@ use crate::outbox::CloseReason;
 use crate::sync::{Plan, SyncKind};
 
 impl Leader {
-    /// Why the learner of `link` has to come again, if it has to.
+    /// Returns a close reason if the learner on `link` is over the limit and must retry.
     pub(super) fn find_no_room(&self, link: LinkId, plan: Plan) -> Option<CloseReason> {
         let kind = plan.kind()?;
         let under_way = self.syncs_under_way(kind);
@@ -22,7 +24,7 @@ impl Leader {
         is_over.then_some(CloseReason::Crowded { kind, under_way })
     }
 
-    /// One ends when the learner has everything on its disk.
+    /// Counts the syncs of `kind` in progress. A sync ends when the learner has everything on disk.
     fn syncs_under_way(&self, kind: SyncKind) -> usize {
         self.handlers.values().filter(|handler| handler.sync_kind == Some(kind) && !handler.has_taken).count()
     }

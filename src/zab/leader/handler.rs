@@ -1,10 +1,13 @@
-//! Handler: what a leader knows of one learner, and what it sends it next.
+//! The leader's state for one learner, and the logic that decides what to send it next.
 //!
-//! Flow       hello -> LEADERINFO -> ACKEPOCH -> (plan) -> history -> NEWLEADER -> ACK -> UPTODATE -> proposals for ever.
-//! Invariant  a learner is sent the leader's history in order and without a gap: `sent` is how far. It is never ahead of
-//!            what the history in memory and the log on disk can continue. Commits follow proposals.
-//! Bound      a window of bytes on their way to one learner (`History::window_bytes`), until the link says that it has sent
-//!            them. Who does not keep up is served from the disk later, and costs the others nothing.
+//! The exchange is: hello, LEADERINFO, ACKEPOCH, then DIFF, TRUNC or SNAP with the history, NEWLEADER, ACK, UPTODATE,
+//! and proposals from then on.
+//!
+//! Invariant: a learner receives the leader's history in order and without gaps, up to `sent`. The cache or the log on
+//! disk can always continue from there. A commit is sent after its proposal.
+//!
+//! At most one window of bytes (`History::window_bytes`) is queued for a learner until its link drains. A learner that
+//! falls behind is later served from disk, and does not slow the others.
 
 use alloc::collections::VecDeque;
 
@@ -17,81 +20,81 @@ use crate::sync::SyncKind;
 
 use super::handover::Requests;
 
-/// Syncs of one learner that may be open at once.
+/// The maximum number of unanswered SYNC requests per learner.
 const SYNCS_MAX: usize = 1 << 16;
 
-/// What a packet costs besides its payload: its head, and the memory that it waits in.
+/// The overhead charged per packet, for its header and its queue memory.
 const PACKET_COST_BYTES: usize = 64;
 
-/// How far a learner has come.
+/// A learner's progress, as seen by the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
-    /// It has said hello and waits for the epoch.
+    /// It has sent its hello and waits for the epoch.
     Greeted,
-    /// It was told the epoch.
+    /// LEADERINFO was sent.
     Promising,
-    /// It has promised, and waits until a quorum has.
+    /// It has sent ACKEPOCH and waits for a quorum to do so.
     Promised,
-    /// The log on disk is asked where it stands.
+    /// Its last zxid is being looked up in the log on disk.
     Locating,
-    /// A snapshot is on its way.
+    /// A snapshot is being sent.
     Snapshot,
-    /// It is sent the history, from `sent` on.
+    /// The history after `sent` is being sent.
     Streaming,
 }
 
-/// See the head of the file.
+/// The leader's state for one learner.
 #[derive(Debug)]
 pub struct Handler {
-    /// Who it is.
+    /// The learner's id.
     pub sid: Sid,
-    /// Whether it observes.
+    /// Whether it is an observer.
     pub is_observer: bool,
-    /// Whether it is one of us.
+    /// Whether it runs Ringkeeper.
     pub is_ringkeeper: bool,
-    /// How far it has come.
+    /// Its progress.
     pub stage: Stage,
-    /// Its last at ACKEPOCH.
+    /// Its last zxid, from ACKEPOCH.
     pub last: Zxid,
-    /// Its epoch at ACKEPOCH.
+    /// Its current epoch, from ACKEPOCH.
     pub current_epoch: Option<Epoch>,
-    /// The last proposal that it was sent, or had.
+    /// The last proposal that it was sent or already had.
     pub sent: Zxid,
     /// The last commit that it was sent.
     pub sent_commit: Zxid,
     /// The last proposal that it has acknowledged on this link.
     pub acked: Zxid,
-    /// When `acked` last moved, or had nothing to move to.
+    /// When `acked` last advanced, or there was nothing to acknowledge.
     pub progress_at: Millis,
-    /// Something that it does not have yet, and since when that is so.
+    /// A zxid that it does not have yet, and when that was first observed.
     lacks: Option<(Zxid, Millis)>,
-    /// How it is brought up to date, once that is decided.
+    /// How it is synchronised, once that is decided.
     pub sync_kind: Option<SyncKind>,
     /// NEWLEADER was sent.
     pub is_asked: bool,
-    /// NEWLEADER is acknowledged: its disk holds the epoch's beginning.
+    /// NEWLEADER was acknowledged, so the epoch's initial history is on its disk.
     pub has_taken: bool,
     /// UPTODATE was sent.
     pub is_serving: bool,
-    /// In step, it fell out of what memory keeps, and has not had everything since.
+    /// While serving, it fell behind the cache and has not caught up since.
     pub is_lagging: bool,
-    /// Whether its clients' requests still come.
+    /// Whether it still forwards its clients' requests.
     pub requests: Requests,
-    /// When it was last heard.
+    /// When a packet last arrived from it.
     pub heard: Millis,
     /// When it is pinged next.
     pub ping_at: Millis,
-    /// The log on disk is being read for it, up to here. `sent` follows part by part.
+    /// The end of the range being read from disk for it. `sent` advances as each part is sent.
     reading_upto: Option<Zxid>,
     in_window: usize,
     /// The window is full.
     is_stopped: bool,
-    /// The last proposal before each sync that it has asked for and not been answered.
+    /// For each unanswered SYNC, the last proposal at the time of the request.
     syncs: VecDeque<Zxid>,
 }
 
 impl Handler {
-    /// Of a learner that has just said hello.
+    /// Creates the handler for a learner that has sent its hello.
     pub fn new(hello: &Hello, now: Millis) -> Handler {
         Handler {
             sid: hello.sid,
@@ -120,34 +123,38 @@ impl Handler {
         }
     }
 
-    /// The history goes on behind `after`.
+    /// Starts streaming the history after `after`.
     pub fn stream_from(&mut self, after: Zxid) {
         self.stage = Stage::Streaming;
         (self.sent, self.sent_commit) = (after, after);
     }
 
-    /// A part of what the disk was asked for is sent, up to here: from now on the learner may acknowledge it.
+    /// Records that the range read from disk was sent up to `upto`. The learner may now acknowledge that part.
     ///
     /// # Panics
-    /// If it was not asked for, or goes back.
+    /// If no read was requested, or `upto` is outside the remaining range.
     pub fn on_history_sent(&mut self, upto: Zxid) {
-        let end = self.reading_upto.expect("something was asked for");
-        assert!(self.sent < upto && upto <= end, "sent up to {upto} of what is behind {} up to {end}", self.sent);
+        let end = self.reading_upto.expect("a disk read was requested");
+        assert!(
+            self.sent < upto && upto <= end,
+            "sent up to {upto}, outside the range after {} up to {end}",
+            self.sent
+        );
         (self.sent, self.sent_commit) = (upto, upto);
         self.reading_upto = Some(end).filter(|end| upto < *end);
     }
 
-    /// It wants to know when everything up to `last` is committed. False when too many of its wishes are open.
+    /// Queues a SYNC, to be answered once `last` is committed. Returns false if too many are unanswered.
     ///
-    /// The answer has its place among the commits, since a Java learner takes answers in the order of its requests: one
-    /// that a later commit overtakes would leave all its clients waiting for ever.
+    /// The answer must keep its position among the commits. A Java learner handles answers in request order, so if a
+    /// later commit overtook it, all of that learner's clients would wait forever.
     pub fn sync(&mut self, link: LinkId, last: Zxid, out: &mut Outbox) -> bool {
         self.syncs.push_back(last);
         self.answer_syncs(link, out);
         self.syncs.len() <= SYNCS_MAX
     }
 
-    /// Answers what the last commit sent has made true.
+    /// Answers each SYNC whose commit has been sent.
     pub(super) fn answer_syncs(&mut self, link: LinkId, out: &mut Outbox) {
         while self.syncs.front().is_some_and(|last| *last <= self.sent_commit) {
             self.syncs.pop_front();
@@ -155,17 +162,18 @@ impl Handler {
         }
     }
 
-    /// The last that may be sent as committed before a sync has to be answered.
+    /// Limits `upto` to the last commit that may be sent before the next SYNC answer.
     fn sync_bound(&self, upto: Zxid) -> Zxid {
         self.syncs.front().map_or(upto, |last| upto.min(*last))
     }
 
-    /// The last that it is known to have. An observer acknowledges nothing: what it was sent has to do.
+    /// Returns the last zxid that the learner is known to have. Observers do not acknowledge, so for them it is the
+    /// last one sent.
     fn reached(&self) -> Zxid {
         if self.is_observer { self.sent } else { self.acked }
     }
 
-    /// Looks how far it is behind `last`: from time to time, as ZooKeeper's leader follows one proposal after another.
+    /// Samples the learner's lag behind `last`. Like ZooKeeper's leader, it tracks one proposal at a time.
     pub fn measure(&mut self, last: Zxid, now: Millis) {
         let reached = self.reached();
         if self.lacks.is_none_or(|(zxid, _)| reached >= zxid) {
@@ -173,34 +181,34 @@ impl Handler {
         }
     }
 
-    /// For how long it has lacked something, ms.
+    /// Returns how long the learner has lacked the tracked proposal, in ms.
     pub fn behind_ms(&self, now: Millis) -> i64 {
         self.lacks.map_or(0, |(_, since)| now.to_i64() - since.to_i64())
     }
 
-    /// Whether the disk is being read for it.
+    /// Returns whether the log on disk is being read for this learner.
     pub fn is_reading(&self) -> bool {
         self.reading_upto.is_some()
     }
 
-    /// Everything that was sent has left.
+    /// Reopens the window after the link has drained.
     pub fn on_drained(&mut self) {
         (self.in_window, self.is_stopped) = (0, false);
     }
 
-    /// Whether it has to wait for its link.
+    /// Returns whether the window is full.
     pub fn is_stopped(&self) -> bool {
         self.is_stopped
     }
 
-    /// So many bytes go on their way.
+    /// Charges a packet with `len` payload bytes to the window.
     fn fill_window(&mut self, history: &History, len: usize) {
         self.in_window += len + PACKET_COST_BYTES;
         self.is_stopped = self.in_window >= history.window_bytes();
     }
 
-    /// Sends what comes next, as far as there is something and the window has room. `base` is the last that is
-    /// committed, or will be when a quorum has taken the history over. Whether it now has everything.
+    /// Sends pending packets while the window has room. `base` is the last zxid that is committed, or will be once the
+    /// leader is active. Returns whether the learner has been sent everything.
     pub fn pump(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) -> bool {
         if self.stage != Stage::Streaming || self.is_reading() {
             return false;
@@ -224,7 +232,7 @@ impl Handler {
 
     fn read_from_disk(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
         let upto = self.sync_bound(base.min(history.durable()));
-        assert!(upto > self.sent, "what is forgotten is committed and on disk");
+        assert!(upto > self.sent, "evicted entries are committed and on disk");
         self.reading_upto = Some(upto);
         out.push(Action::SendHistory { link, after: self.sent, upto, as_inform: self.is_observer });
     }
@@ -244,7 +252,7 @@ impl Handler {
         true
     }
 
-    /// Commits of what was proposed, each sync answered in its place.
+    /// Sends commits for the proposals sent so far, with each SYNC answer in its position.
     fn send_commits(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
         let limit = base.min(self.sent);
         while self.sent_commit < limit {
@@ -253,13 +261,13 @@ impl Handler {
         }
     }
 
-    /// Our own kind takes a commit for everything up to it; Java wants each.
+    /// Sends commits up to `upto`: one cumulative COMMIT to Ringkeeper, or one per proposal to Java.
     fn commit_upto(&mut self, link: LinkId, history: &History, upto: Zxid, out: &mut Outbox) {
-        assert!(upto > self.sent_commit, "what is behind a sync's place was answered");
+        assert!(upto > self.sent_commit, "syncs up to the last commit sent were already answered");
         if self.is_ringkeeper {
             out.push(Action::Send { link, packet: Packet::Commit { zxid: upto } });
         } else {
-            assert!(self.sent_commit >= history.before(), "commits are sent before entries are forgotten");
+            assert!(self.sent_commit >= history.before(), "commits are sent before entries are evicted");
             for (zxid, _) in history.after(self.sent_commit).take_while(|entry| entry.0 <= upto) {
                 self.fill_window(history, 0);
                 out.push(Action::Send { link, packet: Packet::Commit { zxid: *zxid } });

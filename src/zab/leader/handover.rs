@@ -1,12 +1,16 @@
-//! Handing leadership over: a leader that is about to stop, or whose epoch comes to its end, names who leads next, so that
-//! nobody has to find out by an election.
+//! Leadership handover: a leader that is stopping, or running out of zxids, names its successor to avoid an election.
 //!
-//! Flow       `hand_over` -> PAUSE to all learners of our kind -> PAUSED from each, behind its last request -> everything
-//!            proposed is committed -> HANDOVER, with a voter that has all of it on disk -> the term ends.
-//! Invariant  who is told HANDOVER has been sent every proposal, commit and answer of this term: nothing that its clients
-//!            have asked for is under way. The name is a guess like an election's outcome: the successor needs a quorum's
-//!            promises for a new epoch like anybody else.
-//! Absent     Java members, who know nothing of it. Where our own kind is no quorum the term just ends, and all elect.
+//! 1. `hand_over` sends PAUSE to all Ringkeeper learners.
+//! 2. Each replies PAUSED after its last forwarded request.
+//! 3. Once all proposals are committed, the leader sends HANDOVER, naming a voter that has all of them on disk. The
+//!    term ends.
+//!
+//! Invariant: a learner that receives HANDOVER has been sent every proposal, commit and answer of this term, so none of
+//! its clients' requests is in flight. Like an election result, the name is only a suggestion: the successor still
+//! needs a quorum's promises for a new epoch.
+//!
+//! Java members do not support handover. If the Ringkeeper members are not a quorum, the term ends and an election
+//! follows.
 
 use alloc::collections::BTreeSet;
 
@@ -17,34 +21,35 @@ use crate::history::History;
 use crate::message::Packet;
 use crate::outbox::{Action, CloseReason, Outbox};
 
-/// What was asked of this leader.
+/// A handover in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HandOver {
-    /// This member will be gone, and is not counted on.
+    /// Whether this member is stopping, and so cannot be part of the successor's quorum.
     leaves: bool,
-    /// Clients wait; until then at most.
+    /// The deadline, which bounds how long clients wait.
     until: Millis,
 }
 
-/// Whether a learner still sends its clients' requests.
+/// Whether a learner still forwards its clients' requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Requests {
-    /// It does.
+    /// It forwards requests.
     Flow,
-    /// It was asked not to.
+    /// PAUSE was sent.
     Ending,
-    /// None follows.
+    /// It replied PAUSED and sends no more requests.
     Ended,
 }
 
 impl Leader {
-    /// Begins to hand leadership over; `leaves` if this member is about to stop. The term ends soon, whatever happens.
+    /// Starts a handover. `leaves` is set if this member is about to stop. The term ends soon, even if the handover
+    /// fails.
     pub fn hand_over(&mut self, leaves: bool, now: Millis, out: &mut Outbox) {
         if self.handing_over.is_some() {
             return;
         }
         if !self.is_active() {
-            self.resigned = Some("it has to stop, and nobody follows it yet");
+            self.resigned = Some("a handover was requested before a quorum had joined");
             return;
         }
         self.handing_over = Some(HandOver { leaves, until: now.plus(self.limits.suspect_ms) });
@@ -57,26 +62,26 @@ impl Leader {
         }
     }
 
-    /// Who leads next, as soon as that can be said. To be asked after every input.
+    /// Returns the successor once it is known. Call this after every input.
     pub fn successor(&mut self, history: &History, now: Millis, out: &mut Outbox) -> Option<Sid> {
         let HandOver { leaves, until } = self.handing_over?;
         let is_late = now >= until;
         let is_paused = self.handlers.values().all(|handler| handler.requests != Requests::Ending);
         if self.committed < history.last() || !(is_paused || is_late) {
             if is_late {
-                self.resigned = Some("leadership could not be handed over in time");
+                self.resigned = Some("the leadership handover timed out");
             }
             return None;
         }
         self.flush(history, out);
         let successor = self.choose(leaves);
         if successor.is_none() {
-            self.resigned = Some("too few of our kind are in step to hand leadership over");
+            self.resigned = Some("too few Ringkeeper members are in sync for a handover");
         }
         successor
     }
 
-    /// The highest of those whose disk has everything, if those who will follow it at once are a quorum with it.
+    /// Chooses the highest sid that has everything on disk, provided that the members ready to follow it form a quorum.
     fn choose(&self, leaves: bool) -> Option<Sid> {
         let verifier = self.electorate.committed().verifier();
         let votes = |handler: &&Handler| !handler.is_observer && verifier.is_voter(handler.sid);
@@ -87,18 +92,18 @@ impl Leader {
         }
         let leads = |handler: &&Handler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
         let able = || ready().filter(leads).map(|handler| handler.sid);
-        // Java members were told already, and follow.
+        // Java members were already sent the designated leader, and follow it.
         if let Some(named) = self.named {
             return able().find(|sid| *sid == named);
         }
         able().max().filter(|_| verifier.contains_quorum(voters))
     }
 
-    /// The term is over: parts with all learners, and tells those who can go to the successor at once.
+    /// Ends the term. Closes all learner links, and sends HANDOVER to the learners that are ready for it.
     pub fn part(&self, successor: Option<Sid>, out: &mut Outbox) {
         out.extend(self.excluded.values().map(|link| Action::Close { link: *link, reason: CloseReason::PartEnded }));
         for (link, handler) in &self.handlers {
-            // What Java members were told about a change of members must arrive, too.
+            // Close gracefully, so that Java members receive the reconfiguration's commit.
             let mut reason = if self.named.is_some() { CloseReason::HandedOver } else { CloseReason::PartEnded };
             if let Some(successor) = successor.filter(|_| handler.has_heard_all(self.committed)) {
                 out.push(Action::Send { link: *link, packet: Packet::HandOver { successor } });
@@ -110,7 +115,7 @@ impl Leader {
 }
 
 impl Handler {
-    /// Whether it has paused, and was sent everything up to `last`, which is all there is.
+    /// Returns whether the learner has paused and was sent all proposals and commits up to `last`.
     fn has_heard_all(&self, last: Zxid) -> bool {
         self.requests == Requests::Ended && self.sent >= last && self.sent_commit >= last
     }

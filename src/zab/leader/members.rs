@@ -1,11 +1,13 @@
-//! Changing members: which quorums a proposal needs while another configuration is on its way, and what everybody is told
-//! when it is in force.
+//! Commits proposals, including the joint quorum needed during a reconfiguration.
 //!
-//! Flow       an entry with a configuration is proposed -> a quorum of the old members and one of the new hold it -> all before it
-//!            are committed -> COMMITANDACTIVATE, INFORMANDACTIVATE -> what follows needs a quorum of the new alone.
-//! Invariant  nothing behind the entry is committed before it. Whoever was told NEWLEADER is told the change in its place among
-//!            the commits, or comes again and learns it from the next NEWLEADER.
-//! Absent     what the members will be (`change`). A leader that no longer votes hands over (`handover`).
+//! A configuration entry is committed once a quorum of the old members and a quorum of the new members have it, and all
+//! earlier entries are committed. The leader then sends COMMITANDACTIVATE or INFORMANDACTIVATE. Later entries need only
+//! a quorum of the new members.
+//!
+//! Invariant: no later entry is committed before the configuration entry. A learner that was already sent NEWLEADER
+//! receives the change in commit order, or is disconnected and learns it from the next NEWLEADER.
+//!
+//! `change` computes the new configuration. A leader that is no longer a voter hands over (`handover`).
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -22,29 +24,30 @@ use crate::outbox::{Action, CloseReason, Outbox};
 use crate::quorum::Verifier;
 
 impl Leader {
-    /// Who decides.
+    /// Returns the voting configurations.
     pub fn electorate(&self) -> &Electorate {
         &self.electorate
     }
 
-    /// Whether those who follow in step are a quorum of `config`, together with this leader if it votes there.
+    /// Returns whether the serving followers, plus this leader if it votes there, are a quorum of `config`.
     pub fn has_quorum_of(&self, config: &EnsembleConfig) -> bool {
         let follows = |sid| {
             self.handlers.values().any(|handler| handler.sid == sid && handler.is_serving && !handler.is_observer)
         };
-        // Who came as a voter and only observes by now may be cut off. It would come back as an observer, and a change that
-        // waits for its vote would wait for ever.
+        // Skip a member that connected as a voter but is now an observer. If it is partitioned, it will reconnect as an
+        // observer, and a change that needs its vote would wait forever.
         let is_counted = |sid| !is_observer(&self.electorate, sid) && follows(sid);
         config.verifier().is_quorum(|sid| sid == self.me || is_counted(sid))
     }
 
-    /// What a learner is told to begin with: what is in force, or will be when a quorum has this leader's history.
+    /// Returns the configuration to send in NEWLEADER: the one in effect, or the one that takes effect with this
+    /// leader's history.
     pub(super) fn config_for_newcomers(&self) -> &Arc<EnsembleConfig> {
         let proposed = self.electorate.proposed().filter(|_| !self.is_active());
         proposed.unwrap_or(self.electorate.committed())
     }
 
-    /// Commits what a quorum holds.
+    /// Commits the proposals that a quorum has on disk.
     pub(super) fn commit(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
         if !self.is_active() {
             return;
@@ -70,13 +73,13 @@ impl Leader {
         }
     }
 
-    /// The configuration whose entry stands at `at` is in force, and everybody is told.
+    /// Commits and activates the configuration at `at`, and notifies all learners.
     fn activate_change(&mut self, history: &mut History, at: Zxid, now: Millis, out: &mut Outbox) {
         self.flush(history, out);
         let designated = self.designated(at);
         let mut missed = Vec::new();
         for (link, handler) in &mut self.handlers {
-            // Our own kind is handed over in a moment, with its clients.
+            // Ringkeeper learners keep this leader until the handover that follows, so that they keep their clients.
             let designated = if handler.is_ringkeeper { self.me } else { designated };
             if !handler.activate(*link, at, designated, history, out) {
                 missed.push(*link);
@@ -95,10 +98,10 @@ impl Leader {
         }
     }
 
-    /// Who leads under the proposed configuration: this leader, if it can; else one of our kind, if there is one, which
-    /// can be told when to begin; else whoever has most.
+    /// Chooses the leader under the proposed configuration: this leader if possible, then a Ringkeeper member (which
+    /// supports handover), then the member that has acknowledged the most.
     fn designated(&self, at: Zxid) -> Sid {
-        let proposed = self.electorate.proposed().expect("the caller has it");
+        let proposed = self.electorate.proposed().expect("a configuration is proposed");
         let address = |config: &EnsembleConfig| config.member(self.me).map(|member| member.addresses.clone());
         if proposed.voters().contains(&self.me) && address(proposed) == address(self.electorate.committed()) {
             return self.me;
@@ -112,24 +115,25 @@ impl Leader {
     }
 }
 
-/// The last that a quorum holds, of what each has, the most first.
+/// Returns the last zxid that a quorum has. `marks` holds each member's last durable zxid, in descending order.
 fn held_by_quorum(marks: &[(Zxid, Sid)], verifier: &Verifier) -> Zxid {
     let is_held = |count: &usize| verifier.is_quorum(|sid| marks[..*count].iter().any(|mark| mark.1 == sid));
     (1..=marks.len()).find(is_held).map_or(Zxid::ZERO, |count| marks[count - 1].0)
 }
 
 impl Handler {
-    /// Sends the commit of a configuration. False if this learner would have to be told, and is not so far.
+    /// Sends the commit of a configuration. Returns false if the learner needs it but is too far behind to receive it
+    /// now.
     fn activate(&mut self, link: LinkId, at: Zxid, designated: Sid, history: &History, out: &mut Outbox) -> bool {
         if self.stage != Stage::Streaming || !self.is_asked {
-            return true; // It will be told in NEWLEADER.
+            return true; // It will receive the configuration in NEWLEADER.
         }
         let next = history.after(self.sent_commit).next();
         if self.is_reading() || self.sent_commit < history.before() || next.is_none_or(|next| next.0 != at) {
             return false;
         }
         let packet = if self.is_observer {
-            let (_, entry) = next.expect("just seen");
+            let (_, entry) = next.expect("the next entry was just checked");
             Packet::InformAndActivate { zxid: at, designated, entry: entry.clone() }
         } else if self.sent >= at {
             Packet::CommitAndActivate { zxid: at, designated }

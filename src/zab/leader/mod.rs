@@ -1,12 +1,14 @@
-//! Leader: finds an epoch that nobody has promised away, brings learners to its history, orders proposals and commits
-//! what a quorum holds.
+//! Leader: establishes a new epoch, synchronises learners, orders proposals and commits what a quorum has on disk.
 //!
-//! Flow       hellos of a quorum -> epoch on disk -> LEADERINFO -> promises of a quorum -> epoch taken -> history, NEWLEADER
-//!            -> acknowledged by a quorum -> active: `propose` -> `flush` -> acknowledged by a quorum -> Deliver, COMMIT.
-//! Invariant  nothing is committed that a quorum does not hold on disk, counting an acknowledgement only
-//!            on the link that it came on: a learner that comes back may have been told to forget. The own disk is one
-//!            vote, given when it has spoken.
-//! Absent     requests and sessions; bytes; retries: a learner that fails comes again.
+//! 1. After a quorum's hellos, it saves a new accepted epoch and sends LEADERINFO.
+//! 2. After a quorum's promises (ACKEPOCH), it saves the epoch as current and sends its history and NEWLEADER.
+//! 3. After a quorum's ACKs, it is active: `propose` and `flush` send proposals, and a quorum's ACKs commit them.
+//!
+//! Invariant: a proposal is committed only when a quorum has it on disk. An ACK is valid only for the link on which it
+//! arrived, because a reconnecting learner may have been truncated. The leader's own disk is one vote, given once it
+//! has synced.
+//!
+//! Requests, sessions and encoding are handled by the caller. There are no retries: a learner that fails reconnects.
 
 mod crowd;
 mod handler;
@@ -33,27 +35,27 @@ use crate::outbox::{Action, CloseReason, Epochs, News, Outbox, Standing};
 use crate::settings::Limits;
 use crate::sync::{self, Located, Plan};
 
-/// Links to learners, at most: seven voters, and observers.
+/// The maximum number of learner links, including voters and observers.
 pub const LEARNERS_MAX: usize = 512;
 
-/// How far the term has come.
+/// The phase of the leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Phase {
-    /// Hellos are gathered.
+    /// Waiting for a quorum's hellos.
     Gathering,
-    /// The epoch is being written down as promised.
+    /// Saving the new epoch as accepted.
     Promising,
-    /// Promises are gathered.
+    /// Waiting for a quorum's promises.
     Comparing,
-    /// The epoch is being written down as taken.
+    /// Saving the new epoch as current.
     Taking,
-    /// The history is being spread.
+    /// Sending the history and waiting for a quorum to acknowledge NEWLEADER.
     Spreading,
-    /// Proposals are taken.
+    /// Accepting proposals.
     Active,
 }
 
-/// See the head of the file.
+/// The leader's state for one term.
 #[derive(Debug)]
 pub struct Leader {
     me: Sid,
@@ -61,44 +63,44 @@ pub struct Leader {
     electorate: Electorate,
     phase: Phase,
     epoch: Epoch,
-    /// What this member had when it was elected: nobody in the quorum may have more.
+    /// This member's epoch and last zxid when it was elected. No member of the quorum may be ahead of this.
     start: (Epoch, Zxid),
     hellos: BTreeSet<Sid>,
     promised: BTreeSet<Sid>,
     taken: BTreeSet<Sid>,
     handlers: BTreeMap<LinkId, Handler>,
-    /// Where the data of those come from who keep the ensemble's id, by their hellos; this leader is one of them.
+    /// The data origin of each member that stores an ensemble id, from its hello. Includes this leader.
     keepers: BTreeMap<Sid, Origin>,
-    /// Which ensemble this is.
+    /// This ensemble's identity.
     origin: Origin,
     /// Whether this member was just restored when it was elected.
     is_just_restored: bool,
     /// Links of members with data from before a restore. They get no answer, so that they retry only after their timeout.
     excluded: BTreeMap<Sid, LinkId>,
-    /// Its id, if it turns out to have none.
+    /// The id to give the ensemble if it has none.
     new_id: EnsembleId,
-    /// The last that a quorum holds.
+    /// The last proposal that a quorum has on disk.
     committed: Zxid,
-    /// Of the present phase, before it is active.
+    /// The deadline of the current phase, until the leader is active.
     deadline: Millis,
     elected_at: Millis,
-    /// Voters that look for a leader and have not come since.
+    /// Voters that reported looking for a leader and have not connected since.
     strays: BTreeSet<Sid>,
     check_at: Millis,
-    /// When this leader began to take proposals.
+    /// When this leader became active.
     active_since: Millis,
-    /// When the own disk last said something, or had nothing to say.
+    /// When the local disk last completed a sync or had nothing to sync.
     disk_progress_at: Millis,
     handing_over: Option<handover::HandOver>,
-    /// Who leads next, as a change of members has it.
+    /// The next leader, if a reconfiguration designated one.
     named: Option<Sid>,
     resigned: Option<&'static str>,
-    /// The latest epoch that a voter has promised to somebody else, if it is later than this one.
+    /// The highest epoch above ours that a voter has promised to another leader.
     later: Epoch,
 }
 
 impl Leader {
-    /// Of a member that was elected.
+    /// Starts the term of a newly elected leader.
     pub fn new(
         me: Sid,
         limits: Limits,
@@ -108,7 +110,7 @@ impl Leader {
         now: Millis,
         out: &mut Outbox,
     ) -> Leader {
-        assert_eq!(history.durable(), history.last(), "nobody is elected for what is not on its disk");
+        assert_eq!(history.durable(), history.last(), "a member is elected only with its whole log on disk");
         let mut leader = Leader {
             me,
             limits,
@@ -141,60 +143,61 @@ impl Leader {
         leader
     }
 
-    /// Why it gives up, if it does. The caller looks after every input.
+    /// Returns why the leader resigned, if it has. The caller checks this after every input.
     pub fn resigned(&self) -> Option<&'static str> {
         self.resigned
     }
 
-    /// What the next leader has to begin above; earlier than every epoch if nothing is known.
+    /// Returns the epoch that the next term must exceed, or 0 if none is known.
     pub fn later_promise(&self) -> Epoch {
         self.later
     }
 
-    /// What the ensemble is called if it turns out to have no id. To be said before anybody promises.
+    /// Sets the id to give the ensemble if it has none. Call this before any learner promises.
     pub fn call_new(&mut self, id: EnsembleId) {
         self.new_id = id;
     }
 
-    /// Somebody has promised this epoch: it would cost an election to find that out again.
+    /// Makes the new epoch exceed one that a voter is known to have promised, which saves an election.
     pub fn begin_above(&mut self, promised: Epoch) {
         if self.phase == Phase::Gathering {
             self.epoch = self.epoch.max(next_epoch(promised));
         }
     }
 
-    /// Whether proposals are taken.
+    /// Returns whether the leader accepts proposals.
     pub fn is_active(&self) -> bool {
         self.phase == Phase::Active
     }
 
-    /// The epoch, once it is active.
+    /// Returns the epoch. It is final once the leader is active.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// It was named, not elected: if nobody follows it soon, an election shall decide.
+    /// Shortens the deadline of a designated leader, so that an election follows soon if no quorum joins it.
     pub fn hurry(&mut self, until: Millis) {
         self.deadline = self.deadline.min(until);
     }
 
-    /// Every learner.
+    /// Returns the link and handler of every learner.
     pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &Handler)> {
         self.handlers.iter().map(|(link, handler)| (*link, handler))
     }
 
-    /// A packet of a link.
+    /// Handles a packet from a learner.
     pub fn on_packet(&mut self, history: &mut History, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
         let Some(handler) = self.handlers.get_mut(&link) else {
             return match packet {
                 Packet::Hello(hello) => self.on_hello(link, &hello, now, out),
-                _ => out.push(out_of_turn(link, &packet, "before its hello")),
+                _ => out.push(out_of_turn(link, &packet, "before FOLLOWERINFO or OBSERVERINFO")),
             };
         };
         handler.heard = now;
         match (packet, handler.stage) {
             (Packet::AckEpoch { last, current_epoch }, Stage::Promising) => {
-                // -1 stands for a history that its owner cannot read, or for none of one that may not begin so.
+                // A last zxid of -1 means that the learner cannot read its history, or has none and may not start
+                // empty.
                 let counts = last.to_wire() >= 0;
                 (handler.last, handler.current_epoch) = (last, current_epoch);
                 if !counts && handler.is_ringkeeper {
@@ -213,14 +216,14 @@ impl Leader {
         }
     }
 
-    /// What a link has brought cannot be looked at now.
+    /// Records that this member is not reading from `link`, so that the learner is not considered silent.
     pub fn on_deaf(&mut self, link: LinkId, now: Millis) {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.heard = now;
         }
     }
 
-    /// The link is gone, and with it what its learner has acknowledged.
+    /// Handles a closed link. Its learner's acknowledgements are discarded.
     pub fn on_closed(&mut self, link: LinkId, now: Millis) {
         self.handlers.remove(&link);
         self.look_whether_left(now);
@@ -250,7 +253,7 @@ impl Leader {
         self.strays.remove(&hello.sid);
         let is_voter = !hello.is_observer && self.electorate.is_voter(hello.sid);
         if self.phase == Phase::Gathering {
-            // Only voters have a say: an observer with a wild epoch must not use epochs up.
+            // Only voters affect the epoch. An observer with a very high epoch must not exhaust the range.
             if is_voter {
                 self.epoch = self.epoch.max(next_epoch(hello.accepted_epoch));
                 self.hellos.insert(hello.sid);
@@ -259,7 +262,7 @@ impl Leader {
             return;
         }
         if is_voter && hello.accepted_epoch > self.epoch {
-            // It can never be led in this epoch: it has promised a later one, to a leader that came to nothing.
+            // This voter can never follow our epoch: it promised a later one to a leader that failed.
             self.resigned = Some("a voter has promised a later epoch");
             self.later = self.later.max(hello.accepted_epoch);
         }
@@ -281,7 +284,7 @@ impl Leader {
     }
 
     fn tell_epoch(&mut self, link: LinkId, out: &mut Outbox) {
-        let handler = self.handlers.get_mut(&link).expect("the caller has it");
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.stage = Stage::Promising;
         let (sid, is_ringkeeper) = (handler.sid, handler.is_ringkeeper);
         self.name_ensemble(link, sid, out);
@@ -289,7 +292,7 @@ impl Leader {
         out.push(Action::Send { link, packet });
     }
 
-    /// The epochs are on disk.
+    /// Called when the epochs are on disk.
     pub fn on_saved(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
         match self.phase {
             Phase::Promising => {
@@ -306,10 +309,10 @@ impl Leader {
                 self.taken.insert(self.me);
                 self.activate(history, now, out);
             }
-            // What is new is that the ensemble's id is decided.
+            // This save recorded that the ensemble id is decided.
             Phase::Active => {}
             Phase::Gathering | Phase::Comparing | Phase::Spreading => {
-                unreachable!("a leader saves epochs twice")
+                unreachable!("no epoch save is pending in this phase")
             }
         }
     }
@@ -344,7 +347,7 @@ impl Leader {
         waiting.into_iter().for_each(|link| self.begin_sync(history, link, out));
     }
 
-    /// The last that is committed, or will be with the epoch's beginning.
+    /// Returns the last zxid that is committed, or will be once the leader is active.
     fn base(&self, history: &History) -> Zxid {
         if self.is_active() { self.committed } else { history.last() }
     }
@@ -352,10 +355,10 @@ impl Leader {
     fn begin_sync(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
         let handler = &self.handlers[&link];
         if self.is_foreign(handler.sid) {
-            // It came before this was known, and is told when it comes again.
+            // It connected before the id was known. It gets the id when it reconnects.
             return self.close(link, CloseReason::OtherEnsemble, out);
         }
-        // Nothing, and no epoch either: it asks for everything.
+        // A learner requests a snapshot by sending zxid 0 and no epoch.
         let wants_all = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
         let plan = if wants_all || handler.last.to_wire() < 0 {
             Plan::Snap
@@ -365,7 +368,7 @@ impl Leader {
         self.carry_out(history, link, plan, out);
     }
 
-    /// What the log on disk says about a learner's last.
+    /// Handles the result of looking up a learner's last zxid in the log on disk.
     pub fn on_located(&mut self, history: &mut History, link: LinkId, located: Located, out: &mut Outbox) {
         let Some(handler) = self.handlers.get(&link).filter(|handler| handler.stage == Stage::Locating) else { return };
         let plan = sync::decide_from_log(handler.last, located, handler.is_ringkeeper);
@@ -377,7 +380,7 @@ impl Leader {
             return self.close(link, reason, out);
         }
         let base = self.base(history);
-        let handler = self.handlers.get_mut(&link).expect("the caller has it");
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.sync_kind = plan.kind();
         let by = match plan {
             Plan::Diff { after } => {
@@ -405,7 +408,7 @@ impl Leader {
         self.pump(history, link, out);
     }
 
-    /// A snapshot has gone out, of the state at `zxid`.
+    /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, history: &mut History, link: LinkId, zxid: Zxid, out: &mut Outbox) {
         if let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.stage == Stage::Snapshot) {
             handler.stream_from(zxid);
@@ -413,7 +416,7 @@ impl Leader {
         }
     }
 
-    /// A part of the log on disk has gone out.
+    /// Called when the log on disk has been sent up to `upto`.
     pub fn on_history_sent(&mut self, history: &mut History, link: LinkId, upto: Zxid, out: &mut Outbox) {
         if let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_reading()) {
             handler.on_history_sent(upto);
@@ -421,7 +424,7 @@ impl Leader {
         }
     }
 
-    /// A learner that is in step asks to be told when everything proposed so far is committed.
+    /// Handles a serving learner's SYNC, which is answered once all current proposals are committed.
     pub fn on_sync(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
         let last = history.last();
         let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_serving) else { return };
@@ -430,7 +433,7 @@ impl Leader {
         }
     }
 
-    /// A link has room again.
+    /// Called when a link's send queue has drained.
     pub fn on_drained(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.on_drained();
@@ -440,7 +443,7 @@ impl Leader {
 
     fn pump(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
         let base = self.base(history);
-        let handler = self.handlers.get_mut(&link).expect("the caller has it");
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         let has_all = handler.pump(link, history, base, out);
         if handler.is_serving && handler.is_reading() && !handler.is_lagging {
             handler.is_lagging = true;
@@ -455,7 +458,7 @@ impl Leader {
         }
     }
 
-    /// Sends every learner what it has not got. To be called at the end of a turn with proposals.
+    /// Sends each learner its pending proposals and commits. Call this at the end of a turn with proposals.
     pub fn flush(&mut self, history: &History, out: &mut Outbox) {
         let base = self.base(history);
         let needs =
@@ -467,14 +470,14 @@ impl Leader {
 
     fn on_ack(&mut self, history: &mut History, link: LinkId, zxid: Zxid, now: Millis, out: &mut Outbox) {
         let base = self.base(history);
-        let handler = self.handlers.get_mut(&link).expect("the caller has it");
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         if zxid.counter() == 0 {
             if zxid.epoch() != self.epoch || !handler.is_asked || handler.has_taken {
-                return; // The second one, behind UPTODATE, means nothing.
+                return; // Ignore it, as with the second ACK that learners send after UPTODATE.
             }
             handler.has_taken = true;
             handler.progress_at = now;
-            // Its disk has all of what it was brought up to date with; nobody acknowledges that once more.
+            // This ACK also covers everything that the learner received while synchronising.
             handler.acked = handler.acked.max(handler.sent.min(base));
             if !handler.is_observer && self.electorate.is_voter(handler.sid) {
                 self.taken.insert(handler.sid);
@@ -490,7 +493,7 @@ impl Leader {
         }
         if zxid > handler.sent {
             self.handlers.remove(&link);
-            return out.push(out_of_turn(link, &Packet::Ack { zxid }, "acknowledges what it was not sent"));
+            return out.push(out_of_turn(link, &Packet::Ack { zxid }, "for a proposal that it was not sent"));
         }
         if zxid > handler.acked {
             handler.acked = zxid;
@@ -520,7 +523,7 @@ impl Leader {
     }
 
     fn let_serve(&mut self, link: LinkId, out: &mut Outbox) {
-        let handler = self.handlers.get_mut(&link).expect("the caller has it");
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.is_serving = true;
         let sid = handler.sid;
         out.push(Action::Send { link, packet: Packet::UpToDate });
@@ -530,12 +533,12 @@ impl Leader {
         out.push(Action::Tell(News::Synced { learner: sid }));
     }
 
-    /// Takes a proposal; `flush` sends it.
+    /// Appends a proposal. `flush` sends it.
     ///
     /// # Panics
-    /// If the leader is not active, or the zxid does not follow.
+    /// If the leader is not active, or `zxid` is not a later zxid of its epoch.
     pub fn propose(&mut self, history: &mut History, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
-        assert!(self.is_active(), "proposals are for active leaders");
+        assert!(self.is_active(), "only an active leader proposes");
         assert_eq!(zxid.epoch(), self.epoch, "a leader proposes in its epoch");
         if history.durable() == history.last() {
             self.disk_progress_at = now;
@@ -548,19 +551,19 @@ impl Leader {
         out.push(Action::Append { zxid, entry });
     }
 
-    /// The own disk holds more.
+    /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
         self.disk_progress_at = now;
         self.commit(history, now, out);
     }
 
     fn advance(&mut self, history: &mut History, upto: Zxid, out: &mut Outbox) {
-        assert!(upto <= history.last(), "acknowledged is only what was proposed");
+        assert!(upto <= history.last(), "only proposed zxids are acknowledged");
         if upto <= self.committed {
             return;
         }
         self.committed = upto;
-        // Before entries are forgotten: Java wants a commit for each.
+        // Flush before entries are evicted, because Java learners need a COMMIT for each.
         self.flush(history, out);
         history.commit(upto);
         out.push(Action::Deliver { upto });
@@ -570,11 +573,11 @@ impl Leader {
 impl Stage {
     const fn name(self) -> &'static str {
         match self {
-            Stage::Greeted => "before its epoch was found",
-            Stage::Promising => "before its promise",
-            Stage::Promised | Stage::Locating => "before it was told how to sync",
-            Stage::Snapshot => "while it was sent a snapshot",
-            Stage::Streaming => "while it was brought up to date",
+            Stage::Greeted => "before LEADERINFO",
+            Stage::Promising => "instead of ACKEPOCH",
+            Stage::Promised | Stage::Locating => "before DIFF, TRUNC or SNAP",
+            Stage::Snapshot => "during a snapshot transfer",
+            Stage::Streaming => "while receiving the history",
         }
     }
 }
@@ -583,7 +586,7 @@ fn out_of_turn(link: LinkId, packet: &Packet, stage: &'static str) -> Action {
     Action::Close { link, reason: CloseReason::OutOfTurn { packet: packet.name(), stage } }
 }
 
-/// Four thousand million elections are out of reach, but not a voter that claims to have seen them.
+/// Saturates, because a voter could claim the maximum epoch even though real elections never reach it.
 fn next_epoch(accepted: Epoch) -> Epoch {
     Epoch::new(accepted.to_u32().saturating_add(1))
 }

@@ -1,9 +1,11 @@
-//! Which ensemble this leader leads: an id that outlives its terms.
+//! The leader's handling of the ensemble id, which persists across terms.
 //!
-//! Flow       hellos say where learners' data come from -> the promises of a quorum: an id of theirs, or a new one -> saved with the
-//!            epoch, named before NEWLEADER -> a quorum of those who keep it has taken the epoch: decided.
-//! Invariant  a new id is made only when a quorum that keeps ids has promised, so that a later leader hears of it. Who has the data
-//!            of another ensemble is told so before it promises anything, and is never brought up to date.
+//! Each learner's hello reports the origin of its data. Once a quorum has promised, the leader picks one of their ids
+//! or a new one. It saves the id with the epoch and sends it before NEWLEADER. The id is decided when a quorum of
+//! members that store ids has adopted the epoch.
+//!
+//! Invariant: a new id is created only after a quorum that stores ids has promised, so that any later leader learns of
+//! it. A learner with another ensemble's data is informed before it promises anything, and is never synchronised.
 
 use alloc::collections::BTreeSet;
 
@@ -16,8 +18,8 @@ use crate::outbox::{Action, CloseReason, Epochs, News, Outbox};
 use crate::restored::has_old_data;
 
 impl Leader {
-    /// Returns whether a learner may join. One with other data is turned away before it can replace the connection of a member
-    /// with the same number, or influence the epoch.
+    /// Returns whether a learner may join. One with another ensemble's data is rejected before it can affect the epoch
+    /// or replace the connection of a member with the same id.
     pub(super) fn admit(&mut self, link: LinkId, hello: &Hello, out: &mut Outbox) -> bool {
         let Some(origin) = hello.origin else {
             let is_old = has_old_data(hello.accepted_epoch, self.origin, self.epoch);
@@ -46,7 +48,7 @@ impl Leader {
         out.push(Action::Tell(News::Excluded { member }));
     }
 
-    /// Returns whether data of this origin belongs to another ensemble. The seed of this one does not.
+    /// Returns whether data of this origin belongs to another ensemble. Data with this ensemble's seed id does not.
     fn is_other_ensemble(&self, origin: Origin) -> bool {
         origin
             .decided()
@@ -66,12 +68,12 @@ impl Leader {
         }
     }
 
-    /// Whether a learner has the data of another ensemble, now that this one's id is known.
+    /// Returns whether a learner has another ensemble's data, once this ensemble's id is known.
     pub(super) fn is_foreign(&self, sid: Sid) -> bool {
         self.keepers.get(&sid).is_some_and(|origin| self.is_other_ensemble(*origin))
     }
 
-    /// Tells a learner that keeps it which ensemble this is.
+    /// Sends the ensemble id to a learner, if it stores ids.
     pub(super) fn name_ensemble(&self, link: LinkId, sid: Sid, out: &mut Outbox) {
         if self.keepers.contains_key(&sid) {
             let origin = if self.origin == Origin::Founder { Origin::Unknown } else { self.origin };
@@ -83,8 +85,8 @@ impl Leader {
         self.electorate.is_quorum(|sid| set.contains(&sid) && self.keepers.contains_key(&sid))
     }
 
-    /// A quorum has promised. Its id is what one of it has decided, or what this leader has, whose epoch is the latest; else
-    /// any, else a new one.
+    /// Picks the ensemble id after a quorum has promised. In order of preference: an id decided by any member of the
+    /// quorum, this leader's id (its epoch is the latest), any other member's id, or a new one.
     pub(super) fn settle_origin(&mut self) {
         if let Some(seed) = self.origin.id().filter(|_| self.is_just_restored) {
             self.origin = Origin::Tentative(seed.with_random_bits(self.new_id));
@@ -103,13 +105,13 @@ impl Leader {
         };
     }
 
-    /// The epoch is taken, and which ensemble it is one of.
+    /// Returns the action that saves the epoch as current, together with the ensemble id.
     pub(super) fn save_as_taken(&self) -> Action {
         let epochs = Epochs { accepted: self.epoch, current: self.epoch, origin: self.origin };
         Action::SaveEpochs { epochs, adopt: false }
     }
 
-    /// The id is decided when a quorum has saved it. Everybody is told, so that nobody gives it up any more.
+    /// Marks the id as decided once a quorum has saved it, and informs all serving learners so that they keep it.
     pub(super) fn look_whether_decided(&mut self, out: &mut Outbox) {
         let Origin::Tentative(id) = self.origin else { return };
         if !self.is_active() || !self.is_quorum_of_keepers(&self.taken) {

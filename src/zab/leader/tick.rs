@@ -1,4 +1,4 @@
-//! What a leader does by the clock: pings, looks who is silent or stuck, and whether it still has a quorum.
+//! The leader's timers: pings, detection of silent or stuck learners, and the quorum check.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 
 impl Leader {
-    /// How long the next tick may be left out, ms. A learner on its way is not made to wait for one.
+    /// Returns how long the next tick can wait, in ms. It is 0 while a learner is joining, so that it is not delayed.
     pub fn pause_ms(&self, now: Millis) -> i64 {
         let is_calm = self.phase == Phase::Active
             && self.handing_over.is_none()
@@ -20,20 +20,18 @@ impl Leader {
         if is_calm { next_ping.unwrap_or(i64::MAX) } else { 0 }
     }
 
-    /// Time has passed.
+    /// Handles timers.
     pub fn on_tick(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         if self.phase != Phase::Active && now >= self.deadline {
             self.resigned = Some(match self.phase {
-                Phase::Gathering => "no quorum has come within initLimit",
-                Phase::Promising | Phase::Comparing => "no quorum has promised within initLimit",
-                Phase::Taking | Phase::Spreading | Phase::Active => {
-                    "no quorum has taken the history over within initLimit"
-                }
+                Phase::Gathering => "no quorum connected within initLimit",
+                Phase::Promising | Phase::Comparing => "no quorum acknowledged the new epoch within initLimit",
+                Phase::Taking | Phase::Spreading | Phase::Active => "no quorum finished synchronising within initLimit",
             });
             return;
         }
         if self.is_forsaken(now) {
-            self.resigned = Some("a voter looks for a leader again, and no quorum has come");
+            self.resigned = Some("no quorum connected, and a voter started a new election");
             return;
         }
         self.drop_silent(now, out);
@@ -45,7 +43,7 @@ impl Leader {
                 self.check_at = now.plus(self.limits.tick_ms);
                 self.check_quorum(now);
                 if !self.electorate.committed().voters().contains(&self.me) {
-                    // It took a history over in which it leaves the voters.
+                    // The history that this leader adopted removes it from the voters.
                     self.hand_over(true, now, out);
                 }
             }
@@ -54,8 +52,8 @@ impl Leader {
 
     fn ping(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let last = history.last();
-        // Java does not expect one before NEWLEADER; our own kind is told all the time that this leader is alive, but for
-        // the time when the bytes of a snapshot take the place of packets.
+        // Java does not expect a ping before NEWLEADER. Ringkeeper learners are always pinged, except while raw
+        // snapshot bytes are being sent on the link.
         let hears = |handler: &Handler| handler.is_asked || (handler.is_ringkeeper && handler.stage != Stage::Snapshot);
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| hears(handler)) {
             if now >= handler.ping_at {
@@ -68,12 +66,12 @@ impl Leader {
 
     fn drop_silent(&mut self, now: Millis, out: &mut Outbox) {
         let limits = self.limits;
-        // Who waited for the disk, or for its link, has had nothing to acknowledge meanwhile.
+        // A learner that was waiting for the disk or its link had nothing to acknowledge.
         self.handlers.values_mut().filter(|handler| handler.acked >= handler.sent).for_each(|handler| {
             handler.progress_at = now;
         });
         let fault = |handler: &Handler| {
-            // While the leader itself is at work for it, a learner has nothing to say.
+            // A learner is expected to be silent while it waits for the leader.
             let is_working = matches!(handler.stage, Stage::Greeted | Stage::Promised | Stage::Locating)
                 || handler.stage == Stage::Snapshot
                 || handler.is_reading();
@@ -99,9 +97,11 @@ impl Leader {
         }
     }
 
-    /// A learner that acknowledges ever later serves its clients what was true long ago. It is let go: they find another
-    /// member, and it comes back when it is in step. But only while the others in step are a quorum: when all are slow, as on
-    /// one busy disk, somebody has to serve.
+    /// Disconnects learners that lag by more than syncLimit, because they serve stale data. Their clients move to other
+    /// members, and they rejoin after catching up.
+    ///
+    /// This happens only while the remaining members are a quorum. If all are slow, as on one shared busy disk, they
+    /// keep serving.
     fn drop_laggards(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let limit = self.limits.sync_ms;
         let serving = self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving);
@@ -123,26 +123,30 @@ impl Leader {
         }
     }
 
-    /// A leader whose followers are gone must not let clients wait: somebody else may lead by now.
+    /// Resigns if too few followers are in sync. Another leader may exist by now, so clients must not be left waiting
+    /// here.
     fn check_quorum(&mut self, now: Millis) {
         let limit = self.limits.sync_ms;
         let in_step =
             |handler: &Handler| handler.has_taken && since(handler.heard, now) <= limit.min(self.patience(handler));
         if !self.has_quorum(in_step) {
-            self.resigned = Some("too few followers are in step");
+            self.resigned = Some("too few followers are in sync for a quorum");
         }
     }
 
-    /// A leader that stood still and finds its links gone has been given up, and must not tell clients meanwhile that their
-    /// sessions live. At the beginning of a term learners still come, and a leader that handed over may go again.
+    /// Resigns if too few followers are connected. A leader that was paused and finds its links closed has been
+    /// replaced, and must not tell clients that their sessions are alive.
+    ///
+    /// The check is skipped early in a term, when learners are still connecting and the previous leader may disconnect
+    /// again.
     pub(super) fn look_whether_left(&mut self, now: Millis) {
         let is_settled = self.phase == Phase::Active && since(self.active_since, now) > self.limits.suspect_ms;
         if is_settled && self.handing_over.is_none() && !self.has_quorum(|_| true) {
-            self.resigned = Some("too few followers are left");
+            self.resigned = Some("too few followers are connected for a quorum");
         }
     }
 
-    /// Whether this leader and the voters among its learners that `counts` takes are a quorum.
+    /// Returns whether this leader and the voters selected by `counts` are a quorum.
     fn has_quorum(&self, counts: impl Fn(&Handler) -> bool) -> bool {
         let voters = self.handlers.values().filter(|handler| !handler.is_observer && counts(handler));
         let mut present: BTreeSet<Sid> = voters.map(|handler| handler.sid).collect();
@@ -150,14 +154,15 @@ impl Leader {
         self.electorate.is_quorum(|sid| present.contains(&sid))
     }
 
-    /// Our own kind answers every few tens of ms: by the time it has given this leader up, this leader gives up, too.
+    /// Returns how long a follower may be silent and still be part of the quorum. Ringkeeper members answer every few
+    /// tens of ms, so the leader resigns shortly after they would have abandoned it.
     fn patience(&self, handler: &Handler) -> i64 {
         if handler.is_ringkeeper { self.limits.suspect_ms.saturating_mul(2) } else { self.limits.sync_ms }
     }
 
     fn check_disk(&mut self, history: &History, now: Millis) {
         if history.durable() < history.last() && since(self.disk_progress_at, now) > self.limits.sync_ms {
-            self.resigned = Some("the own disk has not synced within syncLimit");
+            self.resigned = Some("the local disk did not sync within syncLimit");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What a learner makes of changed members: it follows them, and the leader that comes with them.
+//! A learner's handling of reconfiguration, including a change of leader.
 //!
-//! Invariant  a configuration is in force here when the leader says that its entry is committed, or that a quorum has taken over
-//!            the history that holds it; never because the own log has it.
+//! Invariant: a configuration takes effect only when the leader reports that its entry is committed, or that a quorum
+//! has adopted the history containing it. Being in the local log is not enough.
 
 use alloc::sync::Arc;
 
@@ -14,34 +14,34 @@ use crate::history::History;
 use crate::outbox::Outbox;
 
 impl Learner {
-    /// Who decides, as far as this member knows.
+    /// Returns the voting configurations, as this member knows them.
     pub fn electorate(&self) -> &Electorate {
         &self.electorate
     }
 
-    /// NEWLEADER's word about members. False if it makes no sense.
+    /// Takes the configuration from NEWLEADER. Returns false if it cannot be parsed.
     pub(super) fn learn_config(&mut self, text: Option<&str>) -> bool {
         let Some(text) = text.filter(|_| self.electorate.is_dynamic()) else { return true };
         let config = EnsembleConfig::parse(text).map(Arc::new);
         config.map(|config| self.electorate.be_told(config)).is_ok()
     }
 
-    /// Other members are in force since `zxid`, and `designated` leads them.
+    /// Handles the activation of the configuration at `zxid`, under which `designated` leads.
     pub(super) fn on_activated(&mut self, history: &mut History, zxid: Zxid, designated: Sid, out: &mut Outbox) {
         self.on_commit(history, zxid, out);
         if self.failure.is_some() || !self.electorate.activate(zxid) {
             return;
         }
         if designated != self.leader {
-            self.fail("other members have another leader");
+            self.fail("the new configuration has a different leader");
             self.failure.as_mut().expect("just set").successor = Some(designated);
         } else if is_observer(&self.electorate, self.me) != self.is_observer {
-            self.fail("this member has another role from now on");
+            self.fail("the new configuration changes this member's role");
         }
     }
 }
 
-/// Whether `me` only observes. Who is no member takes part like one, and is not counted.
+/// Returns whether `me` is an observer. A server that is not a member acts as a follower, but its vote is not counted.
 pub fn is_observer(electorate: &Electorate, me: Sid) -> bool {
     electorate.committed().member(me).is_some_and(|member| member.is_observer)
 }

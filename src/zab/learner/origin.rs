@@ -1,7 +1,10 @@
-//! Which ensemble the leader leads, and what that means for the data here.
+//! Compares the leader's ensemble id with that of the local data.
 //!
-//! Flow       ENSEMBLE before LEADERINFO -> another than ours: nothing is promised, and nothing changes on disk.  ENSEMBLE before
-//!            NEWLEADER -> saved with the epoch.  ENSEMBLE in step -> decided.
+//! The leader sends ENSEMBLE up to three times:
+//!
+//! 1. Before LEADERINFO. If the id differs from ours, the learner promises nothing and leaves its disk unchanged.
+//! 2. Before NEWLEADER. The learner saves the id with the epoch.
+//! 3. After UPTODATE, to report that the id is decided.
 
 use super::{Learner, Stage};
 use crate::origin::{EnsembleId, Origin};
@@ -9,19 +12,19 @@ use crate::outbox::{Action, CloseReason, Epochs, Outbox};
 use crate::restored::has_old_data;
 
 impl Learner {
-    /// Somebody who has data was heard: they decide without this member, which has none.
+    /// Makes this empty member abstain, because another member is known to have data.
     pub fn abstain(&mut self) {
         self.abstains = true;
     }
 
-    /// The leader says which ensemble it leads.
+    /// Handles the leader's ENSEMBLE packet.
     pub(super) fn on_ensemble(&mut self, origin: Origin, epochs: Epochs, out: &mut Outbox) {
         if self.stage != Stage::Serving {
             self.named = Some(origin);
         }
         self.abstains |= self.is_new && origin.decided().is_some();
         if let Some(seed) = epochs.seed() {
-            // The ensemble has run without this member, or the member has forgotten its part in that.
+            // The ensemble has run without this member, or the member has lost its record of taking part.
             self.abstains |= origin.decided().is_some_and(|id| id != seed);
             self.refuses_across_restore(epochs, out);
             return;
@@ -35,8 +38,9 @@ impl Learner {
         if origin.decided().is_some() {
             out.push(Action::Refuse { leader: self.leader, ours, theirs });
         }
-        // As long as the other one is not decided this may be an election's mistake, and the next one mends it.
-        self.break_off(CloseReason::OtherEnsemble, "it leads another ensemble", out);
+        // If the leader's id is not decided yet, it may have been elected by mistake, and the next election corrects
+        // that.
+        self.break_off(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
     }
 
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
@@ -51,11 +55,11 @@ impl Learner {
             _ => return false,
         };
         out.push(refusal);
-        self.break_off(CloseReason::OtherEnsemble, "it leads another ensemble", out);
+        self.break_off(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
         true
     }
 
-    /// A quorum has saved the id that came with the epoch. Written down once in a term.
+    /// Saves the id as decided once a quorum has it. This happens at most once per term.
     fn keep_decided(&mut self, origin: Origin, epochs: Epochs, out: &mut Outbox) {
         let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
         if self.stage == Stage::Serving && is_ours && !self.is_deciding {
@@ -64,8 +68,8 @@ impl Learner {
         }
     }
 
-    /// What is saved with the leader's epoch. A leader that names no ensemble may lead members that keep no id, among whom ours
-    /// could be forgotten.
+    /// Returns the origin to save with the leader's epoch. If the leader sent no id, ours becomes tentative, because
+    /// its quorum may not store ids and could lose ours.
     pub(super) fn origin_taken(&self, ours: Origin) -> Origin {
         let named = self.named.filter(|origin| origin.id().is_some());
         named.unwrap_or(ours.doubted())

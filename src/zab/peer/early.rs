@@ -1,4 +1,5 @@
-//! Early: learners that come before this member knows that it leads. They heard the last vote a moment sooner.
+//! Holds learners that connect before this member knows that it leads, because they finished the election slightly
+//! earlier.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,17 +10,17 @@ use super::Peer;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 
-/// How many may wait.
+/// The maximum number of waiting learners.
 const EARLY_MAX: usize = 64;
 
-/// How long they wait, ms.
+/// How long a learner is kept waiting.
 const EARLY_MS: i64 = 1000;
 
-/// What they have said, and since when they wait.
+/// Each waiting learner's packets and arrival time.
 pub(super) type Early = BTreeMap<LinkId, (Vec<Packet>, Millis)>;
 
 impl Peer {
-    /// Who follows this member before it knows that it leads is asked to wait a moment.
+    /// Stores an early learner's hello. Closes the link for any other packet, or if too many are waiting.
     pub(super) fn keep_early(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
         let is_first = !self.early.contains_key(&link);
         if !matches!(packet, Packet::Hello(_)) || !is_first || self.early.len() >= EARLY_MAX {
@@ -29,14 +30,14 @@ impl Peer {
         self.early.insert(link, (Vec::from([packet]), now));
     }
 
-    /// This member does not lead.
+    /// Closes all waiting links, because this member was not elected.
     pub(super) fn close_early(&mut self, out: &mut Outbox) {
         for (link, _) in core::mem::take(&mut self.early) {
             out.push(Action::Close { link, reason: CloseReason::PartEnded });
         }
     }
 
-    /// Nor will it soon.
+    /// Closes the links that have waited too long.
     pub(super) fn close_late(&mut self, now: Millis, out: &mut Outbox) {
         self.early.retain(|link, (_, since)| {
             let is_late = now.to_i64() - since.to_i64() > EARLY_MS;

@@ -1,4 +1,4 @@
-//! Members that change: what the present part has learnt of them counts for elections and connections, too.
+//! Propagates configuration changes from the current term to the election and to the caller's connections.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,40 +12,41 @@ use crate::learner::is_observer;
 use crate::outbox::{Action, Outbox};
 
 impl Peer {
-    /// The members in force.
+    /// Returns the configuration in effect.
     pub fn config(&self) -> &Arc<EnsembleConfig> {
         self.electorate.committed()
     }
 
-    /// Who decides: the members in force, and those proposed.
+    /// Returns the voting configurations: the committed one and any proposed one.
     pub fn electorate(&self) -> &Electorate {
         &self.electorate
     }
 
-    /// Whether this member only observes.
+    /// Returns whether this member is an observer.
     pub fn is_observer(&self) -> bool {
         is_observer(&self.electorate, self.me)
     }
 
-    /// Whether a quorum of `config` follows this leader in step, so that it can take over at once.
+    /// Returns whether this member leads and a quorum of `config` is in sync, so that `config` could take effect at
+    /// once.
     pub fn has_quorum_of(&self, config: &EnsembleConfig) -> bool {
         matches!(&self.part, Part::Leading(leader) if leader.has_quorum_of(config))
     }
 
-    /// What the state on disk, loaded again, says about members.
+    /// Sets the last configuration found in the state that was reloaded from disk.
     pub fn on_seen(&mut self, config: Option<Arc<EnsembleConfig>>, now: Millis, out: &mut Outbox) {
         self.electorate.propose(config);
         self.tell_members(now, out);
     }
 
-    /// Somebody who has a leader, or had one later than this member, knows newer members.
+    /// Adopts a newer committed configuration that another member reported in an election.
     pub(super) fn on_newer_config(&mut self, config: Arc<EnsembleConfig>, now: Millis, out: &mut Outbox) {
         if self.electorate.adopt(config) {
             self.tell_members(now, out);
         }
     }
 
-    /// Takes over what the present part has learnt.
+    /// Copies configuration changes from the current leader or learner.
     pub(super) fn follow_members(&mut self, now: Millis, out: &mut Outbox) {
         let learnt = match &self.part {
             Part::Leading(leader) => leader.electorate(),
@@ -63,7 +64,7 @@ impl Peer {
         let proposed = self.electorate.proposed().cloned();
         let mut votes = Vec::new();
         self.election.on_config(Arc::clone(&committed), proposed.clone(), now, &mut votes);
-        // Before whatever has led to it: clients are shown the members when they are served.
+        // Put this before the other actions, so that the new configuration is visible by the time clients are served.
         out.insert(0, Action::Members { committed, proposed });
         self.carry_out(votes, now, out);
     }

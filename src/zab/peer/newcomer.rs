@@ -1,9 +1,12 @@
-//! A member without data: it may be new, or its disk was wiped. Nobody can tell, so it leaves decisions to those who have some.
+//! Election rules for a member without data. It may be new or wiped, and cannot tell which, so it defers to members
+//! with data.
 //!
-//! Flow       others' notifications say whether they have data -> a member that has none abstains from then on, until it has
-//!            taken a history over. Among members that all have none everybody votes: that is an ensemble's first start.
-//! Invariant  what an ensemble has acknowledged is not outvoted by members that have forgotten it.
-//! Absent     members of other kinds, who do not say what they have: with them it votes, as ZooKeeper's do.
+//! Notifications report whether their sender has data. Once an empty member learns of data, it abstains until it has
+//! adopted a history. If no member has data, all of them vote, which is how an ensemble first starts.
+//!
+//! Invariant: members that have lost their data cannot outvote a history that the ensemble acknowledged.
+//!
+//! Java members do not report whether they have data. With them, an empty member votes as it does in ZooKeeper.
 
 use alloc::collections::BTreeSet;
 
@@ -16,18 +19,18 @@ use crate::outbox::{Action, News, Outbox};
 use crate::restored;
 use crate::vote::Notification;
 
-/// How long a member looks for a leader in silence while it abstains, ms: mostly there is one.
+/// How long an abstaining member looks for a leader before it logs a warning. It usually finds one sooner.
 const PATIENCE_MS: i64 = 5_000;
-/// Pause between two complaints, ms.
+/// The interval between such warnings.
 const COMPLAINT_EVERY_MS: i64 = 60_000;
 
-/// What a member knows that matters while it has no data.
+/// The state that decides whether a member without data may vote.
 #[derive(Debug)]
 pub(super) struct Newcomer {
-    /// Of an ensemble that this member is the first to lead.
+    /// The id for the ensemble if this member becomes its first leader.
     pub new_id: EnsembleId,
     may_begin: bool,
-    /// The first who was heard to have data. Kept when it is gone: what it has is still there.
+    /// The first member known to have data. It is kept if that member disconnects, because its data still exists.
     owner: Option<Sid>,
     complain_at: Option<Millis>,
     /// Members with the data of another ensemble.
@@ -53,17 +56,17 @@ impl Newcomer {
 }
 
 impl Peer {
-    /// What this member tells others about its data.
+    /// Returns what this member reports about its data.
     pub(super) fn holds(&self) -> Holds {
         self.epochs.holds(self.history.last())
     }
 
-    /// Whether it remembers nothing, and nobody has said that it may begin so.
+    /// Returns whether this member has no saved state and is not a founder.
     pub(super) fn is_new(&self) -> bool {
         self.epochs.are_blank() && self.epochs.origin != Origin::Founder
     }
 
-    /// Whether it leaves the decision to others.
+    /// Returns whether this member abstains from elections.
     pub(super) fn abstains(&self) -> bool {
         self.is_new() && (!self.newcomer.may_begin || self.newcomer.owner.is_some())
     }
@@ -94,7 +97,7 @@ impl Peer {
         }
     }
 
-    /// Another member says what it has.
+    /// Handles another member's report about its data.
     pub(super) fn hear_what_it_holds(&mut self, from: Sid, holds: Holds, now: Millis, out: &mut Outbox) {
         if holds == Holds::Nothing || from == self.me || self.config().member(from).is_none() {
             return;
@@ -122,10 +125,10 @@ impl Peer {
         }
     }
 
-    /// Returns which of `other` and this member still has the seed that the id of the other one was made from.
+    /// Returns whichever of `other` and this member still has the seed from which the other one's id was derived.
     ///
-    /// That member has no vote among the earlier ones. It may have been restored a second time, and then has forgotten its
-    /// promises and acknowledgements, like a member that was wiped.
+    /// That member cannot vote with those restored earlier. It may have been restored a second time, and so have lost
+    /// its promises and acknowledgements like a wiped member.
     fn restored_late(&self, other: Sid, holds: Holds) -> Option<Sid> {
         let (Holds::DataOf(theirs), Holds::DataOf(ours)) = (holds, self.holds()) else { return None };
         let is_late = |late: EnsembleId, earlier: EnsembleId| late != earlier && earlier.seed() == Some(late);

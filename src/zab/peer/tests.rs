@@ -1,5 +1,5 @@
-//! A few members over perfect links and disks that answer when asked to: what each step of a term needs. The simulator
-//! does the same with the whole server, and with faults.
+//! Tests of each step of a term, with a few members on perfect links and manually driven disks. The simulator runs the
+//! same protocol in the whole server, with injected faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::string::{String, ToString};
@@ -23,16 +23,16 @@ struct Node {
     peer: Peer,
     delivered: Zxid,
     standing: Standing,
-    /// How often its clients have lost it.
+    /// How often it stopped serving its clients.
     idled: u32,
-    /// Whether its disk speaks by itself.
+    /// Whether its disk completes operations automatically.
     disk_speaks: bool,
     unsaid: VecDeque<Action>,
     news: Vec<News>,
     log: Vec<Zxid>,
-    /// Whether its disk can cut the log.
+    /// Whether log truncation succeeds.
     can_cut: bool,
-    /// The log behind a leader's state that is not adopted yet.
+    /// The log that belongs to a received snapshot, until that is adopted.
     beside: Option<Vec<Zxid>>,
 }
 
@@ -41,17 +41,17 @@ struct World {
     links: Vec<Ends>,
     packets: VecDeque<((u64, LinkId), Packet)>,
     notes: VecDeque<(u64, u64, Notification)>,
-    /// What each was told last by each: who comes back is greeted with it.
+    /// The last notification for each sender and recipient, which is resent to a restarted member.
     said: BTreeMap<(u64, u64), Notification>,
     now: i64,
     down: BTreeSet<u64>,
     /// A member that does not get HANDOVER.
     misses_name: Option<u64>,
-    /// Where members may change.
+    /// Set if reconfiguration is enabled.
     reader: Option<ConfigReader>,
-    /// Members that have ended, as the others' data are not theirs.
+    /// Members that stopped because their data belongs to another ensemble.
     refused: BTreeSet<u64>,
-    /// Members whose quorum port nobody reaches.
+    /// Members whose quorum port is unreachable.
     walled: BTreeSet<u64>,
     limits: Limits,
 }
@@ -164,7 +164,7 @@ impl World {
                 }
                 self.packets.push_back((end, packet));
             }
-            // The other end closes it when it has read everything.
+            // The other end closes the link after it has read everything.
             Action::Close { reason: CloseReason::HandedOver | CloseReason::Foreign, .. } | Action::Pause => {}
             Action::Close { link, .. } => self.close((sid, link)),
             Action::Append { .. }
@@ -173,7 +173,7 @@ impl World {
             | Action::SendSnapshot { .. }
             | Action::ReceiveSnapshot { .. }
             | Action::Reload => self.nodes.get_mut(&sid).unwrap().unsaid.push_back(action),
-            // Logs on disk are short here: nothing is found in them.
+            // Lookups in the log on disk never find anything in these tests.
             Action::LookUp { link, .. } => {
                 let located = Located { floor: None, next: None, is_long: false };
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
@@ -247,7 +247,7 @@ impl World {
         true
     }
 
-    /// Everything that is under way happens.
+    /// Processes all pending messages and disk operations.
     fn settle(&mut self) {
         loop {
             if let Some((from, to, note)) = self.notes.pop_front() {
@@ -374,7 +374,7 @@ fn nothing_is_committed_that_only_a_minority_has_on_disk() {
     world.speak(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, zxid, "a follower's disk and its own are a quorum");
-    assert_eq!(world.nodes[&2].delivered, zxid, "a commit does not wait for the own disk");
+    assert_eq!(world.nodes[&2].delivered, zxid, "delivering a commit does not wait for the local disk");
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn what_only_the_dead_leader_had_is_cut_when_it_comes_back() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
-    // Logged by the leader alone: the followers are deaf.
+    // Only the leader logs this proposal, because the followers do not receive it.
     for sid in [1, 2] {
         world.down.insert(sid);
     }
@@ -449,7 +449,7 @@ fn what_a_quorum_has_logged_survives_though_nobody_was_told() {
     world.all_have(zxid);
 }
 
-/// 1 has come back and was sent four proposals and NEWLEADER. Its disk waits to be asked.
+/// Returns a world in which member 1 has restarted and was sent four proposals and NEWLEADER. Its disk is stalled.
 fn catching_up() -> World {
     let mut world = started(3);
     world.propose(1);
@@ -468,7 +468,7 @@ fn catching_up() -> World {
 #[test]
 fn the_epoch_is_written_down_only_behind_the_log() {
     let mut world = catching_up();
-    // Nothing of a new epoch is promised (it has promised this one): what waits are the entries alone.
+    // It has already promised this epoch, so only the appends are pending.
     let waiting: Vec<bool> =
         world.nodes[&1].unsaid.iter().map(|action| matches!(action, Action::SaveEpochs { .. })).collect();
     assert_eq!(waiting, [false; 4]);
@@ -486,14 +486,14 @@ fn the_epoch_is_written_down_only_behind_the_log() {
 #[test]
 fn a_silent_leader_is_given_up() {
     let mut world = started(3);
-    world.down.insert(3); // Its connections stay.
+    world.down.insert(3); // Its connections stay open.
     world.run(500);
     assert!(matches!(world.nodes[&1].standing, Standing::Learning { .. }));
     world.run(1500);
     assert_eq!(world.leader(), 2);
 }
 
-/// Each member ticks only as often as it says that it must.
+/// Each member ticks only as often as `pause_ms` requires.
 #[test]
 fn members_in_step_sleep_from_ping_to_ping() {
     let mut world = started(3);
@@ -532,7 +532,7 @@ fn a_leader_whose_followers_are_gone_gives_up_at_once() {
     assert_eq!(world.nodes[&3].standing, Standing::Idle);
 }
 
-/// Its predecessor may have followed it for as long as it took to stop, when the others are still on their way.
+/// The previous leader may have been its only follower until it stopped, while the others are still connecting.
 #[test]
 fn a_new_leader_waits_for_followers() {
     let mut world = started(3);
@@ -546,7 +546,7 @@ fn a_new_leader_waits_for_followers() {
 #[test]
 fn a_leader_whose_followers_are_silent_gives_up() {
     let mut world = started(3);
-    world.down.extend([1, 2]); // Their connections stay.
+    world.down.extend([1, 2]); // Their connections stay open.
     world.run(5000);
     assert_eq!(world.nodes[&3].standing, Standing::Idle);
 }
@@ -561,10 +561,10 @@ fn a_follower_that_was_brought_up_to_date_owes_nothing() {
     assert_eq!(world.leader(), 2);
     world.all_have(zxid);
     let epochs = world.nodes[&2].peer.epochs();
-    assert_eq!(epochs.current, Epoch::new(2), "nobody has lost its place for an acknowledgement that never comes");
+    assert_eq!(epochs.current, Epoch::new(2), "no follower was dropped for a missing acknowledgement");
 }
 
-/// A Java follower waited for ever when a later commit overtook the answer to a sync.
+/// Regression: a Java follower waited forever when a later commit overtook the answer to a sync.
 #[test]
 fn the_answer_to_a_sync_has_its_place_among_the_commits() {
     let mut world = started(3);
@@ -572,7 +572,7 @@ fn the_answer_to_a_sync_has_its_place_among_the_commits() {
     let link = world.nodes[&3].peer.handlers().find(|(_, handler)| handler.sid == Sid::new(1)).unwrap().0;
     world.act(3, |peer, _, out| peer.on_sync(link, out));
     let second = world.propose(2);
-    // Both are committed by one word of the disks.
+    // One disk sync and one ACK commit both proposals.
     world.packets.retain(|(to, _)| to.0 != 1);
     let mut out = Outbox::new();
     let leader = world.nodes.get_mut(&3).unwrap();

@@ -1,4 +1,4 @@
-//! What a member does by the clock, and how often it has to look at it.
+//! A member's timers, and how often the caller must tick.
 
 use alloc::vec::Vec;
 
@@ -7,13 +7,13 @@ use ids::Millis;
 use super::{Part, Peer};
 use crate::outbox::Outbox;
 
-/// The shortest time between two ticks, and the longest.
+/// The minimum and maximum interval between ticks.
 pub(super) const PAUSE_MIN_MS: i64 = 5;
 const PAUSE_MAX_MS: i64 = 50;
 
 impl Peer {
-    /// How long the next [`on_tick`](Peer::on_tick) may be left out, ms: to the next ping where all are in step, and not long
-    /// where somebody is looked for or brought up to date.
+    /// Returns how long the next [`on_tick`](Peer::on_tick) can wait, in ms: until the next ping if all members are in
+    /// sync, and only briefly during an election or a sync.
     pub fn pause_ms(&self, now: Millis) -> i64 {
         let pause = match &self.part {
             Part::Leading(leader) => leader.pause_ms(now),
@@ -23,8 +23,8 @@ impl Peer {
         pause.clamp(PAUSE_MIN_MS, PAUSE_MAX_MS)
     }
 
-    /// Time has passed. To be called after each [`pause_ms`](Peer::pause_ms), when the member has looked at everything that
-    /// has come: what a slow shell has not handed over must not count as silence.
+    /// Handles timers. Call this after each [`pause_ms`](Peer::pause_ms), and only after passing in all received
+    /// packets. Otherwise a slow caller would make peers look silent.
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.on_tick(now, &mut votes);

@@ -1,7 +1,7 @@
-//! What the switchboard knows of one server: where it is, the connection to it, and what it has still to be told.
+//! The connection manager's state for one remote server: its addresses, connection and pending notification.
 //!
-//! Invariant  a message is in one place: `queued` until a connection takes it, then `last_sent` until the next one is; a new
-//!            connection begins with the one or the other.
+//! Invariant: a notification is in `queued` until it is written, and then in `last_sent` until the next one is written.
+//! A new connection starts by sending one of the two.
 
 use alloc::vec::Vec;
 
@@ -15,38 +15,38 @@ use crate::vote::Notification;
 pub(super) struct Link {
     pub(super) conn: ElectionConnId,
     pub(super) since: Millis,
-    /// A notification has been given to it and has not left.
+    /// A write is in progress.
     pub(super) is_writing: bool,
-    /// Something was said on it, and nothing heard since then.
+    /// A notification was sent, and none has been received since.
     pub(super) is_unanswered: bool,
-    /// How long that has been so, as far as somebody has looked.
+    /// When a tick first found the connection unanswered.
     pub(super) silent_since: Option<Millis>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    /// Addresses of the configuration, the committed ones first. Empty for strangers.
+    /// The configured addresses, committed ones first. Empty for unknown peers.
     pub(super) configured: Vec<DialAddress>,
-    /// Where it said that it listens.
+    /// The addresses that the server advertised.
     pub(super) advertised: Vec<DialAddress>,
-    /// Which of them is dialled next, counting on and on.
+    /// The index of the next address to dial, in round-robin order.
     pub(super) next_address: usize,
     pub(super) link: Option<Link>,
     pub(super) is_dialling: bool,
-    /// It knocked while it was being dialled, perhaps at an address that is none any more.
+    /// It knocked during our dial, which may be going to an outdated address.
     pub(super) has_knocked: bool,
-    /// No dial before this time.
+    /// The earliest time for the next dial.
     pub(super) not_before: Millis,
-    /// A dial at `not_before`, without further cause.
+    /// Whether a dial is scheduled for `not_before`.
     pub(super) retries: bool,
     pub(super) failures: u32,
-    /// Connections given up because they were silent, since one was not.
+    /// The number of consecutive connections closed for silence.
     pub(super) silences: u32,
-    /// The newest message, not yet given to a connection.
+    /// The newest notification that has not been written yet.
     pub(super) queued: Option<Notification>,
-    /// What was given to a connection last.
+    /// The last notification written.
     pub(super) last_sent: Option<Notification>,
-    /// What the election was told last.
+    /// The reachability last reported to the election.
     pub(super) is_unreachable: bool,
 }
 
@@ -55,7 +55,8 @@ impl Peer {
         self.configured.is_empty()
     }
 
-    /// Dial-backs go where the server says it is; everything else first to where the configuration says.
+    /// Returns the next address to dial. A dial-back starts with the advertised addresses, and other dials with the
+    /// configured ones.
     pub(super) fn address(&mut self, is_dial_back: bool) -> Option<DialAddress> {
         if is_dial_back {
             self.next_address = self.configured.len();
@@ -66,8 +67,8 @@ impl Peer {
         self.configured.iter().chain(&self.advertised).nth(at).cloned()
     }
 
-    /// Makes `conn` the peer's connection in place of any older one. It begins with the queued message or, so that nothing is
-    /// lost with a connection, with the last one again.
+    /// Makes `conn` the peer's connection, closing any older one. It sends the queued notification, or else resends the
+    /// last one in case it was lost.
     pub(super) fn attach(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<SwitchboardAction>) {
         out.extend(self.link.take().map(|link| SwitchboardAction::Close { conn: link.conn }));
         self.link = Some(Link { conn, since: now, is_writing: false, is_unanswered: false, silent_since: None });

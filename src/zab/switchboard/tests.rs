@@ -1,4 +1,4 @@
-//! One switchboard event by event; `wires` has several, connected to each other.
+//! Tests of one connection manager, event by event. `wires` tests several connected to each other.
 
 mod wires;
 
@@ -24,7 +24,7 @@ fn address(host: &str, port: u16) -> DialAddress {
     DialAddress { host: host.into(), port }
 }
 
-/// A notification that its round tells from others.
+/// Returns a notification that is identified by its round.
 fn message(round: i64) -> Notification {
     Notification {
         state: PeerState::Looking,
@@ -37,7 +37,7 @@ fn message(round: i64) -> Notification {
     }
 }
 
-/// Server 2 of three, which looks for a leader unless said otherwise.
+/// Server 2 of three, under test.
 struct Probe {
     board: Switchboard,
     now: Millis,
@@ -52,7 +52,7 @@ impl Probe {
         probe
     }
 
-    /// Everything that one input makes it do.
+    /// Runs one input and returns the resulting actions.
     fn does(
         &mut self,
         input: impl FnOnce(&mut Switchboard, Millis, &mut Vec<SwitchboardAction>),
@@ -94,7 +94,7 @@ impl Probe {
         self.does(|board, now, out| board.on_tick(now, out))
     }
 
-    /// Time until it wants to do something by itself.
+    /// Returns the time until the next deadline.
     fn waits(&self) -> Option<i64> {
         self.board.next_deadline().map(|at| at.to_i64() - self.now.to_i64())
     }
@@ -149,7 +149,7 @@ fn a_knock_of_a_smaller_sid_is_hung_up_on_and_dialled_back_where_it_says_it_is()
     assert_eq!(
         probe.accepts(1, 9, &[wildcard]),
         [close(8), close(9), dial(1)],
-        "a knock says that it has no connection"
+        "a knock means that the peer has no connection"
     );
 }
 
@@ -159,7 +159,7 @@ fn a_knock_while_dialling_is_remembered() {
     probe.sends(1, 1);
     assert_eq!(probe.accepts(1, 7, &[address("new", 9)]), [close(7)]);
     let moved = SwitchboardAction::Dial { sid: sid(1), address: address("new", 9) };
-    assert_eq!(probe.fails(1), [moved], "the dial under way went to where it was before");
+    assert_eq!(probe.fails(1), [moved], "the failed dial went to the old address");
     assert_eq!(probe.dialled(1, 8), [introduce(8), write(8, 1)]);
 }
 
@@ -169,7 +169,7 @@ fn a_new_connection_replaces_the_old_one() {
     assert_eq!(probe.accepts(3, 7, &[]), []);
     assert_eq!(probe.accepts(3, 8, &[]), [close(7)]);
     assert_eq!((probe.board.sid_of(ElectionConnId(7)), probe.board.sid_of(ElectionConnId(8))), (None, Some(sid(3))));
-    assert_eq!(probe.loses(7), [], "the end of the old one says nothing about the new");
+    assert_eq!(probe.loses(7), [], "closing the old connection does not affect the new one");
     assert_eq!(probe.sends(3, 1), [write(8, 1)]);
 }
 
@@ -178,7 +178,7 @@ fn nobody_is_knocked_at_who_has_come_meanwhile() {
     let mut probe = Probe::new();
     probe.sends(3, 1);
     assert_eq!(probe.accepts(3, 8, &[]), [write(8, 1)]);
-    assert_eq!(probe.dialled(3, 7), [close(7)], "a knock would make it drop what we have");
+    assert_eq!(probe.dialled(3, 7), [close(7)], "a knock would make the peer drop the existing connection");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_new_connection_begins_with_what_was_said_last() {
     assert_eq!(probe.loses(7), [reachability(3, false)]);
     assert_eq!(probe.accepts(3, 8, &[]), [reachability(3, true), write(8, 1)]);
     probe.sends(3, 2);
-    assert_eq!(probe.accepts(3, 9, &[]), [close(8), write(9, 2)], "or with what was waiting");
+    assert_eq!(probe.accepts(3, 9, &[]), [close(8), write(9, 2)], "a queued notification takes precedence");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn failures_are_repeated_ever_more_rarely_while_we_look() {
     let mut waits = vec![];
     for _ in 0..7 {
         let wait = probe.waits().unwrap();
-        assert_eq!(probe.sends(1, 9), [], "a message does not make it any faster");
+        assert_eq!(probe.sends(1, 9), [], "a new notification does not shorten the backoff");
         assert_eq!(probe.after(wait - 1), []);
         assert_eq!(probe.after(1), [dial(1)]);
         assert_eq!(probe.fails(1), [], "it is known to be unreachable");
@@ -218,9 +218,9 @@ fn failures_are_repeated_ever_more_rarely_while_we_look() {
     }
     assert_eq!(waits, [50, 100, 200, 400, 800, 1000, 1000]);
     assert_eq!(probe.looks(false), []);
-    assert_eq!(probe.waits(), None, "with a leader nobody is looked for");
+    assert_eq!(probe.waits(), None, "there are no retries outside an election");
     assert_eq!(probe.after(5000), []);
-    assert_eq!(probe.sends(1, 10), [dial(1)], "but what is to be sent is sent");
+    assert_eq!(probe.sends(1, 10), [dial(1)], "a new notification still triggers a dial");
     assert_eq!((probe.fails(1), probe.waits()), (vec![], None));
 }
 
@@ -232,7 +232,7 @@ fn who_can_be_reached_is_told_when_it_changes() {
     assert_eq!(probe.accepts(3, 7, &[]), [reachability(3, true)]);
     probe.after(50);
     assert_eq!(probe.dialled(1, 8), [reachability(1, true), introduce(8)]);
-    assert_eq!(probe.loses(8), [reachability(1, false), dial(1)], "a dying process may still accept what follows");
+    assert_eq!(probe.loses(8), [reachability(1, false), dial(1)], "a dying process may still accept the next dial");
     assert_eq!(probe.fails(1), []);
 }
 
@@ -244,10 +244,14 @@ fn a_lost_connection_is_made_again_only_while_we_look() {
     probe.accepts(3, 8, &[]);
     assert_eq!(probe.looks(true), [dial(1)]);
     probe.after(SETTLED_AGE_MS);
-    assert_eq!(probe.loses(8), [reachability(3, false), dial(3)], "one that has stood for long is not being replaced");
+    assert_eq!(probe.loses(8), [reachability(3, false), dial(3)], "an old connection is redialled immediately");
     probe.dialled(3, 9);
     probe.accepts(3, 10, &[]);
-    assert_eq!((probe.loses(10), probe.waits()), (vec![reachability(3, false)], Some(50)), "a young one may be");
+    assert_eq!(
+        (probe.loses(10), probe.waits()),
+        (vec![reachability(3, false)], Some(50)),
+        "a young connection is redialled after a delay"
+    );
     assert_eq!(probe.after(50), [dial(3)]);
 }
 
@@ -285,7 +289,7 @@ fn members_of_a_proposed_configuration_are_dialled_and_removed_ones_hung_up_on()
     let two = config(2);
     assert_eq!(probe.does(|board, now, out| board.on_config(&two, None, now, out)), [close(7)]);
     assert_eq!(probe.dialled(4, 8), [close(8)], "it is not a member any more");
-    assert_eq!(probe.sends(3, 1), [], "nor is this one");
+    assert_eq!(probe.sends(3, 1), [], "server 3 is no longer a member either");
 }
 
 #[test]
@@ -298,10 +302,10 @@ fn strangers_are_served_and_forgotten() {
     assert_eq!(probe.sends(0, 1), [write(8, 1)]);
     assert_eq!((probe.loses(8), probe.sends(0, 2)), (vec![], vec![]));
     assert_eq!(probe.accepts(9, 10, &[]), []);
-    assert_eq!(probe.sends(9, 1), [write(10, 1)], "larger ones keep their connection");
+    assert_eq!(probe.sends(9, 1), [write(10, 1)], "a larger sid keeps its connection");
     probe.loses(10);
     assert_eq!(probe.board.peers.len(), 2, "only the members are left");
-    assert_eq!(probe.accepts(0, 11, &[]), [close(11)], "nobody can dial back whose address is unknown");
+    assert_eq!(probe.accepts(0, 11, &[]), [close(11)], "a peer without a known address cannot be dialled back");
     assert_eq!(probe.board.peers.len(), 2);
 }
 
@@ -312,8 +316,8 @@ fn strangers_are_bounded() {
         assert_eq!(probe.accepts(100 + raw, raw, &[]), []);
     }
     assert_eq!(probe.accepts(5000, 5000, &[]), [close(5000)]);
-    assert_eq!(probe.accepts(3, 5001, &[]), [], "members always have their place");
-    assert_eq!(probe.accepts(100, 5002, &[]), [close(0)], "and those that are known");
+    assert_eq!(probe.accepts(3, 5001, &[]), [], "members are always accepted");
+    assert_eq!(probe.accepts(100, 5002, &[]), [close(0)], "a connected unknown peer may reconnect");
 }
 
 #[test]
@@ -329,8 +333,8 @@ fn results_of_dials_that_nobody_waits_for_are_dropped() {
     assert_eq!((probe.loses(99), probe.wrote(99)), (vec![], vec![]));
 }
 
-/// A middlebox had forgotten the connection: what was sent went nowhere, and a member that looked for its leader was not
-/// heard until TCP gave up. Found by the simulator (zab, chaos, seed 2310).
+/// Regression: a middlebox dropped the connection's state, so a looking member's notifications were lost until TCP
+/// timed out. Found by the simulator (zab, chaos, seed 2310).
 #[test]
 fn a_connection_on_which_nobody_answers_is_made_anew() {
     let mut probe = Probe::new();
@@ -342,12 +346,12 @@ fn a_connection_on_which_nobody_answers_is_made_anew() {
     assert_eq!(probe.after(1), [close(10), dial(1)]);
     assert_eq!(probe.dialled(1, 11), [introduce(11), write(11, 1)]);
     probe.after(1);
-    assert_eq!(probe.after(SILENCE_MIN_MS), [], "it is more patient the second time");
+    assert_eq!(probe.after(SILENCE_MIN_MS), [], "the timeout doubles the second time");
     probe.does(|board, _, _| board.on_heard(ElectionConnId(11)));
     assert_eq!(probe.after(SILENCE_MAX_MS), [], "it was answered");
     probe.wrote(11);
     probe.sends(1, 2);
     probe.looks(false);
     probe.after(1);
-    assert_eq!(probe.after(SILENCE_MAX_MS), [], "nobody looks for a leader");
+    assert_eq!(probe.after(SILENCE_MAX_MS), [], "there is no timeout outside an election");
 }

@@ -1,8 +1,8 @@
-//! Counters at the ends of their 32 bits, as ZooKeeper 3.9.5 was seen to count there.
+//! Tests of 32-bit counter overflow, matching the behaviour observed in ZooKeeper 3.9.5.
 
 use super::*;
 
-/// A server with /q, whose next sequential child has this number.
+/// Returns a server with a node /q whose next sequential child gets the number `cversion`.
 fn at(cversion: i32) -> Server {
     let mut server = Server::new();
     server.ok(&create("/q"));
@@ -21,14 +21,14 @@ fn names(results: Vec<OpResult<'_>>) -> Vec<String> {
 
 const NAMES: [&str; 5] = ["2147483646", "2147483647", "-2147483648", "-2147483647", "-2147483646"];
 
-/// The third of them was refused, as the second had its name.
+/// Regression: the third create was rejected, because it got the same name as the second.
 #[test]
 fn sequential_creates_at_once_go_on_behind_the_last_number() {
     let mut server = at(i32::MAX - 1);
     let several = Request::Multi((0..5).map(|_| create_with("/q/s", 2)).collect());
     let OpResult::Multi(results) = server.ok(&several) else { panic!() };
     assert_eq!(names(results), NAMES);
-    // Nothing is outstanding: the tree's own counter has stuck, and its last number is taken.
+    // With nothing outstanding, the tree's saturated counter is used, and that name is taken.
     server.fails(&create_with("/q/s", 2), Code::NodeExists);
     let OpResult::Multi(results) = server.run(&several) else { panic!() };
     assert_eq!(results[0].header_code(), Code::NodeExists.to_i32());
@@ -40,7 +40,7 @@ fn sequential_creates_at_once_go_on_behind_the_last_number() {
     server.tree.check();
 }
 
-/// What else is written meanwhile does not bring the counter back.
+/// Other pending writes to the parent do not reset the wrapped counter.
 #[test]
 fn other_changes_of_the_parent_keep_the_number() {
     let mut server = at(i32::MAX);
@@ -64,7 +64,7 @@ fn numbers_below_zero_lead_up_to_it() {
     assert_eq!(names(results), ["-000000003", "-000000002", "-000000001", "0000000000", "0000000001"]);
 }
 
-/// -1 is a version like any other, but in a request it means any.
+/// A node's version can be -1, but in a request -1 matches any version.
 #[test]
 fn versions_go_round_and_minus_one_matches_all() {
     for (from, to) in [(i32::MAX, i32::MIN), (i32::MIN, i32::MIN + 1), (-2, -1), (-1, 0)] {

@@ -1,18 +1,19 @@
-//! Many elections over a network in memory that delays, reorders, loses and repeats, from seeds.
+//! Seeded election tests over an in-memory network that delays, reorders, loses and duplicates messages.
 //!
-//! Flow       the earliest of all messages and deadlines happens next; a failure names its seed, which replays it.
-//! Absent     what follows an election, but for its outcome: a leader without a quorum, and a follower whose leader does
-//!            not lead, look again after a while, as they would when discovery fails or pings end.
+//! Messages and deadlines are processed in time order. A failure prints the seed that replays it.
+//!
+//! Only the outcome of the phases after an election is modelled. A leader without a quorum, or a follower whose leader
+//! does not lead, starts a new election after a while, as it would when discovery fails or pings stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::vec::Vec;
 
 use super::*;
 
-/// How long a leader and its followers try to find each other, and then are content with having done so, ms.
+/// The interval at which a node checks that discovery succeeded.
 const DISCOVERY_MS: i64 = 1500;
 
-/// A sequence of numbers that a seed fixes (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 struct Chance(u64);
 
 impl Chance {
@@ -38,9 +39,9 @@ struct Node {
     is_java: bool,
     start_at: Option<Millis>,
     elected: Option<(Sid, Millis)>,
-    /// Whether it leads, and a quorum has found it.
+    /// Whether it leads and a quorum follows it.
     is_established: bool,
-    /// When it checks that its leader leads, or that a quorum follows it.
+    /// When it next checks that its leader leads, or that a quorum follows it.
     discovery_at: Option<Millis>,
 }
 
@@ -48,11 +49,11 @@ struct Weather {
     delay_max_ms: u64,
     lost_percent: u64,
     repeated_percent: u64,
-    /// Whether a message may overtake another of the same two servers, as over two connections.
+    /// Whether messages between two servers may be reordered, as happens across two connections.
     overtakes: bool,
 }
 
-/// Nothing is lost, and everything arrives well before the wait for better votes is over.
+/// No message is lost, and all arrive well within the final wait.
 const FAIR: Weather = Weather { delay_max_ms: 40, lost_percent: 0, repeated_percent: 0, overtakes: false };
 const FOUL: Weather = Weather { delay_max_ms: 300, lost_percent: 25, repeated_percent: 20, overtakes: true };
 
@@ -62,10 +63,10 @@ struct Network {
     weather: Weather,
     now: Millis,
     nodes: BTreeMap<Sid, Node>,
-    /// By arrival; the number keeps those of one moment apart.
+    /// Messages in flight, by arrival time and sequence number.
     flying: BTreeMap<(Millis, u64), (Sid, Sid, Notification)>,
     sent: u64,
-    /// When the last message of one to another arrives.
+    /// The arrival time of the last message for each sender and recipient.
     last_arrival: BTreeMap<(Sid, Sid), Millis>,
     cut_off: BTreeSet<Sid>,
 }
@@ -90,7 +91,7 @@ impl Network {
         self.cut_off.insert(sid(raw));
     }
 
-    /// What the switchboards find out sooner or later.
+    /// Reports the partitioned servers as unreachable, as the connection managers eventually would.
     fn tell_who_is_cut_off(&mut self) {
         for me in self.nodes.keys().copied().collect::<Vec<_>>() {
             for gone in self.cut_off.clone() {
@@ -115,7 +116,7 @@ impl Network {
                     node.discovery_at = Some(self.now.plus(DISCOVERY_MS));
                 }
                 ElectionAction::ConnectAll => {}
-                ElectionAction::NewerConfig(_) => panic!("nobody has a newer configuration"),
+                ElectionAction::NewerConfig(_) => panic!("no server has a newer configuration"),
             }
         }
     }
@@ -139,7 +140,7 @@ impl Network {
         }
     }
 
-    /// Runs until `end`, or until nothing can happen any more.
+    /// Runs until `end`, or until no events remain.
     fn run_until(&mut self, end: Millis) {
         loop {
             let wakes = self.nodes.values().flat_map(|node| {
@@ -147,7 +148,7 @@ impl Network {
             });
             let arrival = self.flying.keys().next().map(|(at, _)| *at);
             let Some(next) = wakes.chain(arrival).min().filter(|next| *next <= end) else { break };
-            assert!(next >= self.now, "time goes on");
+            assert!(next >= self.now, "time does not go backwards");
             self.now = next;
             if arrival == Some(next) {
                 let (_, (from, to, notification)) = self.flying.pop_first().unwrap();
@@ -161,7 +162,7 @@ impl Network {
 
     fn deliver(&mut self, from: Sid, to: Sid, notification: Notification) {
         let is_java = self.nodes[&to].is_java;
-        // Java does not read who is one of us.
+        // Java servers do not read the Ringkeeper marker.
         let heard = Notification { is_ringkeeper: notification.is_ringkeeper && !is_java, ..notification };
         self.act(to, |node, now, out| node.election.on_notification(from, &heard, now, out));
     }
@@ -207,13 +208,13 @@ impl Network {
             self.nodes.get(&sid).is_some_and(|node| node.elected.is_some_and(|(its, _)| its == leader))
                 && !self.cut_off.contains(&sid)
         };
-        // Those that come once it has a quorum take over its history, whatever theirs was.
+        // Members that join an established leader adopt its history, regardless of their own.
         let is_behind = |sid: &Sid| follows(*sid) && history(&self.nodes[sid]) > history(leading);
         let can_lead = leading.is_established || !self.config.voters().iter().any(is_behind);
         leading.election.state() == PeerState::Leading && can_lead && self.config.verifier().is_quorum(follows)
     }
 
-    /// The one leader of everybody who is not cut off.
+    /// Returns the leader on which all reachable servers agree, if any.
     fn leader(&self) -> Option<Sid> {
         let mut leaders =
             self.nodes.iter().filter(|(sid, _)| !self.cut_off.contains(sid)).map(|(_, node)| node.elected);
@@ -221,7 +222,7 @@ impl Network {
         leaders.all(|elected| elected.is_some_and(|(its, _)| its == leader)).then_some(leader)
     }
 
-    /// When the last of those came to it.
+    /// Returns the time at which the last server finished its election.
     fn elected_at(&self) -> Millis {
         self.nodes.values().filter_map(|node| node.elected).map(|(_, at)| at).max().unwrap()
     }
@@ -232,12 +233,12 @@ fn history(node: &Node) -> (Epoch, Option<Zxid>) {
     (node.candidacy.current_epoch, node.candidacy.last)
 }
 
-/// Histories that are equal often enough for sids to matter.
+/// Returns a random history, from few enough values that sids often break ties.
 fn some_candidacy(chance: &mut Chance) -> Candidacy {
     candidacy(1 + chance.below(2) as u32, chance.below(3) as u32)
 }
 
-/// The best of the voters that are not cut off.
+/// Returns the best candidate among the reachable voters.
 fn best(network: &Network) -> Sid {
     let voters = network.nodes.iter().filter(|(sid, _)| network.config.verifier().is_voter(**sid));
     let reached = voters.filter(|(sid, _)| !network.cut_off.contains(sid));
@@ -270,7 +271,7 @@ fn a_quorum_that_can_talk_elects_its_best() {
         network.run_until(Millis::new(1400));
         assert_eq!(network.leader(), Some(best), "seed {seed}");
         network.run_until(Millis::new(20_000));
-        assert_eq!(network.leader(), Some(best), "seed {seed}: it stays");
+        assert_eq!(network.leader(), Some(best), "seed {seed}: the leader does not change");
         for (sid, node) in network.nodes.iter().filter(|(sid, _)| !network.cut_off.contains(sid)) {
             let expected = match () {
                 () if *sid == best => PeerState::Leading,
@@ -319,7 +320,7 @@ fn who_comes_late_joins_the_leader_there_is() {
         }
         network.run_until(Millis::new(5000));
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
-        // One that has more to show than the leader, one that has less, and an observer.
+        // Add a voter with a longer history than the leader's, one with a shorter history, and an observer.
         for (raw, epoch) in [(5, 9), (4, 1), (6, 1)] {
             network.add(raw, candidacy(epoch, 0), seed % 3 == 0, 50);
         }
@@ -348,7 +349,7 @@ fn when_the_leader_goes_the_rest_elect_another() {
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
         let voters_at = [1, 2].map(|raw| network.nodes[&sid(raw)].elected.unwrap().1);
         let longest = *voters_at.iter().max().unwrap();
-        assert!(longest <= began.plus(2 * 40), "seed {seed}: {longest:?}, two messages take as long");
+        assert!(longest <= began.plus(2 * 40), "seed {seed}: {longest:?} exceeds two message delays");
     }
 }
 

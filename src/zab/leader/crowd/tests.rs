@@ -1,4 +1,4 @@
-//! Learners come to a leader with little room.
+//! Tests of the limits on concurrent syncs.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,7 +15,7 @@ use crate::settings::Limits;
 
 const NOW: Millis = Millis::new(0);
 
-/// A leader that needs nobody, to whom learners come.
+/// An active leader that is the only voter.
 struct Term {
     leader: Leader,
     history: History,
@@ -24,7 +24,7 @@ struct Term {
 impl Term {
     fn new(limits: Limits) -> Term {
         let config = Arc::new(EnsembleConfig::parse("server.9=a:1:2\nversion=0").unwrap());
-        // So much is written that whoever has nothing is sent the state.
+        // The history is not cached, so an empty learner needs a snapshot.
         let last = Zxid::new(Epoch::new(1), 5);
         let (mut history, mut out) = (History::new(last), Outbox::new());
         let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
@@ -42,7 +42,7 @@ impl Term {
         out
     }
 
-    /// A learner comes over a link of its own, with everything or with nothing. Why it has to go, if it has to.
+    /// Connects an up-to-date or empty learner on a new link. Returns the close reason if it is rejected.
     fn come(&mut self, link: u64, is_observer: bool, has_all: bool) -> Option<CloseReason> {
         let (sid, accepted_epoch) = (Sid::new(100 + link), Epoch::new(1));
         let hello = Hello { sid, is_observer, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
@@ -56,7 +56,7 @@ impl Term {
         })
     }
 
-    /// The learner has taken over what it was sent.
+    /// Completes a learner's sync.
     fn take(&mut self, link: u64) {
         let zxid = self.history.last();
         self.leader.on_snapshot_sent(&mut self.history, LinkId(link), zxid, &mut Outbox::new());
@@ -77,12 +77,12 @@ fn observers_over_the_limit_come_again() {
         assert_eq!([1, 2].map(|link| term.come(link, true, has_all)), [None, None]);
         let crowded = CloseReason::Crowded { kind, under_way: 2 };
         assert_eq!(term.come(3, true, has_all), Some(crowded.clone()));
-        assert_eq!(term.come(4, true, !has_all), None, "the other way is free");
+        assert_eq!(term.come(4, true, !has_all), None, "the other kind of sync has its own limit");
         term.take(1);
-        assert_eq!(term.come(3, true, has_all), None, "now there is room");
+        assert_eq!(term.come(3, true, has_all), None, "a completed sync frees its slot");
         assert_eq!(term.come(5, true, has_all), Some(crowded.clone()));
         term.leader.on_closed(LinkId(2), NOW);
-        assert_eq!(term.come(5, true, has_all), None, "who is gone counts no more");
+        assert_eq!(term.come(5, true, has_all), None, "a disconnected learner frees its slot");
     }
 }
 

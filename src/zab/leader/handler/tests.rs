@@ -1,5 +1,5 @@
-//! A leader of three whose follower falls out of what memory keeps, and is served from the log on disk: the test is the
-//! disk, the links and both followers.
+//! Tests of a follower that falls behind the cache and is served from disk. The test plays the disk, the links and both
+//! followers of a three-member ensemble.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ struct Term {
 }
 
 impl Term {
-    /// Both followers are in step.
+    /// Creates an active leader with both followers in sync.
     fn new() -> Term {
         let config = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
         let electorate = Electorate::new(Arc::new(EnsembleConfig::parse(config).unwrap()), None);
@@ -65,7 +65,7 @@ impl Term {
         out
     }
 
-    /// So many values of a megabyte, which the leader and its quick follower have on disk at once.
+    /// Commits `count` values of 1 MiB, which the leader and the fast follower persist immediately.
     fn write(&mut self, count: u32) {
         for _ in 0..count {
             let mut out = Outbox::new();
@@ -80,21 +80,21 @@ impl Term {
         }
     }
 
-    /// The slow one's link has taken everything. What is to be read from the disk for it: behind this, up to that.
+    /// Drains the slow follower's link. Returns the range (after, upto) that the leader asks to read from disk.
     fn drain(&mut self) -> Option<(u32, u32)> {
         let mut out = Outbox::new();
         self.leader.on_drained(&mut self.history, SLOW, &mut out);
         asked(&out)
     }
 
-    /// The disk's next part for the slow one is on its way.
+    /// Reports that the disk range was sent to the slow follower up to `upto`.
     fn sent(&mut self, upto: u32) -> Option<(u32, u32)> {
         let (mut out, upto) = (Outbox::new(), self.zxid(upto));
         self.leader.on_history_sent(&mut self.history, SLOW, upto, &mut out);
         asked(&out)
     }
 
-    /// Time in which the slow one answers every ping. What is closed meanwhile.
+    /// Advances time while the slow follower answers pings. Returns the reasons of any closed links.
     fn pass(&mut self, ms: i64) -> Vec<CloseReason> {
         let mut reasons = Vec::new();
         for _ in 0..ms / 50 {
@@ -123,25 +123,26 @@ fn closed(out: &Outbox) -> Vec<CloseReason> {
     reasons.collect()
 }
 
-/// Twenty writers of large values parted every ensemble within a second: followers that were served from the disk
-/// acknowledged its first parts, and the leader took these for sent when the last part was.
+/// Regression: twenty writers of large values broke up any ensemble within a second. Followers served from disk
+/// acknowledged the first parts, but the leader considered those sent only after the last part.
 #[test]
 fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
     let mut term = Term::new();
     term.write(40);
     assert_eq!(term.drain(), Some((4, 40)));
     for part in [8, 12, 39] {
-        assert_eq!(term.sent(part), None, "the disk goes on by itself");
+        assert_eq!(term.sent(part), None, "the disk read continues without a new request");
         let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(part) });
         assert_eq!(closed(&out), []);
     }
     term.write(20);
-    assert_eq!(term.sent(40), Some((40, 60)), "memory has gone on meanwhile");
+    assert_eq!(term.sent(40), Some((40, 60)), "the cache has moved on in the meantime");
     let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(41) });
-    assert!(matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]), "that it was not sent");
+    assert!(matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]), "that zxid was not sent yet");
 }
 
-/// The leader's own disk took its time, and the learner was given up for not acknowledging what it had not been sent.
+/// Regression: the leader's disk was slow, and the learner was dropped for not acknowledging proposals that it had not
+/// been sent.
 #[test]
 fn who_waits_for_the_disk_is_not_stuck() {
     let mut term = Term::new();
@@ -154,5 +155,5 @@ fn who_waits_for_the_disk_is_not_stuck() {
     term.sent(12);
     assert_eq!(term.pass(9_000), []);
     let reasons = term.pass(2_000);
-    assert!(matches!(reasons[..], [CloseReason::Stuck { .. }]), "now it is: {reasons:?}");
+    assert!(matches!(reasons[..], [CloseReason::Stuck { .. }]), "the learner is stuck now: {reasons:?}");
 }

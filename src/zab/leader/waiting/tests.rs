@@ -1,4 +1,4 @@
-//! A leader that was elected, and what it hears until a quorum comes.
+//! Tests of an elected leader that is waiting for a quorum.
 
 use alloc::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::outbox::{Epochs, Outbox};
 use crate::settings::Limits;
 use ids::{Epoch, Zxid};
 
-/// One of five, elected at 0, whose patience is half a second while a voter strays.
+/// Returns the leader of five voters, elected at time 0, with an `epoch_ms` of 500.
 fn elected() -> (Leader, History) {
     let list: alloc::string::String = (1..=5).map(|sid| alloc::format!("server.{sid}=h{sid}:1:2\n")).collect();
     let config = Arc::new(EnsembleConfig::parse(&(list + "server.6=h6:1:2:observer\nversion=0")).unwrap());
@@ -22,7 +22,7 @@ fn elected() -> (Leader, History) {
     (leader, history)
 }
 
-/// Whether it still waits at this time.
+/// Returns whether the leader is still waiting at `at_ms`.
 fn waits(leader: &mut Leader, history: &History, at_ms: i64) -> bool {
     leader.on_tick(history, Millis::new(at_ms), &mut Outbox::new());
     leader.resigned().is_none()
@@ -52,6 +52,6 @@ fn without_a_stray_it_waits_for_as_long_as_initlimit() {
         origin: None,
     };
     leader.on_packet(&mut history, LinkId(1), Packet::Hello(hello), Millis::new(600), &mut Outbox::new());
-    assert!(waits(&mut leader, &history, 19_999), "it has come");
+    assert!(waits(&mut leader, &history, 19_999), "the voter has connected");
     assert!(!waits(&mut leader, &history, 20_000));
 }

@@ -1,5 +1,5 @@
-//! What went wrong in ZooKeeper, played here. `DEFECTS.md` beside the crate has the whole list, with the tests that stand
-//! elsewhere.
+//! Regression tests for ZooKeeper's known agreement bugs. `DEFECTS.md` has the full list, including tests in other
+//! files.
 
 use super::patience::parts;
 use super::*;
@@ -26,13 +26,14 @@ impl World {
         peer.handlers().find(|(_, handler)| handler.sid == Sid::new(learner)).unwrap().0
     }
 
-    /// Where a member's log ended when it last began to look for a leader.
+    /// Returns the last zxid with which a member entered its most recent election.
     fn looked_with(&self, sid: u64) -> Zxid {
         let looking = |news: &News| if let News::Looking { last, .. } = news { Some(*last) } else { None };
         self.nodes[&sid].news.iter().rev().find_map(looking).unwrap()
     }
 
-    /// 3 leads epoch 2 and remembers nothing but its state, and 1 comes back without the end of epoch 1: it needs a snapshot.
+    /// Returns a world in which member 3 leads epoch 2 with an empty cache. Member 1 is down and lacks the end of epoch
+    /// 1, so it will need a snapshot.
     fn forgetful_leader() -> World {
         let mut world = started(3);
         world.propose(1);
@@ -49,12 +50,13 @@ impl World {
         world
     }
 
-    /// 2 leads epoch 2, and 3, which led epoch 1 and has logged alone what nobody else has, is off.
+    /// Returns a world in which member 2 leads epoch 2. Member 3, which led epoch 1 and has an uncommitted proposal, is
+    /// down.
     fn deposed_leader() -> World {
         let mut world = started(3);
         world.propose(1);
         world.settle();
-        // The followers are deaf.
+        // The followers do not receive this proposal.
         world.down.extend([1, 2]);
         world.propose(2);
         world.packets.clear();
@@ -67,13 +69,13 @@ impl World {
     }
 }
 
-/// ZOOKEEPER-4394: the follower had handed the proposal to its log already, and no longer knew it.
+/// ZOOKEEPER-4394: the follower had already passed the proposal to its log, and no longer recognised it.
 #[test]
 fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     let mut world = catching_up();
     let last = world.propose(6);
     world.settle();
-    // Log and epoch are on disk: the ACK leaves, and what is there already comes before UPTODATE.
+    // Once log and epoch are on disk, the ACK is sent. The queued packets arrive before UPTODATE.
     (0..5).for_each(|_| assert!(world.speak(1)));
     world.settle();
     assert_eq!(world.nodes[&1].delivered, last);
@@ -88,12 +90,13 @@ fn who_acknowledges_a_proposal_before_newleader_stays_and_counts_later() {
     let (last, link) = (world.propose(6), world.link_to(1));
     world.settle();
     world.act(3, |peer, now, out| peer.on_packet(link, Packet::Ack { zxid: last }, now, out));
-    assert_eq!(world.nodes[&3].delivered, zxid(1, 5), "it may still be told to forget");
+    assert_eq!(world.nodes[&3].delivered, zxid(1, 5), "the follower may still be truncated");
     world.act(3, |peer, now, out| peer.on_packet(link, Packet::Ack { zxid: zxid(1, 0) }, now, out));
     assert_eq!(world.nodes[&3].delivered, last);
 }
 
-/// ZOOKEEPER-4925: a follower left out of its memory what it had got while it caught up, and sent that on as a leader.
+/// ZOOKEEPER-4925: a follower did not cache the transactions received during sync, and later, as leader, sent a history
+/// with that gap.
 #[test]
 fn what_came_while_catching_up_is_handed_on_without_a_hole() {
     let mut world = started(5);
@@ -117,7 +120,7 @@ fn what_came_while_catching_up_is_handed_on_without_a_hole() {
     assert_eq!(world.nodes[&1].log, history);
 }
 
-/// ZOOKEEPER-4925, seen from the other side.
+/// ZOOKEEPER-4925, from the receiving side.
 #[test]
 fn proposals_with_a_gap_are_refused_and_fetched() {
     let mut world = started(3);
@@ -134,7 +137,7 @@ fn proposals_with_a_gap_are_refused_and_fetched() {
     assert_eq!(world.nodes[&1].log, [zxid(1, 1), zxid(1, 2), last]);
 }
 
-/// ZOOKEEPER-2845, 4712 and 4541: what was in memory, or still on its way to the log, took part in the next election.
+/// ZOOKEEPER-2845, 4712 and 4541: a member voted with transactions that were only in memory or not yet logged.
 #[test]
 fn nobody_votes_before_its_disk_has_spoken() {
     let mut world = started(3);
@@ -143,7 +146,7 @@ fn nobody_votes_before_its_disk_has_spoken() {
     world.settle();
     world.kill(3);
     world.run(1000);
-    assert_eq!(world.nodes[&2].standing, Standing::Idle, "one of three has voted");
+    assert_eq!(world.nodes[&2].standing, Standing::Idle, "only one of three has voted");
     world.speak(1);
     assert_eq!(world.looked_with(1), last);
     world.nodes.get_mut(&1).unwrap().disk_speaks = true;
@@ -151,7 +154,7 @@ fn nobody_votes_before_its_disk_has_spoken() {
     assert_eq!(world.leader(), 2);
 }
 
-/// ZOOKEEPER-3642: memory had the leader's snapshot, the disk had not, and the next DIFF went on top of it.
+/// ZOOKEEPER-3642: the leader's snapshot was in memory but not on disk, and the next DIFF was applied on top of it.
 #[test]
 fn a_snapshot_that_was_not_adopted_is_forgotten() {
     let mut world = World::forgetful_leader();
@@ -167,7 +170,7 @@ fn a_snapshot_that_was_not_adopted_is_forgotten() {
     world.kill(3);
     assert_eq!(world.nodes[&1].unsaid.front(), Some(&Action::Reload));
     world.speak(1);
-    assert_eq!(world.looked_with(1), zxid(1, 1), "what its disk has");
+    assert_eq!(world.looked_with(1), zxid(1, 1), "it votes with the history on its disk");
     world.nodes.get_mut(&1).unwrap().disk_speaks = true;
     world.run(1000);
     assert_eq!(world.leader(), 2);
@@ -176,7 +179,7 @@ fn a_snapshot_that_was_not_adopted_is_forgotten() {
     world.all_have(last);
 }
 
-/// ZOOKEEPER-5094: the same with a log that is cut.
+/// ZOOKEEPER-5094: the same bug with a truncated log.
 #[test]
 fn a_cut_that_outlives_its_leader_counts() {
     let mut world = World::deposed_leader();
@@ -188,7 +191,7 @@ fn a_cut_that_outlives_its_leader_counts() {
     assert_eq!(world.nodes[&3].unsaid.front(), Some(&Action::Truncate { last: zxid(1, 1) }));
     world.kill(2);
     world.run(600);
-    assert_eq!(world.looked_with(3), zxid(1, 2), "it does not look again before the disk has spoken");
+    assert_eq!(world.looked_with(3), zxid(1, 2), "no new election starts before the truncation finishes");
     world.speak(3);
     assert_eq!(world.looked_with(3), zxid(1, 1));
 }
@@ -209,7 +212,7 @@ fn newleader_comes_behind_what_was_proposed_during_a_snapshot() {
     assert_eq!(said, ["SNAP", "PROPOSAL", "PROPOSAL", "NEWLEADER"]);
 }
 
-/// ZOOKEEPER-3701: the log was not cut, and nobody noticed.
+/// ZOOKEEPER-3701: a failed truncation went unnoticed.
 #[test]
 fn who_cannot_cut_its_log_asks_for_everything() {
     let mut world = World::deposed_leader();
@@ -223,7 +226,7 @@ fn who_cannot_cut_its_log_asks_for_everything() {
     assert!(world.nodes[&2].news.iter().any(is_snap));
 }
 
-/// ZOOKEEPER-4409: the disk spoke when the connection was gone.
+/// ZOOKEEPER-4409: the disk sync completed after the connection had closed.
 #[test]
 fn an_acknowledgement_goes_with_its_connection() {
     let mut world = started(3);
@@ -238,7 +241,8 @@ fn an_acknowledgement_goes_with_its_connection() {
     assert!(!out.iter().any(|action| matches!(action, Action::Send { .. })), "{out:?}");
 }
 
-/// ZOOKEEPER-1732 and 1805: members named the epochs in which they had voted, and a late one found no quorum among them.
+/// ZOOKEEPER-1732 and 1805: members reported the epochs in which they had voted, so a late member found no matching
+/// quorum.
 #[test]
 fn everybody_names_the_epoch_that_runs() {
     let mut world = started(3);
@@ -251,7 +255,7 @@ fn everybody_names_the_epoch_that_runs() {
     }
 }
 
-/// A leader of an earlier epoch cut the log of a follower that was ahead of it.
+/// A leader of an earlier epoch truncated the log of a follower that was ahead of it.
 #[test]
 fn nobody_is_led_back_into_an_earlier_epoch() {
     let (now, promised) =
@@ -264,7 +268,8 @@ fn nobody_is_led_back_into_an_earlier_epoch() {
     assert!(matches!(out.last(), Some(Action::Close { reason: CloseReason::OldEpoch, .. })), "{out:?}");
     assert!(learner.failure().is_some());
 
-    // Who has promised more is heard, too: the ensemble begins a later epoch with it, and not one after the other until then.
+    // A member with a higher promise can still join. The ensemble jumps past that epoch, instead of trying each one in
+    // turn.
     let mut world = started(3);
     world.propose(1);
     world.settle();
@@ -279,7 +284,7 @@ fn nobody_is_led_back_into_an_earlier_epoch() {
     assert_eq!(world.nodes[&3].news.iter().filter(resigns).count(), 1);
 }
 
-/// A Java leader may repeat behind a snapshot what the snapshot holds.
+/// After a snapshot, a Java leader may resend transactions that the snapshot contains.
 #[test]
 fn what_a_snapshot_holds_may_be_proposed_again() {
     let (now, promised) =
@@ -301,8 +306,8 @@ fn what_a_snapshot_holds_may_be_proposed_again() {
     assert_eq!(out, [Action::Append { zxid: zxid(1, 6), entry: Bytes::new() }]);
 }
 
-/// A Java leader brings observers up to date as it does followers, and only then informs them. Ours took nothing but what it
-/// was informed of, wherever that began, and had another tree than everybody from then on.
+/// Regression: a Java leader synchronises observers like followers, and only then uses INFORM. Ringkeeper observers
+/// accepted only INFORM, missed the earlier transactions and diverged.
 #[test]
 fn an_observer_takes_the_history_as_proposals_and_their_commits() {
     let (now, promised) =

@@ -1,4 +1,4 @@
-//! Leadership is handed over: at once, without a loss, and if it comes to nothing there is an election.
+//! Tests that a handover is immediate and loses nothing, and that an election follows if it fails.
 
 use super::patience::parts;
 use super::*;
@@ -19,7 +19,7 @@ fn another_leads_at_once_and_no_client_is_lost() {
         let mut world = started(3);
         world.propose(1);
         hand_over(&mut world, leaves);
-        // No time passes: nobody waits for anybody.
+        // No time passes, so the handover cannot depend on a timer.
         world.settle();
         let leader = world.leader();
         assert!(leader != 3 && idled(&world) == 0);
@@ -37,7 +37,8 @@ fn another_leads_at_once_and_no_client_is_lost() {
     }
 }
 
-/// It was greeted with what it had been told last: that it leads. Then it waited for followers for as long as initLimit.
+/// Regression: the restarted member was resent an old notification that named it as leader. It then waited initLimit
+/// for followers.
 #[test]
 fn who_has_handed_over_and_comes_back_follows() {
     let mut world = started(3);
@@ -62,7 +63,7 @@ fn a_leader_hands_over_only_what_a_quorum_has() {
     hand_over(&mut world, true);
     world.settle();
     assert_eq!(world.leader(), 3);
-    // The lower one has everything on its disk, the higher one has not: it is not the one to lead.
+    // Member 1 has everything on disk and member 2 does not, so member 1 is chosen despite its lower sid.
     world.nodes.get_mut(&1).unwrap().disk_speaks = true;
     world.settle();
     assert_eq!(world.nodes[&2].standing, Standing::Between);
@@ -81,7 +82,7 @@ fn without_a_quorum_to_follow_the_successor_all_elect() {
     world.kill(1);
     hand_over(&mut world, true);
     world.settle();
-    assert_eq!(world.nodes[&2].idled, 1, "one of two that are left is no quorum");
+    assert_eq!(world.nodes[&2].idled, 1, "without the leader, one member is not a quorum");
     world.run(1000);
     world.all_have(zxid);
 }
@@ -116,7 +117,7 @@ fn who_does_not_pause_is_not_waited_for_long() {
     world.all_have(zxid);
 }
 
-/// A leader that is elected but has no quorum yet sends its history with commits, though it may lose it again.
+/// A leader without a quorum sends its history with commits, although that history may still be lost.
 #[test]
 fn kept_clients_are_not_shown_what_may_be_lost() {
     let (own, more) = (Zxid::new(Epoch::new(1), 5), Zxid::new(Epoch::new(1), 6));

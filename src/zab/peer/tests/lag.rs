@@ -1,8 +1,8 @@
-//! A follower that acknowledges, but ever later.
+//! Tests of a follower whose acknowledgements fall further and further behind.
 
 use super::*;
 
-/// Proposals every 10 ms, of which the disks of `slow` take one in ten.
+/// Proposes every 10 ms, while the disks of `slow` complete only one append per ten proposals.
 fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
     for sid in slow {
         world.nodes.get_mut(sid).unwrap().disk_speaks = false;
@@ -22,14 +22,14 @@ fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
 
 #[test]
 fn a_follower_that_is_too_far_behind_is_let_go_and_comes_back() {
-    // What was proposed in the first second it has after nine more: the limit is 10 s.
+    // The first second's proposals take nine more seconds to be logged, and the limit is 10 s.
     let mut world = started(3);
     fall_behind(&mut world, &[1], 9_000);
     assert_eq!(world.nodes[&1].idled, 0);
     let mut world = started(3);
     let last = fall_behind(&mut world, &[1], 25_000);
     assert_eq!((world.leader(), world.nodes[&1].idled, world.nodes[&2].idled), (3, 1, 0));
-    assert_eq!(world.nodes[&1].standing, Standing::Idle, "its clients are elsewhere");
+    assert_eq!(world.nodes[&1].standing, Standing::Idle, "its clients were disconnected");
     world.nodes.get_mut(&1).unwrap().disk_speaks = true;
     world.settle();
     world.run(2000);

@@ -1,4 +1,4 @@
-//! Members change while they work: joiners, leavers, the leader itself; and what becomes of a change that is not committed.
+//! Tests of reconfiguration: adding and removing members, removing the leader, and changes that are never committed.
 
 use super::*;
 use crate::change::Change;
@@ -10,7 +10,7 @@ fn read(entry: &[u8]) -> Option<EnsembleConfig> {
         .map(|text| EnsembleConfig::parse(text).unwrap())
 }
 
-/// Three members whose list has got its first version.
+/// Returns three members with reconfiguration enabled and a versioned configuration.
 fn dynamic() -> World {
     let mut world = World::reading(3, Some(read));
     world.run(500);
@@ -18,7 +18,7 @@ fn dynamic() -> World {
 }
 
 impl World {
-    /// A server that nobody counts yet: it knows itself and the others.
+    /// Starts a server that is not a member yet. Its own configuration lists itself and the others.
     fn join(&mut self, sid: u64) {
         self.add(sid, config(sid), None, Epochs::default(), Vec::new());
         self.run(1000);
@@ -65,14 +65,14 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     world.propose(1);
     world.join(4);
     assert!(matches!(world.nodes[&4].standing, Standing::Learning { .. }), "{:?}", world.nodes[&4].news);
-    assert_eq!(world.versions(4), (1 << 32, None), "it has learnt who the members are");
+    assert_eq!(world.versions(4), (1 << 32, None), "the joiner has received the configuration");
     let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
     world.settle();
     world.all_have(zxid);
     for sid in 1..=4 {
         assert_eq!(world.versions(sid), (zxid.to_u64(), None), "member {sid}");
     }
-    // Two of four are no quorum any more; with the joiner there are three.
+    // Two of four are no longer a quorum, but the new member makes three.
     world.kill(1);
     let zxid = world.propose(3);
     world.settle();
@@ -91,7 +91,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
     for sid in [1, 2, 4, 5] {
         world.nodes.get_mut(&sid).unwrap().disk_speaks = false;
     }
-    // Three, four and five will decide; one, two and three do.
+    // The new voters are 3, 4 and 5. The current voters are 1, 2 and 3.
     let before = world.propose(1);
     let change = world.change(2, joining, "1,2");
     let behind = world.propose(3);
@@ -99,7 +99,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
         world.nodes.get_mut(&sid).unwrap().disk_speaks = true;
     }
     world.settle();
-    assert_eq!(world.nodes[&3].delivered, Zxid::ZERO, "nobody of the old members but the leader has it");
+    assert_eq!(world.nodes[&3].delivered, Zxid::ZERO, "of the old members, only the leader has the proposal");
     world.speak(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, before);
@@ -119,7 +119,7 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
     world.all_have(zxid);
     assert!(world.leader() < 3);
     assert!(matches!(world.nodes[&3].standing, Standing::Learning { .. }));
-    assert!(world.nodes.values().all(|node| node.idled == 0), "no client has lost its member");
+    assert!(world.nodes.values().all(|node| node.idled == 0), "no member disconnected its clients");
     world.kill(3);
     let zxid = world.propose(1);
     world.settle();
@@ -146,7 +146,7 @@ fn a_change_that_only_the_dead_leader_had_never_was() {
     assert_eq!(world.versions(3), (1 << 32, None));
 }
 
-/// Half of the old members could decide without the others, if a change counted as soon as it is logged.
+/// If a change took effect as soon as it was logged, some of the old members could decide without the others.
 #[test]
 fn members_that_were_only_proposed_do_not_decide_alone() {
     let mut world = dynamic();
@@ -162,7 +162,7 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     }
     world.run(10_000);
     assert!(!world.is_led(), "three of the new members, but one of the old");
-    // One more of the old has it on disk after all, and did not come to say so.
+    // A second old member has the change on disk, although it never acknowledged it.
     world.nodes.get_mut(&1).unwrap().log.push(change);
     world.restart(1);
     world.run(10_000);
@@ -194,7 +194,7 @@ fn a_member_that_has_not_heard_that_it_observes_is_not_counted_on() {
     world.join(4);
     let pair = EnsembleConfig::parse("server.3=h3:2888:3888;2181\nserver.4=h4:2888:3888;2181").unwrap();
     assert!(world.nodes[&3].peer.has_quorum_of(&pair));
-    // Cut off, and nobody has noticed.
+    // Partition member 4 without either side noticing.
     world.links.retain(|(one, other)| one.0 != 4 && other.0 != 4);
     world.change(1, "server.4=h4:2888:3888:observer;2181", "");
     world.settle();

@@ -1,4 +1,4 @@
-//! Members whose disks are gone, and members of another ensemble.
+//! Tests of wiped members, and of members with another ensemble's data.
 
 use super::*;
 use crate::origin::EnsembleId;
@@ -19,7 +19,7 @@ fn restarted_as(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
     world.add(sid, config, None, epochs, log);
 }
 
-/// Three, of which 2 and 3 have nothing.
+/// Returns three members, of which 2 and 3 are wiped.
 fn with_two_wiped() -> World {
     let mut world = World::new(3);
     world.add(1, config(3), None, owner(7, 4), [zxid(4, 1), zxid(4, 2)].into());
@@ -30,7 +30,7 @@ fn stands(world: &World, sid: u64) -> bool {
     !matches!(world.nodes[&sid].standing, Standing::Idle)
 }
 
-/// Two that came back with empty disks elected each other, or the third, and decided what was committed.
+/// Regression: two members that restarted with empty disks formed a quorum and decided what was committed.
 #[test]
 fn who_has_nothing_does_not_vote_beside_who_has_something() {
     let mut world = with_two_wiped();
@@ -38,7 +38,7 @@ fn who_has_nothing_does_not_vote_beside_who_has_something() {
     assert!((1..=3).all(|sid| !stands(&world, sid)));
     for sid in [2, 3] {
         let complaints = world.nodes[&sid].news.iter().filter(|news| matches!(news, News::Abstains { .. }));
-        assert_eq!(complaints.count(), 1, "at a calm rate: {:?}", world.nodes[&sid].news);
+        assert_eq!(complaints.count(), 1, "the warning is rate limited: {:?}", world.nodes[&sid].news);
     }
     let founder = Epochs { origin: Origin::Founder, ..Epochs::default() };
     restarted_as(&mut world, 2, founder, Vec::new());
@@ -50,8 +50,8 @@ fn who_has_nothing_does_not_vote_beside_who_has_something() {
     }
 }
 
-/// The first leader had decided on an id and died before anybody wrote. A follower that had taken its epoch over passed for one
-/// without memory, and left every decision to it.
+/// Regression: the first leader decided the id and died before any write. A follower that had adopted its epoch was
+/// treated as wiped and abstained.
 #[test]
 fn who_has_taken_an_epoch_over_has_a_say_though_nothing_was_written() {
     let mut world = World::new(3);
@@ -73,7 +73,7 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     assert!(stands(&world, 1) && world.nodes[&1].news.iter().all(|news| !matches!(news, News::Abstains { .. })));
 }
 
-/// A member with data threw them away to join others that had begun from nothing.
+/// Regression: a member discarded its data to join members that had started empty.
 #[test]
 fn who_has_data_refuses_another_ensemble() {
     let mut world = World::new(3);
@@ -90,7 +90,8 @@ fn who_has_data_refuses_another_ensemble() {
     assert_eq!(world.nodes[&3].idled, 0, "without a pause");
 }
 
-/// With the latest epoch a stranger was elected by all, and all others would have stopped.
+/// Regression: a server of another ensemble was elected because it had the latest epoch, which would have stopped all
+/// other members.
 #[test]
 fn a_stranger_is_not_elected_however_much_it_has() {
     let mut world = World::new(3);
@@ -102,7 +103,7 @@ fn a_stranger_is_not_elected_however_much_it_has() {
     assert_eq!((world.leader(), &world.refused), (3, &[1].into()));
 }
 
-/// Members of a version that kept no id get one together, and go on with it.
+/// Members upgraded from a version without ids agree on one and keep it.
 #[test]
 fn data_without_an_id_get_one() {
     let mut world = World::new(3);

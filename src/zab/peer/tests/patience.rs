@@ -1,9 +1,9 @@
-//! How long members try, wait and rest before there is a leader that they follow.
+//! Tests of retries, timeouts and delays before a member follows a leader.
 
 use super::*;
 use crate::learner::{Learner, LearnerParts};
 
-/// Member 1, which is to follow `leader`.
+/// Returns the parameters for member 1 following `leader`.
 pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerParts {
     LearnerParts {
         me: Sid::new(1),
@@ -18,7 +18,7 @@ pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerParts {
     }
 }
 
-/// Times at which a learner asks for a connection to a leader that nobody reaches, and when it gives up.
+/// Returns the times at which a learner tries to connect to an unreachable leader, and the time at which it gives up.
 fn tries(limits: Limits, rest_ms: i64) -> (Vec<i64>, i64) {
     let parts = LearnerParts { rest_ms, ..parts(config(3), 2) };
     let mut out = Outbox::new();
@@ -44,7 +44,7 @@ fn a_learner_rests_between_tries_and_gives_up_in_time() {
     let (at, end) = tries(Limits { connect_retry_ms: 20, ..Limits::default() }, 0);
     assert_eq!((&at[..], end), (&[0, 10, 30, 50, 70, 90, 110, 130][..], 140));
     let (at, end) = tries(Limits { connect_retry_ms: 0, ..Limits::default() }, 0);
-    assert_eq!((&at[..], end), (&[0, 10, 20, 30, 40, 50, 60, 70][..], 80), "with each look");
+    assert_eq!((&at[..], end), (&[0, 10, 20, 30, 40, 50, 60, 70][..], 80), "one attempt per tick");
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_rest_before_the_first_try_costs_no_patience() {
     assert_eq!((&at[..], end), (&[300, 310, 330, 370][..], 400));
 }
 
-/// Three voters, and three observers with these rests.
+/// Returns three voters, and three observers with these maximum delays.
 fn observed(election_ms: i64, reconnect_ms: i64) -> World {
     let lines = |sid| format!("server.{sid}=h{sid}:2888:3888:{}", if sid > 3 { "observer" } else { "participant" });
     let list = (1..=6).map(lines).collect::<Vec<_>>().join("\n") + "\nversion=0";
@@ -67,7 +67,7 @@ fn observed(election_ms: i64, reconnect_ms: i64) -> World {
     world
 }
 
-/// How long after the leader's death each observer serves again, ms.
+/// Kills the leader and returns how long each observer takes to serve again, in ms.
 fn absences(world: &mut World) -> Vec<i64> {
     world.run(10_000);
     let serves = |world: &World, sid| matches!(world.nodes[&sid].standing, Standing::Learning { .. });
@@ -96,7 +96,7 @@ fn observers_that_lose_their_leader_come_back_one_by_one() {
     }
 }
 
-/// Its voters had chosen it, and tried to reach it for as long as initLimit.
+/// Regression: the voters kept trying to reach the elected leader until initLimit.
 #[test]
 fn a_leader_that_nobody_reaches_is_replaced() {
     let mut world = World::new(3);
@@ -105,7 +105,7 @@ fn a_leader_that_nobody_reaches_is_replaced() {
     assert_eq!(world.leader(), 2);
 }
 
-/// It waited for as long as initLimit, too, whatever its voters told it.
+/// Regression: the leader also waited until initLimit, regardless of its voters' notifications.
 #[test]
 fn a_leader_hears_that_its_voters_look_for_another() {
     for (epoch_ms, gives_up) in [(600, true), (20_000, false)] {

@@ -1,10 +1,10 @@
-//! Members that were restored from a backup, next to members that were not.
+//! Tests that mix members restored from a backup with members that were not.
 
 use super::*;
 
-/// The state that is restored.
+/// The last zxid of the backup.
 const BACKUP: Zxid = Zxid::new(Epoch::new(2), 5);
-/// Where the original went on to.
+/// The last zxid of the original ensemble.
 const LATER: Zxid = Zxid::new(Epoch::new(9), 1);
 
 fn restore(world: &mut World, sid: u64, state_hash: u32) {
@@ -92,7 +92,8 @@ fn a_first_term_that_failed_is_continued() {
     assert_eq!((world.leader(), world.nodes[&2].peer.epochs().origin), (1, Origin::Decided(id)));
 }
 
-/// A server of another ensemble that used a follower's number replaced that follower's connection to the leader.
+/// Regression: a server of another ensemble that used a follower's id replaced that follower's connection to the
+/// leader.
 #[test]
 fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
     let mut world = started(3);

@@ -1,6 +1,6 @@
-//! Several switchboards on a network in memory, where dials, bytes and hang-ups take their time, from seeds.
+//! Seeded tests of several connection managers on an in-memory network, where dials, data and closes are delayed.
 //!
-//! Invariant  on one connection everything arrives in order; the end of it after everything else.
+//! On each connection, data arrives in order, and the close arrives last.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::vec::Vec;
@@ -33,11 +33,11 @@ struct Wires {
     down: Option<Sid>,
     events: BTreeMap<(Millis, u64), Event>,
     count: u64,
-    /// What is under way to an end.
+    /// The data in flight to each connection end.
     under_way: BTreeMap<ElectionConnId, VecDeque<Sent>>,
-    /// Whose an end is, while it is open.
+    /// The server that owns each open connection end.
     owners: BTreeMap<ElectionConnId, Sid>,
-    /// The last round that one heard of another.
+    /// The last round received, by sender and recipient.
     heard: BTreeMap<(Sid, Sid), i64>,
     dials: u64,
 }
@@ -171,7 +171,7 @@ impl Wires {
         }
     }
 
-    /// Its process dies: all its connections end, and dials are refused.
+    /// Kills a server: its connections close, and dials to it are refused.
     fn kill(&mut self, gone: Sid) {
         self.down = Some(gone);
         let ends: Vec<ElectionConnId> =
@@ -190,7 +190,7 @@ impl Wires {
         self.does(back, |board, now, out| board.on_looking(true, now, out));
     }
 
-    /// Every two have one connection, dialled by the larger sid, and heard the last of each other.
+    /// Asserts that each pair has one connection, dialled by the larger sid, and that both sides received `round`.
     fn assert_connected(&self, seed: u64, round: i64) {
         let up: Vec<Sid> = self.everybody().into_iter().filter(|sid| self.down != Some(*sid)).collect();
         let link = |me: &Sid, of: &Sid| self.boards[me].peers[of].link.as_ref().map(|link| link.conn);
@@ -198,7 +198,11 @@ impl Wires {
             for smaller in up.iter().filter(|smaller| *smaller < larger) {
                 let (ours, theirs) = (link(larger, smaller), link(smaller, larger));
                 assert!(ours.is_some_and(|conn| conn.0 % 2 == 0), "seed {seed}: the larger sid dials");
-                assert_eq!(ours.map(other_end), theirs, "seed {seed}: {larger:?} and {smaller:?} have the same one");
+                assert_eq!(
+                    ours.map(other_end),
+                    theirs,
+                    "seed {seed}: {larger:?} and {smaller:?} use the same connection"
+                );
                 for pair in [(*larger, *smaller), (*smaller, *larger)] {
                     assert_eq!(self.heard.get(&pair), Some(&round), "seed {seed}: {pair:?}");
                 }
@@ -233,8 +237,8 @@ fn who_comes_back_is_found_within_a_second_and_a_bit() {
         wires.run_for(10_000);
         let dials = wires.dials;
         wires.run_for(10_000);
-        // And once or twice each other, who have nothing more to say: for all they know the connection is dead.
-        assert!(wires.dials - dials <= 2 * 11 + 4, "seed {seed}: each of two dials once in a second");
+        // The two survivors also redial each other once or twice, because their idle connection looks dead.
+        assert!(wires.dials - dials <= 2 * 11 + 4, "seed {seed}: each survivor dials once per second");
         wires.all_send(2);
         wires.revive();
         wires.all_send(3);
