@@ -1,6 +1,6 @@
-//! A server's port for operators (`server::http`), as its client.
+//! An HTTP client for a server's admin port (`server::admin`).
 //!
-//! Bound      an answer that is kept in memory has at most [`ANSWER_MAX`] bytes.
+//! A response that is read into memory is limited to [`BODY_LEN_MAX`] bytes.
 
 use std::error::Error;
 use std::time::Duration;
@@ -17,33 +17,33 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const ANSWER_MAX: usize = 256 << 20;
-/// How long a server may say nothing at all.
+/// The default timeout for a response from the server.
 pub const SILENCE: Duration = Duration::from_secs(60);
 
 /// Timeout for connecting, and for the TLS handshake. The caller may have another server to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The port, and a connection to it while it holds.
+/// A client for one admin port. It reuses its connection while that stays open.
 pub struct Operators {
     address: String,
-    /// Who asks.
+    /// The `Authorization` header.
     proof: Option<HeaderValue>,
     sender: Option<Connection>,
 }
 
 impl Operators {
-    /// At this host and port.
+    /// Creates a client for the admin port at `address` (host:port).
     pub fn new(address: &str) -> Operators {
         Operators { address: address.to_owned(), proof: None, sender: None }
     }
 
-    /// For somebody: a scheme, a blank, and what it needs.
+    /// Sets the `Authorization` header: a scheme, a space and the credentials.
     #[must_use]
     pub fn known_by(self, proof: HeaderValue) -> Operators {
         Operators { proof: Some(proof), ..self }
     }
 
-    /// Whether the same connection holds since the last answer.
+    /// Returns whether the connection of the last response is still open.
     pub fn is_connected(&self) -> bool {
         self.sender.as_ref().is_some_and(|sender| !sender.is_closed())
     }
@@ -74,14 +74,14 @@ impl Operators {
         Connection::open(stream).await.map_err(|error| format!("{}: {error}", self.address))
     }
 
-    /// What the server answers, as soon as it begins to.
+    /// Sends a GET request and returns the response as soon as its headers arrive.
     ///
     /// # Errors
-    /// Nobody is there, or nobody who speaks HTTP. A connection that has broken off is one, too: behind the next there may be another
-    /// server.
+    /// If the server is unreachable or does not speak HTTP. A closed connection is also an error, because a new
+    /// connection might reach a different server.
     pub async fn get(&mut self, path: &str, silence: Duration) -> Result<Response<Incoming>, String> {
         let mut sender = match self.sender.take() {
-            Some(sender) if sender.is_closed() => return Err("the connection has broken off".to_owned()),
+            Some(sender) if sender.is_closed() => return Err("the connection was closed".to_owned()),
             Some(sender) => sender,
             None => self.connect().await?,
         };
@@ -95,10 +95,10 @@ impl Operators {
     }
 }
 
-/// The whole body of an answer.
+/// Reads the whole body of a response.
 ///
 /// # Errors
-/// It breaks off, or is too long.
+/// If the body is truncated, is too long, or times out.
 pub async fn whole(answer: Response<Incoming>) -> Result<Bytes, String> {
     timeout(SILENCE, read_body(answer, ANSWER_MAX)).await.map_err(|late| late.to_string())?
 }

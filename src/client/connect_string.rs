@@ -1,32 +1,33 @@
-//! Where servers are, as operators write it: `one.example:2181,two.example:2181/chroot`.
+//! Parses connect strings, such as `one.example:2181,two.example:2181/chroot`.
 //!
-//! Absent     looking names up: they may mean other addresses at each connect.
+//! Host names are not resolved here, because their addresses may change between connection attempts.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The port of clients, where none is given.
+/// The default client port.
 const PORT: u16 = 2181;
 
-/// A server.
+/// The host and port of a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
-    /// Name or address, without brackets.
+    /// The host name or IP address, without brackets.
     pub host: Box<str>,
-    /// Port for clients.
+    /// The client port.
     pub port: u16,
 }
 
-/// Servers, and the node below which a client has everything.
+/// A list of servers and an optional chroot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectString {
-    /// One or more.
+    /// The servers. There is at least one.
     pub servers: Vec<Address>,
-    /// Begins with a slash and does not end with one; empty where a client sees the whole tree.
+    /// The znode that the client treats as its root, with a leading slash and no trailing slash. Empty if there is no
+    /// chroot.
     pub chroot: Box<str>,
 }
 
-/// Text that names no servers.
+/// The error for an invalid connect string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectStringError {
     found: Box<str>,
@@ -53,7 +54,7 @@ impl FromStr for Address {
         let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, "")) => (host, None),
             Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| wrong(text, EXPECTED))?)),
-            // Several colons without brackets are an IPv6 address alone.
+            // Text with several colons and no brackets is an IPv6 address without a port.
             None if text.matches(':').count() > 1 => (text, None),
             None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
         };
@@ -80,9 +81,9 @@ impl FromStr for ConnectString {
         let (servers, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
         let chroot = if chroot == "/" { "" } else { chroot };
         if !chroot.is_empty() && tree::path::validate(chroot).is_err() {
-            return Err(wrong(chroot, "the path of a node behind the servers, as in host:port/a/b"));
+            return Err(wrong(chroot, "a znode path after the servers, as in host:port/a/b"));
         }
-        // A list may end with a comma, as ZooKeeper's may.
+        // A trailing comma is allowed, as in ZooKeeper.
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         let servers = servers.map(str::parse).collect::<Result<Vec<Address>, _>>()?;
         if servers.is_empty() {
@@ -101,10 +102,10 @@ impl fmt::Display for ConnectString {
     }
 }
 
-/// Reads any text; what is read must be read again from what it is written as.
+/// Fuzz target: checks that a connect string that parses also survives formatting and parsing again.
 ///
 /// # Panics
-/// When it is not, which is a bug.
+/// If the round trip changes the value, which is a bug.
 pub fn fuzz_connect_string(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     if let Ok(read) = text.parse::<ConnectString>() {

@@ -1,20 +1,25 @@
-//! One client's session with an ensemble: what happened goes in, what to do comes out.
+//! The state machine of one client session: events in, actions out.
 //!
-//! Flow       `Connect` -> `on_connected` -> handshake -> who the client is, its watches, its requests -> `Answer`s and `Event`s.
-//!            `on_closed`, silence -> the next server, with the same session.
-//! Invariant  requests are sent, and answered, in the order in which they were submitted. One that was sent when its connection was
-//!            lost is answered with [`Failure::Unknown`], once; one that was not is sent on the next.
-//! Time       a session without a connection is given up one timeout after the last answered request was sent, less [`MARGIN_MS`].
-//!            The leader may have expired it earlier: a holder of a lock relies on [`Core::lease_until`] instead.
-//! Bound      requests without their answers, see [`Wishes`].
-//! Absent     sockets, clocks, names, and trying again what failed.
+//! The core emits `Connect`, and the driver calls `on_connected`. After the handshake the core sends the credentials,
+//! the watches and the queued requests, and then emits `Answer` and `Event` actions. If the connection closes or goes
+//! silent, it resumes the session on the next server.
 //!
-//! | what happens | state | requests that were sent | others | watches |
+//! Invariant: requests are sent and answered in the order of submission. A request in flight when the connection is
+//! lost fails exactly once, with [`Failure::ConnectionLoss`]. A request that was not yet sent goes out on the next
+//! connection.
+//!
+//! A disconnected session is considered lost one timeout after the last answered request was sent, minus [`MARGIN_MS`].
+//! The leader may have expired it earlier, so a lock holder must use [`Core::lease_until`] instead.
+//!
+//! [`SessionConfig`] limits the number of outstanding requests. The core has no sockets, clocks or name resolution, and
+//! does not retry failed requests.
+//!
+//! | event | state | requests in flight | unsent requests | watches |
 //! |---|---|---|---|---|
-//! | connection lost | `Suspended` | `Unknown` | wait | set again |
-//! | back in time | `Connected` | | sent | |
-//! | back too late, or not | `Lost` | | `SessionLost` | gone |
-//! | a server rejects the credentials | `Refused` | `SessionLost` | `SessionLost` | gone |
+//! | connection lost | `Suspended` | `ConnectionLoss` | stay queued | set again |
+//! | reconnected in time | `Connected` | | sent | |
+//! | not reconnected in time | `Lost` | | `SessionLost` | dropped |
+//! | a server rejects the credentials | `AuthFailed` | `SessionLost` | `SessionLost` | dropped |
 
 pub mod frames;
 mod lease;
@@ -40,53 +45,55 @@ use frames::{Effect, bare, effect_of, framed, introduction, login, number};
 use lease::{Lease, Reach};
 pub use messages::{Action, Event, Failure, Reply, State, Ticket, Wishes};
 
-/// Longest answer that is taken, bytes: the greatest `jute.maxbuffer` that anybody uses.
+/// Maximum length of a reply, in bytes. This is the largest `jute.maxbuffer` used in practice.
 const ANSWER_LEN_MAX: usize = 64 << 20;
-/// A member tells its leader twice a tick who is alive, and may die before it does.
+/// Safety margin on the session timeout. A member reports active sessions to its leader twice per tick, and may crash
+/// before it does.
 const MARGIN_MS: i64 = 1_000;
-/// Between two looks for a server that takes writes: first so short, then twice as long each time.
+/// Initial and maximum interval between probes for a writable server. The interval doubles each time.
 const LOOKS_MS: (i64, i64) = (100, 60_000);
-/// Shortest time for a try.
+/// Minimum timeout of a connection attempt.
 const TRY_MIN_MS: i64 = 200;
-/// The scheme of who shows that it knows a password, and does not send it.
+/// The scheme for SASL authentication, which proves knowledge of a password without sending it.
 const SASL: &str = "sasl";
 /// Length of a reply's header.
 const HEADER_LEN: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Until then nothing is tried.
+    /// Waiting until the given time before the next connection attempt.
     Resting(Millis),
-    /// Until then the server may take to connect, and to grant the session.
+    /// Connecting. The deadline covers both the connection and the handshake.
     Connecting(Address, Millis),
     Greeting(Address, Millis),
-    /// It has granted the session, and first wants to know who the client is. What it says if it knows the password, once the
-    /// client has said that it does (nothing, if it was shown a ticket); and whether it can only be read from.
+    /// The session is established and SASL authentication is in progress. The fields are the server, the deadline, the
+    /// expected final token and whether the server is read-only. The token is `None` until the client has answered the
+    /// challenge, and empty for Kerberos.
     Proving(Address, Millis, Option<String>, bool),
     Serving(Address),
     Ended,
 }
 
-/// What a server has granted.
+/// A session that a server has established.
 #[derive(Clone, Copy, Debug)]
 struct Granted {
     id: i64,
     password: [u8; PASSWORD_LEN],
     timeout_ms: i64,
-    /// When it is given up, unless a server answers.
+    /// When the session is considered lost, unless a server responds first.
     lives_until: Millis,
 }
 
-/// A request without its answer. Loads have many of them.
+/// A request that has no reply yet. It is kept small, because the load generator holds many.
 #[derive(Debug)]
 struct Asked {
-    /// `None` when nobody waits for the answer any more.
+    /// `None` if the caller no longer waits for the reply.
     ticket: Option<Ticket>,
-    /// What it does to the watches when it succeeds.
+    /// The request's effect on the watches if it succeeds.
     watch: Option<Box<(Effect, Box<str>)>>,
-    /// It ends the session.
+    /// Whether the request closes the session.
     is_last: bool,
-    /// Whether the record of the answer is wanted.
+    /// Whether the caller needs the body of the reply.
     is_record_wanted: bool,
     reach: Reach,
 }
@@ -97,7 +104,7 @@ impl Asked {
     }
 }
 
-/// See the head of the file.
+/// The state machine of one client session. It performs no I/O.
 #[derive(Debug)]
 pub struct Core {
     wishes: Wishes,
@@ -105,29 +112,30 @@ pub struct Core {
     phase: Phase,
     granted: Option<Granted>,
     lease: Lease,
-    /// The last zxid that any server has told of.
+    /// The highest zxid seen from any server.
     seen: i64,
     watches: Watches,
     tickets: u64,
     next_xid: i32,
-    /// With their frames.
+    /// Queued requests with their encoded frames.
     unsent: VecDeque<(Vec<u8>, Asked)>,
-    /// With their numbers, and when they were sent.
+    /// Requests in flight, with their xids and send times.
     sent: VecDeque<(i32, Millis, Asked)>,
-    /// When the last ping was sent that is without its answer.
+    /// When the outstanding ping was sent, if there is one.
     pinged: Option<Millis>,
-    /// When something was last sent, and heard.
+    /// When data was last sent, and last received.
     spoke: Millis,
     heard: Millis,
     received: Vec<u8>,
-    /// The ticket for the server that is connected to, where a client shows one.
+    /// The Kerberos context for the current server, if the client uses Kerberos.
     introduction: Option<Introduction>,
-    /// While we are served by one that can only be read from: when to look for another, and how long to wait behind that.
+    /// While connected to a read-only server: the time of the next probe for a writable one, and the interval after
+    /// that probe.
     look: Option<(Millis, i64)>,
 }
 
 impl Core {
-    /// A session that is still to be had. [`on_time`](Core::on_time) begins.
+    /// Creates a session that is not yet connected. The first call to [`on_time`](Core::on_time) starts connecting.
     pub fn new(servers: Servers, wishes: Wishes, now: Millis) -> Core {
         Core {
             wishes,
@@ -150,30 +158,31 @@ impl Core {
         }
     }
 
-    /// Whether a request may be submitted.
+    /// Returns whether another request may be submitted.
     pub fn has_room(&self) -> bool {
         self.unsent.len() + self.sent.len() < self.wishes.requests_max
     }
 
-    /// The session's id; `None` while there is none.
+    /// Returns the session id, or `None` if there is no session.
     pub fn session(&self) -> Option<i64> {
         self.granted.map(|granted| granted.id)
     }
 
-    /// How long a server keeps the session of a client that it does not hear, ms.
+    /// Returns the negotiated session timeout, in ms.
     pub fn timeout_ms(&self) -> Option<i64> {
         self.granted.map(|granted| granted.timeout_ms)
     }
 
-    /// When the session is given up, unless a server answers. This is no proof that it lives: see [`Core::lease_until`].
+    /// Returns when the session is considered lost, unless a server responds first. This does not prove that the
+    /// session is alive: see [`Core::lease_until`].
     pub fn lives_until(&self) -> Option<Millis> {
         self.granted.map(|granted| granted.lives_until)
     }
 
-    /// Asks for something, behind everything that was asked before.
+    /// Queues a request after all earlier ones.
     ///
     /// # Panics
-    /// Without [room](Core::has_room).
+    /// If [`has_room`](Core::has_room) is false.
     pub fn submit(&mut self, request: &Request<'_>, now: Millis, out: &mut Vec<Action>) -> Ticket {
         let ticket = self.take_ticket();
         if self.phase == Phase::Ended {
@@ -188,13 +197,15 @@ impl Core {
         ticket
     }
 
-    /// As [`submit`](Core::submit), for a frame that sets no watch and whose answer has nothing that is wanted. It gets its number
-    /// here. Says whether the driver is to send it now, behind everything else; if not, the core keeps a copy.
+    /// Like [`submit`](Core::submit), for an encoded frame that sets no watch and whose reply body is not needed.
+    ///
+    /// If the returned flag is true, the xid has been written into the frame, and the driver must send it now, after
+    /// all earlier output. Otherwise the core has queued a copy.
     ///
     /// # Panics
-    /// As `submit`, and when the session has ended.
+    /// Like `submit`, and if the session has ended.
     pub fn submit_frame(&mut self, frame: &mut [u8], now: Millis) -> (Ticket, bool) {
-        assert!(self.phase != Phase::Ended, "whoever loads a server ends it");
+        assert!(self.phase != Phase::Ended, "a frame was submitted after the session ended");
         let ticket = self.take_ticket();
         let asked =
             Asked { ticket: Some(ticket), watch: None, is_last: false, is_record_wanted: false, reach: Reach::Member };
@@ -211,7 +222,7 @@ impl Core {
     }
 
     fn take_ticket(&mut self) -> Ticket {
-        assert!(self.has_room(), "whoever asks looks for room before");
+        assert!(self.has_room(), "the caller must check has_room before it submits a request");
         self.tickets += 1;
         Ticket(self.tickets)
     }
@@ -222,7 +233,7 @@ impl Core {
         xid
     }
 
-    /// The ensemble has other servers now. Moves to another if that spreads clients evenly.
+    /// Replaces the server list. Reconnects to another server if that is needed to keep clients evenly distributed.
     pub fn replace_servers(&mut self, servers: Vec<Address>, now: Millis, out: &mut Vec<Action>) {
         let present = if let Phase::Serving(server) = &self.phase { Some(server) } else { None };
         if self.servers.replace(servers, present) {
@@ -230,7 +241,7 @@ impl Core {
         }
     }
 
-    /// That server takes writes. Goes there, if ours does not.
+    /// Called when a probe finds a writable server. Moves to it if the current server is read-only.
     pub fn on_better(&mut self, server: Address, now: Millis, out: &mut Vec<Action>) {
         if self.look.is_some() {
             self.servers.prefer(server);
@@ -238,25 +249,25 @@ impl Core {
         }
     }
 
-    /// Another identity, from now on and on each further connection. If a server rejects it, the session ends.
+    /// Adds credentials for this and every later connection. If a server rejects them, the session ends.
     pub fn authenticate(&mut self, scheme: &str, proof: &[u8], now: Millis, out: &mut Vec<Action>) {
         self.wishes.identities.push((scheme.into(), proof.into()));
         match self.phase {
-            // A login is the first that a connection hears of.
+            // SASL must be the first exchange on a connection, so reconnect.
             Phase::Serving(_) if scheme == SASL => self.leave(now, out),
             Phase::Serving(_) => out.push(Action::Send(introduction(scheme, proof))),
             _ => {}
         }
     }
 
-    /// Nobody waits for the answer any more: there is none. What was not sent never is.
+    /// Cancels a request: its reply is discarded, and if it has not been sent yet it never will be.
     pub fn forget(&mut self, ticket: Ticket) {
         self.unsent.retain(|(_, asked)| asked.ticket != Some(ticket));
         let sent = self.sent.iter_mut().find(|(_, _, asked)| asked.ticket == Some(ticket));
         sent.into_iter().for_each(|(_, _, asked)| asked.ticket = None);
     }
 
-    /// The server that was to be connected to is.
+    /// Called when the requested connection is established.
     pub fn on_connected(&mut self, now: Millis, out: &mut Vec<Action>) {
         let Phase::Connecting(server, until) = &self.phase else { return };
         self.phase = Phase::Greeting(server.clone(), *until);
@@ -275,7 +286,7 @@ impl Core {
         out.push(Action::Send(bare(&request)));
     }
 
-    /// The connection is lost, or was not to be had.
+    /// Called when the connection is lost or the connection attempt fails.
     pub fn on_closed(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.phase == Phase::Ended {
             return;
@@ -291,7 +302,7 @@ impl Core {
         self.on_time(now, out);
     }
 
-    /// Bytes have come. For drivers that do not cut them into messages.
+    /// Handles received bytes. This is for drivers that do not split the stream into frames.
     pub fn on_bytes(&mut self, bytes: &[u8], now: Millis, out: &mut Vec<Action>) {
         self.heard = now;
         self.received.extend_from_slice(bytes);
@@ -310,13 +321,13 @@ impl Core {
                 Err(_) => return self.leave(now, out),
             }
         }
-        // A long answer comes in many pieces: what waits for its end is not copied with each.
+        // A large reply arrives in many reads. Reuse the buffer, so that the partial frame is not copied on each one.
         let handled = received.len() - rest.len();
         received.drain(..handled);
         self.received = received;
     }
 
-    /// A message has come, without its length. False if the connection is of no use any more.
+    /// Handles one message, without its length prefix. Returns false if the connection must no longer be used.
     pub fn on_message(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> bool {
         self.heard = now;
         if self.take(message, now, out).is_none() {
@@ -326,7 +337,7 @@ impl Core {
         self.phase != Phase::Ended
     }
 
-    /// `None` if it makes no sense, or the server does not want this client.
+    /// Returns `None` if the message is invalid or the server rejects the session.
     fn take(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
         if let Phase::Greeting(server, _) = &self.phase {
             let server = server.clone();
@@ -387,7 +398,7 @@ impl Core {
         }
     }
 
-    /// A server has granted the session, or says that it is over.
+    /// Handles the handshake response, which either establishes the session or reports that it has expired.
     fn on_granted(
         &mut self,
         server: Address,
@@ -396,7 +407,7 @@ impl Core {
         out: &mut Vec<Action>,
     ) -> Option<()> {
         if response.session_id == 0 || response.timeout_ms <= 0 {
-            // Who had none before has come to a server without room, or to none.
+            // If there was no session yet, the server is full or is not serving, and this counts as a failed attempt.
             if self.granted.is_some() {
                 self.servers.on_connected();
             }
@@ -421,7 +432,7 @@ impl Core {
         Some(())
     }
 
-    /// Says what a new connection has to know, and what has waited for it.
+    /// Starts using the connection: sends the credentials, the watches and the queued requests.
     fn serve(&mut self, server: Address, is_read_only: bool, now: Millis, out: &mut Vec<Action>) {
         self.phase = Phase::Serving(server);
         let identities = self.wishes.identities.iter().filter(|(scheme, _)| &**scheme != SASL);
@@ -454,13 +465,13 @@ impl Core {
         }
     }
 
-    /// The server is of no use.
+    /// Closes the connection and moves on to the next server.
     fn leave(&mut self, now: Millis, out: &mut Vec<Action>) {
         out.push(Action::Close);
         self.on_closed(now, out);
     }
 
-    /// The session is over.
+    /// Drops the session and its watches, and fails the unsent requests.
     fn lose(&mut self, out: &mut Vec<Action>) {
         if self.granted.take().is_some() {
             out.push(Action::Become(State::Lost));
@@ -480,13 +491,14 @@ impl Core {
         out.push(Action::Become(state));
     }
 
-    /// Time has passed.
+    /// Handles all timers that are due at `now`.
     pub fn on_time(&mut self, now: Millis, out: &mut Vec<Action>) {
         let is_served = matches!(self.phase, Phase::Serving(_));
         if !is_served && self.granted.is_some_and(|granted| now >= granted.lives_until) {
             self.lose(out);
             if let Phase::Greeting(..) | Phase::Proving(..) = self.phase {
-                // Else the server might grant what was given up, with everything that lives by it.
+                // Abort the handshake. Otherwise the server might resume the abandoned session and keep its ephemeral
+                // znodes alive.
                 return self.leave(now, out);
             }
         }
@@ -519,7 +531,7 @@ impl Core {
         }
     }
 
-    /// When [`on_time`](Core::on_time) has something to do next.
+    /// Returns when [`on_time`](Core::on_time) must next be called.
     pub fn next_time(&self) -> Option<Millis> {
         let timeout_ms = self.granted.map_or(0, |granted| granted.timeout_ms);
         let next = match &self.phase {
@@ -538,10 +550,10 @@ impl Core {
     }
 }
 
-/// Takes `bytes` as what a server says to a client that waits for two answers.
+/// Fuzz target: feeds `bytes` as server output to a client with two outstanding requests.
 ///
 /// # Panics
-/// When the client comes to a state that it cannot have, which is a bug.
+/// If the client reaches an inconsistent state, which is a bug.
 pub fn fuzz_answers(bytes: &[u8]) {
     let server = Address { host: "a".into(), port: 1 };
     let servers = Servers::new(vec![server], Policy::Random, 0);
@@ -555,7 +567,11 @@ pub fn fuzz_answers(bytes: &[u8]) {
     core.on_connected(now, &mut out);
     core.on_bytes(bytes, now, &mut out);
     let answers = out.iter().filter(|action| matches!(action, Action::Answer(..))).count();
-    assert_eq!(answers + core.unsent.len() + core.sent.len(), 2, "each request has one end");
+    assert_eq!(
+        answers + core.unsent.len() + core.sent.len(),
+        2,
+        "each request is either pending or completed exactly once"
+    );
 }
 
 #[cfg(test)]

@@ -1,77 +1,74 @@
-//! Why something that was asked of an ensemble has no good end.
+//! Client errors, and descriptions of ZooKeeper's error codes.
 
 use std::fmt;
 
 use tree::code::Code;
 
-/// See the head of the file.
+/// Why a client operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The server refuses what was asked of a node.
+    /// The server rejected the operation.
     Refused {
-        /// Its code.
+        /// The ZooKeeper error code.
         code: i32,
-        /// The node; empty where it was about none.
+        /// The path of the znode, or empty if the operation had none.
         path: Box<str>,
     },
     /// The server rejected the credentials.
     NotBelieved,
-    /// The connection was lost before the answer: it may be done, or not.
+    /// The connection was lost before the reply, so the operation may or may not have been applied.
     Unknown,
-    /// The session is closed, or ended while something depended on it.
+    /// The session is closed, or expired while the operation depended on it.
     Over,
-    /// What a node holds, or an answer, is not what was expected.
+    /// A znode's data or a reply is not in the expected format.
     Nonsense {
-        /// The node.
+        /// The path of the znode.
         path: Box<str>,
-        /// What is wrong.
+        /// A description of the problem.
         problem: Box<str>,
     },
 }
 
-/// What codes mean, for a person who reads it once.
+/// User-facing descriptions of error codes.
 const MEANINGS: [(Code, &str); 17] = [
-    (Code::NoNode, "there is no such node"),
-    (Code::NodeExists, "it exists already"),
-    (Code::NotEmpty, "it has children"),
+    (Code::NoNode, "no such znode"),
+    (Code::NodeExists, "the znode already exists"),
+    (Code::NotEmpty, "the znode has children"),
     (Code::NoAuth, "permission denied by the ACL; give credentials with --auth, or check the user and password"),
-    (Code::BadVersion, "it has another version"),
-    (Code::NoChildrenForEphemerals, "its parent is ephemeral and can have no children"),
-    (
-        Code::InvalidAcl,
-        "the ACL names a scheme or an identity that the server does not know; the scheme auth needs --auth",
-    ),
-    (Code::BadArguments, "the server does not take such arguments"),
-    (Code::MarshallingError, "the answer cannot be understood"),
-    (Code::Unimplemented, "the server cannot do that, or it is not enabled there"),
-    (Code::NotReadOnly, "the server is cut off from the others and can only be read from"),
-    (Code::QuotaExceeded, "a quota is used up; listquota shows it"),
-    (Code::NoWatcher, "nothing is watched there"),
+    (Code::BadVersion, "the znode's version does not match"),
+    (Code::NoChildrenForEphemerals, "the parent is ephemeral and cannot have children"),
+    (Code::InvalidAcl, "invalid ACL: the server does not know its scheme or identity; the auth scheme requires --auth"),
+    (Code::BadArguments, "the server rejected the arguments as invalid"),
+    (Code::MarshallingError, "the reply cannot be decoded"),
+    (Code::Unimplemented, "the operation is not supported or not enabled on the server"),
+    (Code::NotReadOnly, "the server has lost its quorum and is read-only"),
+    (Code::QuotaExceeded, "quota exceeded; use listquota to see the limits"),
+    (Code::NoWatcher, "no such watch"),
     (Code::ThrottledOp, "the server is overloaded; try again later"),
     (Code::ReconfigDisabled, "the servers have reconfigEnabled=false"),
     (Code::SessionClosedRequireSaslAuth, "the server requires authentication; give credentials with --auth"),
-    (Code::EphemeralOnLocalSession, "the session is local to its server and can have no ephemeral nodes"),
+    (Code::EphemeralOnLocalSession, "a local session cannot create ephemeral znodes"),
 ];
 
-/// What a server's code means, in words.
+/// Returns a user-facing description of a ZooKeeper error code.
 pub fn meaning(code: i32) -> String {
     let known = MEANINGS.iter().find(|(known, _)| known.to_i32() == code);
-    known.map_or_else(|| format!("the server answers with error {code}"), |(_, meaning)| (*meaning).to_owned())
+    known.map_or_else(|| format!("the server returned error code {code}"), |(_, meaning)| (*meaning).to_owned())
 }
 
 impl ClientError {
-    /// About one node.
+    /// Creates the error for an operation on `path` that the server rejected.
     pub fn refused(code: i32, path: &str) -> ClientError {
         ClientError::Refused { code, path: path.into() }
     }
 
-    /// About what a node holds.
+    /// Creates the error for unexpected data in the znode at `path`.
     pub fn nonsense(path: &str, problem: impl Into<Box<str>>) -> ClientError {
         ClientError::Nonsense { path: path.into(), problem: problem.into() }
     }
 
-    /// Whether it is this refusal.
+    /// Returns whether the server rejected the operation with this code.
     pub fn is(&self, wanted: Code) -> bool {
         matches!(self, ClientError::Refused { code, .. } if *code == wanted.to_i32())
     }
@@ -85,10 +82,11 @@ impl fmt::Display for ClientError {
             ClientError::NotBelieved => {
                 f.write_str("authentication failed: the server rejected the credentials; check --auth")
             }
-            ClientError::Unknown => {
-                f.write_str("the connection was lost before the answer: it may be done, so look before you do it again")
-            }
-            ClientError::Over => f.write_str("the session is over"),
+            ClientError::Unknown => f.write_str(
+                "the connection was lost before the reply; the operation may have been applied, so check before \
+                     you retry",
+            ),
+            ClientError::Over => f.write_str("the session has expired or was closed"),
             ClientError::Nonsense { path, problem } => write!(f, "{path}: {problem}"),
         }
     }

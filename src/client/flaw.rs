@@ -1,4 +1,4 @@
-//! Mistakes that clients make, for the simulator: whoever judges what is built on a session has to find them.
+//! Client bugs that the simulator injects, to verify that its recipe checkers detect them.
 
 use std::borrow::Cow;
 
@@ -7,22 +7,22 @@ use proto::record::Request;
 use crate::core::{Failure, Reply};
 use crate::znodes::parent;
 
-/// See the head of the file.
+/// A typical client bug that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// What was under way when a connection was lost is asked for again, though it may have been done.
+    /// Retries a request after a connection loss, although it may already have been applied.
     RepeatsBlindly,
-    /// The parent's data is watched in the place of a node's.
+    /// Watches the parent's data instead of the znode's.
     WatchesTheParent,
 }
 
 impl Flaw {
-    /// Whether the client asks again.
+    /// Returns whether the client retries the request after this result.
     pub fn repeats(self, answer: &Result<Reply, Failure>) -> bool {
         self == Flaw::RepeatsBlindly && *answer == Err(Failure::Unknown)
     }
 
-    /// What is asked for in the place of a request.
+    /// Returns the altered request to send instead, if this bug alters it.
     pub fn tampered<'r>(self, request: &Request<'r>) -> Option<Request<'r>> {
         let mut request = request.clone();
         let path = match &mut request {

@@ -1,10 +1,14 @@
-//! A session for code that waits: requests are futures. Whoever runs them brings sockets and time (`sockets`).
+//! The async client: requests are futures. A driver such as `sockets` supplies the I/O and the time.
 //!
-//! Flow       `ask` -> [`Core`](super::core::Core) -> actions -> a driver;  the driver's word -> core -> answers -> futures.
-//! Invariant  dropping a future gives its answer up, and nothing else: what was sent may still be done.
-//! Waiting    whoever waits for a change looks at the tree again when anything has happened: events may be missed while a
-//!            connection is lost, states cannot. [`Events`] are for those who show them.
-//! Chance     comes from the seed, so that a simulator can play everything again.
+//! `request` submits to the [`Core`](super::core::Core), which emits actions for the driver. The driver feeds I/O
+//! events back to the core, and the resulting replies complete the futures.
+//!
+//! Invariant: dropping a future only discards its reply. A request that was already sent may still be applied.
+//!
+//! Code that waits for a change should read the tree again after every event or state change, because events can be
+//! missed during a connection loss, while the state of the tree cannot. [`Events`] is for code that displays events.
+//!
+//! All randomness comes from the seed, so that the simulator can replay a run.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -23,34 +27,35 @@ use crate::core::{Action, Core, Event, Failure, Reply, State, Ticket, Wishes};
 use crate::flaw::Flaw;
 use crate::servers::Servers;
 
-/// For the last answer.
+/// How long `close` waits for the server's reply.
 const FAREWELL_MS: i64 = 1_000;
-/// Requests of one [`ask_all`](Client::ask_all) that are under way together: others have room beside them.
+/// The most requests that one [`request_all`](Client::request_all) keeps in flight, which leaves room for other
+/// callers.
 const AT_ONCE_MAX: usize = 200;
 
-/// Events that are kept for whoever does not take them.
+/// The most events buffered per listener. Further events are dropped.
 const EVENTS_MAX: usize = 10_000;
 
-/// See the head of the file. Clones are the same session.
+/// An async client for one session. Clones share the session.
 #[derive(Clone)]
 pub struct Client(Rc<Inner>);
 
 struct Inner {
     core: RefCell<Core>,
-    /// For the driver.
+    /// Actions that the driver has not taken yet.
     actions: RefCell<Vec<Action>>,
     answers: RefCell<HashMap<Ticket, Result<Reply, Failure>>>,
     waiting: RefCell<Vec<Waker>>,
     state: Cell<State>,
-    /// Events and changes of the state.
+    /// The number of watch events and state changes so far.
     happened: Cell<u64>,
     now: Cell<Millis>,
-    /// The next moment for which somebody waits.
+    /// The earliest deadline of any sleeping future.
     alarm: Cell<Option<Millis>>,
-    /// Those of [`Events`].
+    /// The queue of each [`Events`].
     listeners: RefCell<Vec<Weak<RefCell<VecDeque<Event>>>>>,
     random: RefCell<SmallRng>,
-    /// Why the last server could not be reached.
+    /// Why the last connection attempt failed.
     complaint: RefCell<Option<Box<str>>>,
     flaw: Cell<Option<Flaw>>,
     /// The ACL of new nodes.
@@ -59,26 +64,26 @@ struct Inner {
     created: OnceCell<Box<str>>,
 }
 
-/// What a session is told of what it watches, from the moment at which somebody asked for them.
+/// A stream of the watch events that the session receives after the call to [`Client::events`].
 pub struct Events {
     client: Client,
     kept: Rc<RefCell<VecDeque<Event>>>,
 }
 
 impl Events {
-    /// The next one.
+    /// Waits for the next event.
     pub async fn next(&self) -> Event {
         self.client.wait_until(|_| self.take()).await
     }
 
-    /// The next one, if it is here.
+    /// Returns the next event if one is queued.
     pub fn take(&self) -> Option<Event> {
         self.kept.borrow_mut().pop_front()
     }
 }
 
 impl Client {
-    /// A session that is still to be had, by whoever drives it.
+    /// Creates a client that is not yet connected. It connects once a driver runs it.
     pub fn new(servers: Servers, wishes: Wishes, now: Millis, seed: u64) -> Client {
         Client(Rc::new(Inner {
             core: RefCell::new(Core::new(servers, wishes, now)),
@@ -98,13 +103,14 @@ impl Client {
         }))
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for the reply.
     ///
     /// # Errors
     /// See [`Failure`].
     ///
     /// # Cancel safety
-    /// Dropped before it was sent, the request never is. Dropped later, it may be done.
+    /// If the future is dropped before the request is sent, it is never sent. If it is dropped later, the request may
+    /// still be applied.
     pub async fn ask(&self, request: &Request<'_>) -> Result<Reply, Failure> {
         loop {
             let answer = self.submit(request).await.answer().await;
@@ -114,15 +120,15 @@ impl Client {
         }
     }
 
-    /// Asks for several things at once, and waits for all answers.
+    /// Pipelines several requests and waits for all replies.
     ///
     /// # Cancel safety
-    /// As [`ask`](Client::ask), for each.
+    /// The same as [`request`](Client::request), for each request.
     pub async fn ask_all(&self, requests: &[Request<'_>]) -> Vec<Result<Reply, Failure>> {
         let mut asked = Vec::with_capacity(requests.len());
         let mut answers = Vec::with_capacity(requests.len());
         for request in requests {
-            // What is already answered makes room for the others.
+            // When the window is full, wait for the oldest reply.
             if asked.len() - answers.len() == AT_ONCE_MAX {
                 let first: &Asked<'_> = &asked[answers.len()];
                 answers.push(first.answer().await);
@@ -142,34 +148,34 @@ impl Client {
         Asked { client: self, ticket: self.act(|core, now, out| core.submit(request, now, out)) }
     }
 
-    /// What is told from now on.
+    /// Subscribes to all future watch events.
     pub fn events(&self) -> Events {
         let kept = Rc::new(RefCell::default());
         self.0.listeners.borrow_mut().push(Rc::downgrade(&kept));
         Events { client: self.clone(), kept }
     }
 
-    /// 64 random bits.
+    /// Returns 64 random bits from the client's seeded generator.
     pub fn random(&self) -> u64 {
         self.0.random.borrow_mut().random()
     }
 
-    /// Why the last server that was tried could not be reached.
+    /// Returns why the last connection attempt failed.
     pub fn complaint(&self) -> Option<Box<str>> {
         self.0.complaint.borrow().clone()
     }
 
-    /// For drivers: why a server cannot be reached.
+    /// For drivers: records why a connection attempt failed.
     pub fn complain(&self, why: impl Into<Box<str>>) {
         *self.0.complaint.borrow_mut() = Some(why.into());
     }
 
-    /// For simulators: makes a mistake on purpose.
+    /// For the simulator: injects a client bug.
     pub fn plant(&self, flaw: Flaw) {
         self.0.flaw.set(Some(flaw));
     }
 
-    /// Shows another identity, for everything that is asked from now on. A wrong one ends the session.
+    /// Adds credentials that apply to all later requests. If the server rejects them, the session ends.
     pub fn authenticate(&self, scheme: &str, proof: &[u8]) {
         self.act(|core, now, out| core.authenticate(scheme, proof, now, out));
     }
@@ -200,33 +206,33 @@ impl Client {
         self.wait_until(|inner| inner.created.get().cloned()).await
     }
 
-    /// Ends the session, and what lives by it. Waits for the server's word, though not for long.
+    /// Closes the session, which deletes its ephemeral znodes. Waits briefly for the server's reply.
     pub async fn close(&self) {
         let closed = async { drop(self.ask(&Request::CloseSession).await) };
         future::or(closed, self.sleep_until(self.now().plus(FAREWELL_MS))).await;
     }
 
-    /// The ensemble has other servers now. Moves to another if that spreads clients evenly.
+    /// Replaces the server list. Reconnects to another server if that is needed to keep clients evenly distributed.
     pub fn replace_servers(&self, servers: Vec<Address>) {
         self.act(|core, now, out| core.replace_servers(servers, now, out));
     }
 
-    /// Whether both are the same session.
+    /// Returns whether both handles share one session.
     pub fn is_same(&self, other: &Client) -> bool {
         Rc::ptr_eq(&self.0, &other.0)
     }
 
-    /// How the session is.
+    /// Returns the session state.
     pub fn state(&self) -> State {
         self.0.state.get()
     }
 
-    /// Its id; `None` while there is none.
+    /// Returns the session id, or `None` if there is no session.
     pub fn session(&self) -> Option<i64> {
         self.0.core.borrow().session()
     }
 
-    /// How long a server keeps it when it does not hear us, ms.
+    /// Returns the negotiated session timeout, in ms.
     pub fn timeout_ms(&self) -> Option<i64> {
         self.0.core.borrow().timeout_ms()
     }
@@ -241,22 +247,24 @@ impl Client {
         self.0.core.borrow_mut().prepare_lease();
     }
 
-    /// When the session is given up, unless a server answers. This is no proof that it lives: see [`Client::lease_until`].
+    /// Returns when the session is considered lost, unless a server responds first. This does not prove that the
+    /// session is alive: see [`Client::lease_until`].
     pub fn lives_until(&self) -> Option<Millis> {
         self.0.core.borrow().lives_until()
     }
 
-    /// A number that grows with each event and each change of the state. Take it before you look at the tree.
+    /// Returns a counter that increases with each watch event and state change. Read it before reading the tree, so
+    /// that no change is missed.
     pub fn happened(&self) -> u64 {
         self.0.happened.get()
     }
 
-    /// Waits until more has happened.
+    /// Waits until the [change counter](Client::change_count) exceeds `before`.
     pub async fn happened_since(&self, before: u64) {
         self.wait_until(|inner| (inner.happened.get() > before).then_some(())).await;
     }
 
-    /// As [`happened_since`](Client::happened_since), or until `give_up`: then it is false.
+    /// Like [`wait_for_change`](Client::wait_for_change), but returns false once the deadline `give_up` is reached.
     pub async fn happened_until(&self, before: u64, give_up: Option<Millis>) -> bool {
         let Some(give_up) = give_up else {
             self.happened_since(before).await;
@@ -266,7 +274,7 @@ impl Client {
         self.now() < give_up
     }
 
-    /// Waits until no server has served us for so long.
+    /// Waits until the client has been disconnected for `patience_ms`.
     pub async fn unserved_for(&self, patience_ms: i64) {
         loop {
             let happened = self.happened();
@@ -278,7 +286,7 @@ impl Client {
         }
     }
 
-    /// Waits until then, by the driver's clock.
+    /// Sleeps until the given time on the driver's clock.
     pub async fn sleep_until(&self, then: Millis) {
         self.wait_until(|inner| {
             if inner.now.get() >= then {
@@ -290,7 +298,7 @@ impl Client {
         .await;
     }
 
-    /// The driver's clock, when it was last read.
+    /// Returns the last reading of the driver's clock.
     pub fn now(&self) -> Millis {
         self.0.now.get()
     }
@@ -300,7 +308,7 @@ impl Client {
             Some(found) => Poll::Ready(found),
             None => {
                 let waiting = &mut *self.0.waiting.borrow_mut();
-                // Whoever is polled often waits once.
+                // Register each waker only once, however often its future is polled.
                 if !waiting.iter().any(|waker| waker.will_wake(context.waker())) {
                     waiting.push(context.waker().clone());
                 }
@@ -310,7 +318,7 @@ impl Client {
         .await
     }
 
-    /// For drivers: something has happened, at this time.
+    /// For drivers: calls a method of the core with the current time, and dispatches the resulting actions.
     pub fn act<T>(&self, act: impl FnOnce(&mut Core, Millis, &mut Vec<Action>) -> T) -> T {
         let mut out = Vec::new();
         let result = act(&mut self.0.core.borrow_mut(), self.0.now.get(), &mut out);
@@ -354,36 +362,37 @@ impl Client {
         self.0.waiting.take().into_iter().for_each(Waker::wake);
     }
 
-    /// For drivers: something is about to be said that has happened now. What is due by then is not done: it might end a
-    /// connection of which there is still something to say.
+    /// For drivers: sets the time before an I/O event is reported. Timers do not run, because they might close the
+    /// connection that the event belongs to.
     pub fn at(&self, now: Millis) {
         self.0.now.set(now);
     }
 
-    /// For drivers: it is so late. What follows has to be carried out before anything else is said.
+    /// For drivers: sets the time and runs the timers that are due. The driver must perform the resulting actions
+    /// before it reports another event.
     pub fn on_time(&self, now: Millis) {
         self.at(now);
         if self.0.alarm.get().is_some_and(|alarm| now >= alarm) {
-            // Whoever waits for a later moment says so again.
+            // Futures with a later deadline register it again when they are polled.
             self.0.alarm.set(None);
             self.wake();
         }
         self.act(Core::on_time);
     }
 
-    /// For drivers: when [`on_time`](Client::on_time) is due.
+    /// For drivers: returns when [`on_time`](Client::on_time) must next be called.
     pub fn next_time(&self) -> Option<Millis> {
         let next = self.0.core.borrow().next_time();
         next.into_iter().chain(self.0.alarm.get()).min()
     }
 
-    /// For drivers: what is to be done with the connection.
+    /// For drivers: takes the pending connection actions.
     pub fn take_actions(&self) -> Vec<Action> {
         self.0.actions.take()
     }
 }
 
-/// A request of which somebody waits for the answer.
+/// A submitted request whose caller waits for the reply. Dropping it cancels the wait.
 struct Asked<'c> {
     client: &'c Client,
     ticket: Ticket,

@@ -1,12 +1,13 @@
-//! The client's side of the protocol, for commands that talk to a running server.
+//! The client side of the ZooKeeper protocol, used by commands that talk to a running server.
 //!
-//! `handle` is a session for code that waits: [`core`] decides, pure as `zab` is, and `sockets` drives it, with sockets and
-//! time. `servers`, `watches` and `connect_string` are parts of the core. `znodes` reads and writes nodes, `error` says why that
-//! did not work, and `flaw` makes a session behave as bad ones do, for the simulator.
+//! `handle` provides the async client. Its protocol logic is in [`core`], a pure state machine like `zab`, and
+//! `sockets` drives it with real sockets and a clock. `servers`, `watches` and `connect_string` support the core.
+//! `znodes` reads and writes znodes, `error` defines the errors, and `injected_bug` lets the simulator make a client
+//! misbehave.
 //!
-//! `secure` is TLS, for all of them.
+//! `transport` provides TLS for all connections.
 //!
-//! `members` changes an ensemble's members, or says what a change would do; `word` and `survey` ask servers without a
+//! `members` reconfigures an ensemble or previews a reconfiguration. `four_letter` and `survey` query servers without a
 //! session.
 
 pub mod balance;

@@ -1,10 +1,13 @@
-//! Other members for an ensemble: what a change would do, and the change itself.
+//! Reconfigures an ensemble, or previews the result of a reconfiguration.
 //!
-//! Flow       the present members (`/zookeeper/config`) and the wish -> the next ones; the leader's `mntr` -> who of them is in
-//!            step; what it says to requests that it can only refuse -> [`Objections`]; all of it -> [`Outlook`].  The same wish
-//!            as a reconfig request -> the members in force.
-//! Invariant  an outlook changes nothing, and names the refusal that the change would meet first, in the leader's order.
-//! Absent     waiting: a joiner that is not close enough yet is told of, and somebody asks again.
+//! A [`ReconfigPreview`] combines three things: the next configuration, computed from `/zookeeper/config` and the
+//! requested change; the state of each member, from the leader's `mntr`; and [`PreflightErrors`], from requests that
+//! the leader is certain to reject. [`change`] sends the real reconfig request and returns the new configuration.
+//!
+//! Invariant: a preview changes nothing. It reports the error that the change would hit first, in the order in which
+//! the leader checks.
+//!
+//! This module does not wait for a joining member to catch up. It reports the lag, and the caller can try again.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,21 +27,21 @@ use crate::handle::Client;
 use crate::word::word;
 use crate::znodes::decoded;
 
-/// Any version may be changed.
+/// The version that matches any configuration.
 const ANY_VERSION: i64 = -1;
-/// A version that no configuration has: it is a zxid.
+/// A version that no configuration can have, because versions are zxids.
 const NO_VERSION: u64 = 1 << 63;
-/// A version that no node comes to.
+/// A version that no znode reaches.
 const NO_NODE_VERSION: i32 = i32::MIN;
-/// Behind this many transactions a joiner would hold up what needs its vote.
+/// The most transactions that a joining member may lag by before it would delay commits that need its vote.
 const CLOSE_ZXIDS: u64 = 1000;
 
-/// How a member does, in its leader's words.
+/// A member's status, as reported by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// `up`, `lagging` or `down`.
     pub state: Box<str>,
-    /// Transactions that it is behind.
+    /// The number of transactions by which the member lags.
     pub lag_zxids: u64,
 }
 
@@ -48,50 +51,51 @@ impl Seen {
     }
 }
 
-/// Who leads, and what it knows of the others.
+/// The leader's report on the ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
-    /// The leader.
+    /// The leader's id.
     pub leader: Sid,
-    /// Everybody else that it knows.
+    /// The status of every other member that the leader knows.
     pub others: BTreeMap<Sid, Seen>,
 }
 
-/// What the leader says to a change whatever the next members are: before it looks at them, and behind that.
+/// Errors that the leader would return for a change regardless of the new member list.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Objections {
-    /// Members cannot be changed, or not now, or they are no longer the ones that the change is meant for.
+    /// Checked before the member list: reconfiguration is disabled or in progress, or the configuration version does
+    /// not match.
     first: Option<i32>,
-    /// Who asks may not change them.
+    /// Checked after the member list: the client lacks permission.
     last: Option<i32>,
 }
 
-/// What becomes of a change.
+/// The predicted result of a reconfiguration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// The leader does it.
+    /// The leader would accept it.
     Done,
-    /// The leader refuses it, and why.
+    /// The leader would reject it, for the given reason.
     Refused(String),
-    /// What it depends on.
+    /// The result cannot be predicted. The text explains what it depends on.
     Unknown(String),
 }
 
-/// What a change would do.
+/// A preview of what a reconfiguration would do.
 #[derive(Clone, Debug)]
 pub struct Outlook {
     now: EnsembleConfig,
-    /// The next members, or why there are none.
+    /// The next configuration, or why the change is invalid.
     next: Result<EnsembleConfig, ChangeError>,
-    /// `None` when no leader tells.
+    /// `None` if no leader reported the members' status.
     survey: Option<Survey>,
     objections: Objections,
 }
 
-/// The members in force.
+/// Reads the current configuration.
 ///
 /// # Errors
-/// When the server does not say.
+/// If it cannot be read or parsed.
 pub async fn current(client: &Client) -> Result<EnsembleConfig, ClientError> {
     let node = client.get(CONFIG, false).await?;
     parse(node.as_ref().map_or(&[], |node| &node.data))
@@ -102,10 +106,10 @@ fn parse(data: &[u8]) -> Result<EnsembleConfig, ClientError> {
     EnsembleConfig::parse(&text).map_err(|error| ClientError::nonsense(CONFIG, error.to_string()))
 }
 
-/// Changes the members. `version` is the one that the change is meant for; `None` is any.
+/// Reconfigures the ensemble. If `version` is given, the change applies only to that version of the configuration.
 ///
 /// # Errors
-/// When the leader refuses, with its code.
+/// If the leader rejects the change. The error carries its code.
 pub async fn change(client: &Client, change: &Change<'_>, version: Option<u64>) -> Result<EnsembleConfig, ClientError> {
     let request = ReconfigRequest {
         joining_servers: change.joining.map(Into::into),
@@ -122,11 +126,12 @@ pub async fn change(client: &Client, change: &Change<'_>, version: Option<u64>) 
     parse(response.data.unwrap_or_default())
 }
 
-/// Asks the leader for two things that it can only refuse, a change of members that nobody has and a write to a version that no
-/// node has, and learns what it would object to before.
+/// Finds the errors that a change would hit, without making it. Sends a reconfig and a write, each with an impossible
+/// version. The leader must reject both, and any error other than the version mismatch would also apply to the real
+/// change.
 ///
 /// # Errors
-/// When the server does not answer.
+/// If the server does not respond.
 pub async fn objections(
     client: &Client,
     wish: &Change<'_>,
@@ -147,30 +152,32 @@ pub async fn objections(
     Ok(Objections { first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())), last })
 }
 
-/// The wrong version is what was asked for.
+/// Ignores `BadVersion`, which the probe provokes on purpose.
 fn objection(code: i32) -> Option<i32> {
     Some(code).filter(|code| *code != Code::BadVersion.to_i32())
 }
 
-/// What a change may be refused with, in words.
+/// Descriptions of the error codes that a reconfig can return.
 const REFUSALS: [(Code, &str); 7] = [
-    (Code::BadArguments, "the members that it comes to are none; the leader's log says why, and --dry-run does"),
-    (Code::NewConfigNoQuorum, "no quorum of the new members is connected and in step"),
-    (Code::ReconfigInProgress, "another change is under way"),
-    (Code::NoAuth, "no right to write /zookeeper/config; say --auth"),
-    (Code::BadVersion, "the members have another version"),
+    (Code::BadArguments, "the resulting member list is invalid; use --dry-run or see the leader's log for the reason"),
+    (Code::NewConfigNoQuorum, "the new configuration has no quorum of connected, synced members"),
+    (Code::ReconfigInProgress, "another reconfiguration is in progress"),
+    (Code::NoAuth, "no permission to write /zookeeper/config; give credentials with --auth"),
+    (Code::BadVersion, "the configuration version does not match"),
     (Code::ReconfigDisabled, "the servers have reconfigEnabled=false"),
-    (Code::Unimplemented, "this is no ensemble"),
+    (Code::Unimplemented, "the server is standalone, not part of an ensemble"),
 ];
 
-/// Why the server refuses, in words.
+/// Returns a user-facing description of a reconfig error code.
 pub fn explain(code: i32) -> String {
     let known = REFUSALS.iter().find(|(known, _)| known.to_i32() == code);
-    known.map_or_else(|| format!("the server answers with error {code}"), |(_, why)| (*why).to_owned())
+    known.map_or_else(|| format!("the server returned error code {code}"), |(_, why)| (*why).to_owned())
 }
 
-/// Keeps the list of servers of a session as the ensemble's is, for as long as the future lives. An ensemble whose members have
-/// other addresses than we know it by is reached by some way between, and keeps the list that we have.
+/// Keeps the client's server list in sync with the ensemble's configuration, for as long as the future is polled.
+///
+/// If no member's address is in the current list, the ensemble is assumed to be behind a proxy or NAT, and the list is
+/// left unchanged.
 pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     let (mut known, mut seen, events) = (servers.to_vec(), None, client.events());
     loop {
@@ -178,7 +185,7 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
         let is_told = std::iter::from_fn(|| events.take()).any(|event| &*event.path == CONFIG);
         let session = client.session();
         if session.is_some() && (is_told || seen != session) {
-            // Who may not read it goes on with what he has.
+            // A client that may not read the configuration keeps its current list.
             let node = client.get(CONFIG, true).await.ok().flatten();
             let members = node.and_then(|node| parse(&node.data).ok()).map_or(Vec::new(), |config| {
                 let specs = config.members().values().filter(|spec| spec.client.is_some());
@@ -194,19 +201,19 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     }
 }
 
-/// Where a member serves clients. A line that does not say it is taken to mean the port of `known`.
+/// Returns a member's client address. If its `server.N` line has no client port, the port of `known` is assumed.
 pub fn client_address(spec: &MemberSpec, known: &Address) -> Address {
     let peer = spec.addresses.first().map_or(&*known.host, |address| &*address.host);
     let (host, port) = match &spec.client {
         None => (peer, known.port),
-        // Every address of the member: the one on which the others reach it will do.
+        // The member listens on all interfaces, so its peer address works.
         Some((host, port)) if matches!(&**host, "0.0.0.0" | "::") => (peer, *port),
         Some((host, port)) => (&**host, *port),
     };
     Address { host: host.into(), port }
 }
 
-/// Finds the leader among `servers` and the members' addresses for clients, and asks it.
+/// Finds the leader among `servers` and the members' client addresses, and returns its report.
 pub fn survey(servers: &[Address], now: &EnsembleConfig) -> Option<Survey> {
     let known = servers.first()?;
     let clients = now.members().values().map(|spec| client_address(spec, known));
@@ -214,7 +221,7 @@ pub fn survey(servers: &[Address], now: &EnsembleConfig) -> Option<Survey> {
     addresses.into_iter().find_map(|address| read_survey(&word(&address, "mntr").ok()??))
 }
 
-/// What a leader's `mntr` says about the others; `None` from anybody else.
+/// Parses the members' status from a leader's `mntr` output. Returns `None` if the server is not a leader.
 fn read_survey(text: &str) -> Option<Survey> {
     let mut values = text.lines().filter_map(|line| line.split_once('\t'));
     let facts: BTreeMap<&str, &str> = values.by_ref().collect();
@@ -226,12 +233,12 @@ fn read_survey(text: &str) -> Option<Survey> {
         let lag = facts.get(&*format!("zk_member_{id}_lag_zxids")).and_then(|lag| lag.parse().ok());
         others.insert(Sid::new(id), Seen { state: (*state).into(), lag_zxids: lag.unwrap_or(u64::MAX) });
     }
-    // A Java leader says nothing of the others.
+    // A Java leader does not report on other members.
     (!others.is_empty()).then_some(Survey { leader: Sid::new(leader.parse().ok()?), others })
 }
 
 impl Outlook {
-    /// Of a change to what is there now.
+    /// Previews applying `change` to the current configuration `now`.
     pub fn new(
         now: EnsembleConfig,
         change: &Change<'_>,
@@ -243,7 +250,7 @@ impl Outlook {
         Outlook { now, next, survey, objections }
     }
 
-    /// What would become of the change, as far as can be told.
+    /// Predicts the result of the change, as far as it can be known.
     pub fn verdict(&self) -> Verdict {
         let refused = |code: &i32| Verdict::Refused(explain(*code));
         if let Some(code) = &self.objections.first {
@@ -259,16 +266,18 @@ impl Outlook {
             Some(code) => refused(code),
             None if quorum == Some(true) => Verdict::Done,
             None if self.survey.is_some() => {
-                Verdict::Unknown("It is done if those who are behind are in step by then".to_owned())
+                Verdict::Unknown("The change succeeds if the lagging members catch up in time".to_owned())
             }
             None => Verdict::Unknown(
-                "No leader was found that tells who is in step. Say --server with its address; mntr must be in its whitelist"
+                "No leader reported which members are synced. Pass the leader's address with --server; its \
+                     4lw.commands.whitelist must include mntr"
                     .to_owned(),
             ),
         }
     }
 
-    /// Whether a quorum of the next members is in step; `None` where that is not known. Who observes now has no say in it.
+    /// Returns whether a quorum of the next configuration is synced, or `None` if that is unknown. Current observers
+    /// are not counted.
     fn has_quorum(&self, next: &EnsembleConfig) -> Option<bool> {
         let survey = self.survey.as_ref()?;
         let observes = |sid| self.now.member(sid).is_some_and(|spec| spec.is_observer);
@@ -292,21 +301,21 @@ impl Outlook {
             (Some(before), Some(after)) if before.is_observer != after.is_observer => {
                 format!("{} from now on", role(after))
             }
-            (Some(before), Some(after)) if before != after => "has another address from its next start".to_owned(),
-            (_, spec) => format!("stays and {}", spec.map_or("is gone", role)),
+            (Some(before), Some(after)) if before != after => "changes its address at its next start".to_owned(),
+            (_, spec) => format!("stays and {}", spec.map_or("is removed", role)),
         };
         let state = self.survey.as_ref().map(|survey| match survey.others.get(&sid) {
-            _ if sid == survey.leader => "leads now".to_owned(),
+            _ if sid == survey.leader => "is the current leader".to_owned(),
             Some(seen) if &*seen.state == "down" => "is not connected".to_owned(),
-            Some(seen) if seen.is_close() => format!("is in step, {} transactions behind", seen.lag_zxids),
-            Some(seen) => format!("is not close enough: {}, {} transactions behind", seen.state, seen.lag_zxids),
+            Some(seen) if seen.is_close() => format!("is synced, {} transactions behind", seen.lag_zxids),
+            Some(seen) => format!("has not caught up: {}, {} transactions behind", seen.state, seen.lag_zxids),
             None => "is not connected: start it first".to_owned(),
         });
         writeln!(f, "  server.{}  {what}{}", sid.to_u64(), state.map_or(String::new(), |state| format!("; {state}")))
     }
 }
 
-/// How many voters may fail where majorities decide.
+/// Returns how many voters may fail under majority quorums.
 fn spare(config: &EnsembleConfig) -> usize {
     config.voters().len().saturating_sub(1) / 2
 }
@@ -317,8 +326,8 @@ impl fmt::Display for Outlook {
             self.write_members(f, next)?;
         }
         match self.verdict() {
-            Verdict::Done => f.write_str("The leader would do it."),
-            Verdict::Refused(why) => write!(f, "The leader would refuse it: {why}."),
+            Verdict::Done => f.write_str("The leader would accept the change."),
+            Verdict::Refused(why) => write!(f, "The leader would reject the change: {why}."),
             Verdict::Unknown(what) => write!(f, "{what}."),
         }
     }
@@ -326,7 +335,7 @@ impl fmt::Display for Outlook {
 
 impl Outlook {
     fn write_members(&self, f: &mut fmt::Formatter<'_>, next: &EnsembleConfig) -> fmt::Result {
-        writeln!(f, "{} voters in place of {}:", next.voters().len(), self.now.voters().len())?;
+        writeln!(f, "{} voters instead of {}:", next.voters().len(), self.now.voters().len())?;
         let mut sids: Vec<Sid> = self.now.members().keys().chain(next.members().keys()).copied().collect();
         sids.sort_unstable();
         sids.dedup();
@@ -334,10 +343,10 @@ impl Outlook {
             self.write_member(f, sid, next)?;
         }
         if !next.is_hierarchical() {
-            writeln!(f, "{} of them may fail, now {}.", spare(next), spare(&self.now))?;
+            writeln!(f, "Tolerated failures: {} (currently {}).", spare(next), spare(&self.now))?;
         }
         if self.survey.as_ref().is_some_and(|survey| !next.voters().contains(&survey.leader)) {
-            writeln!(f, "The leader would hand over to another.")?;
+            writeln!(f, "The leader would hand over to another member.")?;
         }
         Ok(())
     }
@@ -379,9 +388,12 @@ mod tests {
         let text = |mntr| outlook(Change { joining, ..Change::default() }, mntr).to_string();
         let absent = text(TWO_UP);
         assert!(absent.contains("server.4  joins and votes; is not connected: start it first"), "{absent}");
-        assert!(absent.ends_with("The leader would do it."), "three of four are there: {absent}");
+        assert!(
+            absent.ends_with("The leader would accept the change."),
+            "three of four voters are connected: {absent}"
+        );
         let far = text(&format!("{TWO_UP}zk_member_4_state\tlagging\nzk_member_4_lag_zxids\t70000"));
-        assert!(far.contains("is not close enough: lagging, 70000 transactions behind"), "{far}");
+        assert!(far.contains("has not caught up: lagging, 70000 transactions behind"), "{far}");
     }
 
     #[test]
@@ -400,13 +412,16 @@ mod tests {
         let objections = Objections { first: Some(Code::ReconfigDisabled.to_i32()), last: Some(Code::NoAuth.to_i32()) };
         let text = |outlook: Outlook| outlook.to_string();
         let with = |objections, change| text(Outlook { objections, ..outlook(change, TWO_UP) });
-        assert!(with(objections, change).ends_with("it: the servers have reconfigEnabled=false."));
+        assert!(with(objections, change).ends_with("change: the servers have reconfigEnabled=false."));
         let objections = Objections { first: None, ..objections };
-        assert!(with(objections, change).ends_with("it: no right to write /zookeeper/config; say --auth."));
+        assert!(
+            with(objections, change)
+                .ends_with("change: no permission to write /zookeeper/config; give credentials with --auth.")
+        );
         let few = Change { leaving: Some("1,2"), ..Change::default() };
         assert!(
-            with(objections, few).ends_with("it: 1 would vote, and 2 must."),
-            "the leader looks at the members first"
+            with(objections, few).ends_with("change: 1 would vote, and 2 must."),
+            "the leader checks the member list first"
         );
     }
 

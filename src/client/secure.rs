@@ -1,7 +1,7 @@
-//! TLS of this process as a client: whether it is spoken, and a socket that does.
+//! The process-wide TLS setting for outgoing client connections, and a stream that follows it.
 //!
-//! Who starts a command says once how servers are reached, and everything in it reaches them so: sessions, looks at other members,
-//! four-letter words. A server says it for its operators' page, where clients need TLS.
+//! A command enables TLS once at startup. It then applies to every connection: sessions, probes of other members and
+//! four-letter commands. A server enables it for its admin page if its client port requires TLS.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -25,20 +25,21 @@ pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, 
     let _ = SETTINGS.set((Box::new(settings), describe));
 }
 
-/// How TLS is spoken, if it is.
+/// Returns the TLS configuration, or `None` if TLS is not enabled.
 pub fn settings() -> Option<Arc<ClientConfig>> {
     SETTINGS.get().map(|(settings, _)| settings())
 }
 
-/// The name that a server's certificate has to have.
+/// Returns the name that the server's certificate must match.
 ///
 /// # Errors
-/// When no certificate could have it.
+/// If `host` is not a valid host name or IP address.
 pub fn name(host: &str) -> io::Result<ServerName<'static>> {
-    ServerName::try_from(host.to_owned()).map_err(|_| io::Error::other(format!("{host:?} is no host's name")))
+    ServerName::try_from(host.to_owned()).map_err(|_| io::Error::other(format!("{host:?} is not a valid host name")))
 }
 
-/// What to tell the user, if `error` is one of TLS. With TLS 1.3 a server's refusal arrives after the handshake.
+/// Returns a user-facing description if `error` is a TLS error. With TLS 1.3, a server's rejection arrives after the
+/// handshake.
 pub fn explain(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
     Some(format!("TLS: {}", SETTINGS.get().map_or_else(|| error.to_string(), |(_, describe)| describe(error))))
@@ -47,17 +48,17 @@ pub fn explain(error: &io::Error) -> Option<String> {
 /// A connection to a server.
 #[derive(Debug)]
 pub enum Stream {
-    /// Without TLS.
+    /// A plain TCP connection.
     Plain(TcpStream),
-    /// With it.
+    /// A TLS connection.
     Sealed(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
 impl Stream {
-    /// Speaks TLS on a socket if it is to be spoken. The socket's own limits of time count for the handshake.
+    /// Wraps a socket, and performs the TLS handshake if TLS is enabled. The socket's timeouts apply to the handshake.
     ///
     /// # Errors
-    /// When one side does not accept the other.
+    /// If the handshake fails.
     pub fn open(socket: TcpStream, host: &str) -> io::Result<Stream> {
         let Some(settings) = settings() else { return Ok(Stream::Plain(socket)) };
         let session = ClientConnection::new(settings, name(host)?).map_err(io::Error::other)?;
@@ -69,7 +70,7 @@ impl Stream {
         Ok(Stream::Sealed(Box::new(stream)))
     }
 
-    /// What the kernel knows.
+    /// Returns the underlying socket.
     pub fn socket(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,
@@ -77,12 +78,12 @@ impl Stream {
         }
     }
 
-    /// Whether something is still on its way that was written.
+    /// Returns whether written data is still buffered in the TLS layer.
     pub fn has_unsent(&self) -> bool {
         matches!(self, Stream::Sealed(stream) if stream.conn.wants_write())
     }
 
-    /// Whether there may be more to read than the socket tells of.
+    /// Returns whether the stream uses TLS. If so, data may be buffered even when the socket is not readable.
     pub fn is_sealed(&self) -> bool {
         matches!(self, Stream::Sealed(_))
     }
@@ -92,7 +93,7 @@ impl Read for Stream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.read(into),
-            // Many servers close without a word, and everything here says itself where it ends.
+            // Many servers close without close_notify. That is harmless, because every message here is self-delimiting.
             Stream::Sealed(stream) => match stream.read(into) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
                 read => read,

@@ -1,9 +1,12 @@
-//! Which server a client connects to next.
+//! Chooses the server that a client connects to next.
 //!
-//! Flow       `next_try` for each try, `on_connected` when one has worked;  `replace` when the list has changed.
-//! Invariant  every server is tried before one is tried again. By default chance decides, for each client by itself, so that they
-//!            spread evenly; when the list changes just so many move that they do again.
-//! Absent     the pause between tries, and looking names up.
+//! The caller uses `next_try` for each attempt, `on_connected` after a success, and `replace` when the server list
+//! changes.
+//!
+//! Invariant: every server is tried before any is tried again. By default each client picks at random, so that clients
+//! spread evenly. When the list changes, just enough clients move to restore the balance.
+//!
+//! Backoff and name resolution are handled elsewhere.
 
 use ids::Millis;
 use rand::rngs::SmallRng;
@@ -13,30 +16,31 @@ use rand::{Rng, RngExt, SeedableRng};
 use crate::balance::{Balancer, Policy};
 use crate::connect_string::Address;
 
-/// Nobody comes back gently here: a server that was tried is as good as the others in the next round.
+/// The fixed time passed to the balancer. There is no ramp-up here: all servers are equal at the start of each round.
 const ALWAYS: Millis = Millis::new(0);
 
-/// See the head of the file.
+/// A client's server list, and its progress through the current round of attempts.
 #[derive(Clone, Debug)]
 pub struct Servers {
     all: Vec<Address>,
     policy: Policy,
-    /// Those that were tried in this round are marked down.
+    /// Servers already tried in this round are marked down.
     balancer: Balancer,
-    /// What hashes choose by, and where chance comes from.
+    /// The key for hash policies, and the seed of `random`.
     seed: u64,
     random: SmallRng,
-    /// To be tried before the others.
+    /// Servers to try before the others.
     first: Vec<Address>,
-    /// Tries since the last that worked.
+    /// Attempts since the last successful one.
     tries: usize,
 }
 
 impl Servers {
-    /// With [`Policy::Random`] clients spread evenly, each for itself; hashes give the same server to the same seed.
+    /// Creates a server list. With [`Policy::Random`], clients spread evenly without coordination. The hash policies
+    /// map the same seed to the same server.
     ///
     /// # Panics
-    /// Without one.
+    /// If `servers` is empty.
     pub fn new(mut servers: Vec<Address>, policy: Policy, seed: u64) -> Servers {
         assert!(!servers.is_empty(), "a client needs a server");
         servers.sort();
@@ -48,17 +52,17 @@ impl Servers {
         Servers { all: servers, policy, balancer, seed, random, first: Vec::new(), tries: 0 }
     }
 
-    /// How many there are.
+    /// Returns the number of servers.
     pub fn count(&self) -> usize {
         self.all.len()
     }
 
-    /// The server for the next try.
+    /// Returns the server for the next connection attempt.
     pub fn next_try(&mut self) -> Address {
         self.tries += 1;
         let server = self.first.pop().or_else(|| self.pick()).unwrap_or_else(|| {
             self.begin_round();
-            self.pick().expect("there is one")
+            self.pick().expect("the server list is not empty")
         });
         self.balancer.mark(&server.to_string(), false, ALWAYS);
         server
@@ -74,13 +78,13 @@ impl Servers {
         self.all.iter().for_each(|server| self.balancer.mark(&server.to_string(), true, ALWAYS));
     }
 
-    /// Another than the last that was tried, to be looked at only. `None` if there is none.
+    /// Returns a random server other than `last`, for a probe. Returns `None` if there is no other server.
     pub fn another(&mut self, last: &Address) -> Option<Address> {
         let others: Vec<&Address> = self.all.iter().filter(|server| *server != last).collect();
         (!others.is_empty()).then(|| others[self.random.random_range(0..others.len())].clone())
     }
 
-    /// The next one to be tried.
+    /// Makes `server` the next one to try.
     pub fn prefer(&mut self, server: Address) {
         self.first.push(server);
     }
@@ -90,22 +94,23 @@ impl Servers {
         self.balancer.mark(&server.to_string(), false, ALWAYS);
     }
 
-    /// Whether all have been tried in vain.
+    /// Returns whether a full round of attempts has just failed.
     pub fn is_round_over(&self) -> bool {
         self.tries > 0 && self.tries.is_multiple_of(self.all.len())
     }
 
-    /// The last one serves.
+    /// Records that the last attempt succeeded.
     pub fn on_connected(&mut self) {
         self.first.clear();
         self.tries = 0;
         self.begin_round();
     }
 
-    /// Takes another list. Says whether the client should leave the server that it has.
+    /// Replaces the server list. Returns whether the client should disconnect from its current server.
     ///
-    /// The probabilities are ZooKeeper's: with S servers before and T now, a client whose server stays moves to a new one
-    /// with probability 1 − S/T; one whose server goes moves to one that stays with o(S − T) / T(S − o), of which there are o.
+    /// The probabilities are ZooKeeper's. Let there be S servers before and T now, of which o are in both lists. If the
+    /// client's server remains, the client moves to a new server with probability 1 − S/T. If its server is removed, it
+    /// moves to one of the remaining old servers with probability o(S − T) / T(S − o).
     #[expect(clippy::cast_precision_loss, reason = "lists are short")]
     pub fn replace(&mut self, servers: Vec<Address>, present: Option<&Address>) -> bool {
         let next = Servers::new(servers, self.policy, self.random.next_u64());
@@ -121,14 +126,14 @@ impl Servers {
             (true, true) => (random.random_bool(1.0 - was / is), true),
             (false, true) => (false, false),
             (true, false) => (true, true),
-            // The server that goes was there, so that not all stay.
+            // The removed server was in the old list, so `staying < was` and the divisor is not zero.
             (false, false) => {
                 (true, !random.random_bool((staying * (was - is) / (is * (was - staying))).clamp(0.0, 1.0)))
             }
         };
         if leaves {
             let (then, first) = if to_new { (stay, come) } else { (come, stay) };
-            // Taken from the end.
+            // Servers are popped from the end.
             self.first = then.into_iter().chain(first).collect();
         }
         leaves
@@ -158,7 +163,7 @@ mod tests {
         assert!(!all.is_round_over());
     }
 
-    /// Clients of each server after a change, and how many have moved.
+    /// Returns the number of clients on each server after the list changes, and how many clients moved.
     fn spread(before: std::ops::Range<u16>, after: std::ops::Range<u16>) -> (BTreeMap<u16, u32>, u32) {
         let (mut clients, mut moved) = (BTreeMap::new(), 0);
         for seed in 0..20_000 {

@@ -1,10 +1,12 @@
-//! Drives a session on an ordinary socket: for commands, which have to run where io_uring is blocked.
+//! Drives sessions on ordinary sockets. Commands use this, because they must also run where io_uring is blocked.
 //!
-//! Flow       [`run`]: polls the future -> carries out what the sessions want -> sleeps until a socket, the clock, or another
-//!            thread has something.
-//! Invariant  nothing but the future and a look at the names of a server takes long here, and names have a thread of their own: a
-//!            session that ends is known in time.
-//! Clock      goes on while the machine is suspended, as servers' clocks do.
+//! [`run`] loops: it polls the future, performs the sessions' actions, and sleeps until a socket, a timer or another
+//! thread wakes it.
+//!
+//! Invariant: only the caller's future can block this loop. Name resolution runs on a separate thread, so that session
+//! expiry is detected on time.
+//!
+//! The clock keeps running while the machine is suspended, as the servers' clocks do.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -32,12 +34,13 @@ use crate::secure::{self, Stream};
 use crate::servers::Servers;
 use crate::word::word;
 
-/// What a read asks for at once.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
-/// How long one address of a server may take to connect; the session gives up earlier, when its timeout is short.
+/// The connect timeout for one address of a server. A session with a short timeout gives up earlier.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// Longest sleep: the kernel does not count the time in which the machine was suspended, and a session may have ended in it.
+/// The longest sleep. The kernel's poll timeout does not count time spent suspended, during which a session may have
+/// expired.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Wakes the thread that runs a future.
@@ -45,36 +48,36 @@ struct Bell(OwnedFd);
 
 impl Wake for Bell {
     fn wake(self: Arc<Self>) {
-        // It is full only when it was rung often enough.
+        // The write fails only if the eventfd counter is full, and then a wake-up is already pending.
         let _ = rustix::io::write(&self.0, &1u64.to_ne_bytes());
     }
 }
 
-/// A session and what it needs of the world.
+/// A session and its I/O state.
 struct Driven {
     client: Client,
     line: Line,
-    /// Another server, if it takes writes.
+    /// The result of the running probe for a writable server.
     look: Option<Receiver<Address>>,
 }
 
-/// The way to a server.
+/// The state of the connection to a server.
 enum Line {
     None,
     Dialling(Receiver<io::Result<(Stream, Option<Introduction>)>>),
     Open { stream: Stream, unsent: Vec<u8> },
 }
 
-/// The present, by a clock that nobody sets.
+/// Returns the current time on a monotonic clock that includes suspend.
 pub fn now() -> Millis {
     let now = clock_gettime(ClockId::Boottime);
     Millis::new(now.tv_sec * 1000 + now.tv_nsec / 1_000_000)
 }
 
-/// A session that is still to be had from any of these.
+/// Creates a client for these servers. It is not yet connected.
 ///
 /// # Panics
-/// Without a server.
+/// If `servers` is empty.
 pub fn client(servers: Vec<Address>, wishes: Wishes) -> Client {
     let servers = Servers::new(servers, Policy::Random, random::bits());
     Client::new(servers, wishes, now(), random::bits())
@@ -85,15 +88,15 @@ pub fn client(servers: Vec<Address>, wishes: Wishes) -> Client {
 pub struct Sessions(Rc<RefCell<Vec<Client>>>);
 
 impl Sessions {
-    /// From now on this one, too, until it is closed.
+    /// Adds a session, which is driven until it is closed.
     pub fn add(&self, client: &Client) {
         self.0.borrow_mut().push(client.clone());
     }
 
-    /// Runs a future that uses the sessions, and the sessions with it, until the future is done.
+    /// Runs a future to completion, and drives the sessions meanwhile.
     ///
     /// # Errors
-    /// When the kernel gives no descriptor to wait with.
+    /// If the eventfd cannot be created, or polling fails.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
         let bell = Arc::new(Bell(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?));
         let waker = Waker::from(Arc::clone(&bell));
@@ -122,7 +125,7 @@ impl Sessions {
 /// Runs a future that uses one session.
 ///
 /// # Errors
-/// As [`Sessions::run`].
+/// The same as [`Sessions::run`].
 pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T> {
     let sessions = Sessions::default();
     sessions.add(client);
@@ -151,7 +154,7 @@ fn wait(bell: &Bell, driven: &[Driven]) -> io::Result<()> {
 }
 
 impl Driven {
-    /// Does what the session wants.
+    /// Performs the session's pending actions.
     fn act(&mut self, waker: &Waker) {
         loop {
             let actions = self.client.take_actions();
@@ -159,7 +162,7 @@ impl Driven {
                 return;
             }
             actions.into_iter().for_each(|action| self.carry_out(action, waker));
-            // A line that breaks leads to more.
+            // A failed write closes the connection, which produces more actions.
             self.flush();
         }
     }
@@ -181,16 +184,18 @@ impl Driven {
                     |address: &Address| word(address, "isro").is_ok_and(|said| said.as_deref() == Some("rw"));
                 self.look = Some(elsewhere(waker, move || takes_writes(&address).then_some(address)));
             }
-            Action::Answer(..) | Action::Event(_) | Action::Become(_) => unreachable!("these are for whoever asks"),
+            Action::Answer(..) | Action::Event(_) | Action::Become(_) => {
+                unreachable!("the client handles these actions itself")
+            }
         }
     }
 
-    /// Takes in what has come.
+    /// Feeds the results of probes, connection attempts and reads to the session.
     fn hear(&mut self) {
         self.client.at(now());
         if let Some(better) = self.look.as_ref().and_then(|look| look.try_recv().ok()) {
             self.look = None;
-            // What follows comes first.
+            // The resulting actions must run before any other event is reported.
             return self.client.act(|core, now, out| core.on_better(better, now, out));
         }
         match &mut self.line {
@@ -214,7 +219,7 @@ impl Driven {
         }
     }
 
-    /// Reads once. Whether there may be more, of which the kernel does not know.
+    /// Reads once. Returns whether more data may be buffered in the TLS layer, where poll cannot see it.
     fn read(&mut self) -> bool {
         let Line::Open { stream, .. } = &mut self.line else { return false };
         let mut piece = vec![0; READ_BYTES];
@@ -264,21 +269,22 @@ fn is_later(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-/// Does what may take long on a thread of its own. Whoever has given up drops the receiver.
+/// Runs blocking work on a new thread. The caller abandons the result by dropping the receiver.
 fn elsewhere<T: Send + 'static>(waker: &Waker, work: impl FnOnce() -> Option<T> + Send + 'static) -> Receiver<T> {
     let ((sender, receiver), waker) = (mpsc::channel(), waker.clone());
     let work = move || {
-        // Who has given up wants nothing more.
+        // The send fails if the caller has abandoned the result.
         work().into_iter().for_each(|done| drop(sender.send(done)));
         drop(sender);
         waker.wake();
     };
-    // Without a thread the sender is gone, which counts as a failure.
+    // If the thread cannot start, the sender is dropped, which the caller treats as a failure.
     let _ = thread::Builder::new().name("client".to_owned()).spawn(work);
     receiver
 }
 
-/// Looks the name up, and connects to one of its addresses; with a ticket for it if it is a service of Kerberos.
+/// Resolves the server's name and connects to one of its addresses. If `service` is given, first obtains a Kerberos
+/// ticket for it.
 fn connect(address: &Address, service: Option<&Service>) -> io::Result<(Stream, Option<Introduction>)> {
     let client = gssapi::Client { principal: None, source: Source::Cache(None) };
     let introduction = service.map(|service| Introduction::begin(&client, service, &address.host));
@@ -289,7 +295,7 @@ fn connect(address: &Address, service: Option<&Service>) -> io::Result<(Stream, 
 }
 
 fn connect_any(address: &Address) -> io::Result<Stream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for found in (&*address.host, address.port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&found, CONNECT_MAX) {
             Ok(stream) => {

@@ -1,7 +1,9 @@
-//! What servers say of themselves, as figures: by the words that each answers without a session.
+//! Collects server statistics with four-letter commands, which need no session.
 //!
-//! Flow       [`survey`] asks all of them at once, each on a thread of its own -> [`ServerFacts`], or why there are none.
-//! Absent     what a server may not say (`4lw.commands.whitelist`): all but `srvr` is missing by default.
+//! [`survey`] queries all servers in parallel, one thread each, and returns a result such as [`ServerStats`] or an
+//! error for each.
+//!
+//! Values are missing if `4lw.commands.whitelist` does not allow their command. By default it allows only `srvr`.
 
 use std::collections::BTreeMap;
 use std::{io, thread};
@@ -11,51 +13,51 @@ use futures_channel::oneshot;
 use crate::connect_string::Address;
 use crate::word::word;
 
-/// What one server says.
+/// The statistics that one server reports.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServerFacts {
-    /// `leader`, `follower`, `observer`, `standalone` or `read-only`; empty if it does not serve.
+    /// `leader`, `follower`, `observer`, `standalone` or `read-only`. Empty if the server is not serving.
     pub mode: String,
-    /// Its version, up to the first comma.
+    /// The server's version, up to the first comma.
     pub version: String,
-    /// The last transaction that it has applied.
+    /// The last applied zxid.
     pub zxid: u64,
-    /// Connections of clients.
+    /// The number of client connections.
     pub connections: u64,
-    /// Requests without their answers.
+    /// The number of outstanding requests.
     pub outstanding: u64,
-    /// Packets from clients since its start or the last reset.
+    /// Packets received from clients since the start or the last reset.
     pub received: u64,
-    /// Nodes in its tree.
+    /// The number of znodes.
     pub nodes: u64,
-    /// Answering times since its start or the last reset, ms: on average, and the longest.
+    /// Average and maximum latency since the start or the last reset, in ms.
     pub latency_ms: (f64, u64),
-    /// Everything of `mntr`, without `zk_`.
+    /// All values from `mntr`, without the `zk_` prefix.
     pub monitored: BTreeMap<String, String>,
-    /// Bytes of snapshots and of the log.
+    /// The total size of the snapshots and the log, in bytes.
     pub disk_bytes: Option<u64>,
 }
 
-/// A client, as its server sees it.
+/// The statistics that a server reports for one client connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFacts {
-    /// Its address.
+    /// The client's address.
     pub address: String,
-    /// Its session; 0 while it has none.
+    /// The session id, or 0 if there is no session yet.
     pub session: u64,
-    /// Packets from it.
+    /// Packets received from the client.
     pub received: u64,
-    /// Its requests without answers.
+    /// The number of outstanding requests.
     pub queued: u64,
-    /// The session's timeout, ms.
+    /// The session timeout, in ms.
     pub timeout_ms: u64,
-    /// What it has asked for last.
+    /// The last operation.
     pub last_op: String,
-    /// Its longest answering time, ms.
+    /// The maximum latency, in ms.
     pub latency_max_ms: u64,
 }
 
-/// The answers of all servers to a question, in their order, as soon as the last is there.
+/// Runs `ask` against all servers in parallel, and returns the results in the order of `servers`.
 pub async fn survey<T: Send + 'static>(
     servers: &[Address],
     ask: impl Fn(&Address) -> io::Result<T> + Clone + Send + 'static,
@@ -72,22 +74,24 @@ pub async fn survey<T: Send + 'static>(
     let mut answers = Vec::new();
     for receiver in asked {
         answers.push(match receiver {
-            Ok(receiver) => receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread that asked has ended"))),
+            Ok(receiver) => {
+                receiver.await.unwrap_or_else(|_| Err(io::Error::other("the query thread exited without a result")))
+            }
             Err(error) => Err(error),
         });
     }
     answers
 }
 
-/// What a server says of itself.
+/// Queries one server's statistics.
 ///
 /// # Errors
-/// When it is not there, or answers nothing.
+/// If the server is unreachable, or answers neither `srvr` nor `mntr`.
 pub fn facts(server: &Address) -> io::Result<ServerFacts> {
     let summary = word(server, "srvr")?.unwrap_or_default();
     let monitored = word(server, "mntr")?.unwrap_or_default();
     if summary.is_empty() && monitored.is_empty() {
-        return Err(io::Error::other("it answers neither srvr nor mntr; see its 4lw.commands.whitelist"));
+        return Err(io::Error::other("the server answers neither srvr nor mntr; check its 4lw.commands.whitelist"));
     }
     let sizes = word(server, "dirs")?.unwrap_or_default();
     Ok(ServerFacts::read(&summary, &monitored, &sizes))
@@ -98,7 +102,7 @@ fn number<T: std::str::FromStr + Default>(text: Option<&str>) -> T {
 }
 
 impl ServerFacts {
-    /// From the answers to `srvr`, `mntr` and `dirs`, of which any may be empty.
+    /// Parses the output of `srvr`, `mntr` and `dirs`. Any of them may be empty.
     pub fn read(summary: &str, monitored: &str, sizes: &str) -> ServerFacts {
         let lines: BTreeMap<&str, &str> = summary.lines().filter_map(|line| line.split_once(": ")).collect();
         let line = |name| lines.get(name).copied();
@@ -126,17 +130,17 @@ impl ServerFacts {
     }
 }
 
-/// The clients of a server.
+/// Lists a server's client connections.
 ///
 /// # Errors
-/// When it is not there, or may not say it.
+/// If the server is unreachable, or does not allow `cons`.
 pub fn clients(server: &Address) -> io::Result<Vec<ClientFacts>> {
     let answer = word(server, "cons")?;
-    let answer = answer.ok_or_else(|| io::Error::other("cons is not in its 4lw.commands.whitelist"))?;
+    let answer = answer.ok_or_else(|| io::Error::other("cons is not in the server's 4lw.commands.whitelist"))?;
     Ok(answer.lines().filter_map(client).collect())
 }
 
-/// From ` /127.0.0.1:50328[1](queued=0,recved=1,…)`.
+/// Parses a line such as ` /127.0.0.1:50328[1](queued=0,recved=1,…)`.
 fn client(line: &str) -> Option<ClientFacts> {
     let (before, facts) = line.trim().trim_start_matches('/').split_once('(')?;
     let (address, _) = before.rsplit_once('[')?;
@@ -155,11 +159,11 @@ fn client(line: &str) -> Option<ClientFacts> {
     })
 }
 
-/// Reads anything as answers to words; for the fuzzer, which looks for panics.
+/// Fuzz target: parses arbitrary bytes as four-letter command output, which must not panic.
 pub fn fuzz_survey(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let facts = ServerFacts::read(&text, &text, &text);
-    assert!(facts.monitored.len() <= text.lines().count(), "a value takes a line at least");
+    assert!(facts.monitored.len() <= text.lines().count(), "each value needs at least one line");
     text.lines().filter_map(client).for_each(drop);
 }
 

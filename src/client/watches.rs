@@ -1,36 +1,37 @@
-//! What a client watches, so that another connection watches the same.
+//! Tracks a client's watches, so that they can be restored after a reconnect.
 //!
-//! Invariant  a watch stands here from the answer that has set it until it fires or is taken back.
-//! Bound      the requests that set watches again are cut into pieces of [`PIECE_BYTES`], as ZooKeeper's client does: no server
-//!            takes less in one.
+//! Invariant: a watch is tracked from the reply that set it until it fires or is removed.
+//!
+//! The requests that restore watches are split into batches of [`BATCH_BYTES`], as in ZooKeeper's client. Every server
+//! accepts that size.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::record::{Request, SetWatches, SetWatches2, WatcherEvent};
 
-/// Paths of one request that sets watches again, bytes.
+/// The maximum total length of the paths in one `setWatches` request, in bytes.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// How a node is watched.
+/// The kind of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Its data, once; left by getData, and by exists on a node that was there.
+    /// A one-time data watch, set by getData, or by exists on an existing znode.
     Data,
-    /// Its creation, once; left by exists on a node that was missing.
+    /// A one-time watch for creation, set by exists on a missing znode.
     Exist,
-    /// Its children, once.
+    /// A one-time watch on the list of children.
     Child,
-    /// Everything, until it is taken back.
+    /// A watch on all changes to the znode, which lasts until it is removed.
     Persistent,
-    /// Everything there and below, until it is taken back.
+    /// A watch on the znode and all its descendants, which lasts until it is removed.
     Recursive,
 }
 
 impl Kind {
     const ALL: [Kind; 5] = [Kind::Data, Kind::Exist, Kind::Child, Kind::Persistent, Kind::Recursive];
 
-    /// Those that removeWatches means by a number.
+    /// Returns the kinds that a removeWatches watcher type selects.
     pub fn of_type(watcher_type: i32) -> &'static [Kind] {
         match watcher_type {
             1 => &[Kind::Child],
@@ -42,26 +43,26 @@ impl Kind {
     }
 }
 
-/// What has happened to a node. The numbers are the wire's.
+/// The kind of change that a watch event reports. The values are those of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It was created.
+    /// The znode was created.
     Created = 1,
-    /// It was deleted.
+    /// The znode was deleted.
     Deleted = 2,
-    /// Its data was set.
+    /// The znode's data was set.
     Data = 3,
-    /// It has got or lost a child.
+    /// A child was added or removed.
     Children = 4,
 }
 
 impl Change {
-    /// From the wire.
+    /// Decodes the wire value.
     pub fn from_wire(number: i32) -> Option<Change> {
         [Change::Created, Change::Deleted, Change::Data, Change::Children].into_iter().find(|one| *one as i32 == number)
     }
 
-    /// Which watches it uses up.
+    /// Returns the one-time watches that this change fires.
     fn uses_up(self) -> &'static [Kind] {
         match self {
             Change::Created | Change::Data => &[Kind::Data, Kind::Exist],
@@ -71,35 +72,35 @@ impl Change {
     }
 }
 
-/// See the head of the file.
+/// The watched paths of one session, by kind.
 #[derive(Clone, Debug, Default)]
 pub struct Watches(BTreeMap<Kind, BTreeSet<Box<str>>>);
 
 impl Watches {
-    /// A server watches.
+    /// Records a watch that the server has set.
     pub fn add(&mut self, kind: Kind, path: &str) {
         self.0.entry(kind).or_default().insert(path.into());
     }
 
-    /// A server watches no longer.
+    /// Forgets a watch that the server has removed.
     pub fn remove(&mut self, kind: Kind, path: &str) {
         self.0.entry(kind).or_default().remove(path);
     }
 
-    /// A notification has come.
+    /// Removes the one-time watches that a notification fires, and returns its kind of change.
     pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
         let change = Change::from_wire(event.event)?;
         change.uses_up().iter().for_each(|kind| self.remove(*kind, &event.path));
         Some(change)
     }
 
-    /// The session is over, and all watches with it.
+    /// Forgets all watches, because the session has ended.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// What sets them on another connection, for a client that has seen everything up to `seen`. Servers before 3.6 know the
-    /// plain request only, and have no persistent watches.
+    /// Returns the requests that restore the watches on a new connection, for a client that has seen all changes up to
+    /// zxid `seen`. `setWatches2` is used only for persistent watches, because servers before 3.6 support neither.
     pub fn requests(&self, seen: i64) -> Vec<Request<'_>> {
         let mut pieces: Vec<[Vec<Option<Cow<'_, str>>>; 5]> = Vec::new();
         let mut len = PIECE_BYTES;
@@ -110,7 +111,7 @@ impl Watches {
                     len = 0;
                 }
                 len += path.len();
-                pieces.last_mut().expect("just made")[*kind as usize].push(Some(Cow::Borrowed(path)));
+                pieces.last_mut().expect("a batch was just pushed")[*kind as usize].push(Some(Cow::Borrowed(path)));
             }
         }
         pieces.into_iter().map(|piece| request(seen, piece)).collect()

@@ -1,4 +1,4 @@
-//! Four-letter words: what a server says of itself to anybody, without a session.
+//! Sends four-letter commands, which a server answers without a session.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -7,15 +7,16 @@ use std::time::Duration;
 use crate::connect_string::Address;
 use crate::secure::Stream;
 
-/// How long a server may take for anything.
+/// The timeout for connecting, and for each read and write.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Longest answer that is taken, bytes: a server with a hundred thousand connections says less of them.
+/// The maximum length of a response, in bytes. It is enough to list 100,000 connections.
 const ANSWER_LEN_MAX: u64 = 64 << 20;
 
-/// What a server says to a word; `None` when it may not say it (`4lw.commands.whitelist`).
+/// Sends a four-letter command and returns the response, or `None` if `4lw.commands.whitelist` does not allow the
+/// command.
 ///
 /// # Errors
-/// When it is not there.
+/// If the server is unreachable.
 pub fn word(server: &Address, word: &str) -> io::Result<Option<String>> {
     let mut stream = Stream::open(connect(server)?, &server.host)?;
     stream.write_all(word.as_bytes())?;
@@ -26,7 +27,7 @@ pub fn word(server: &Address, word: &str) -> io::Result<Option<String>> {
 }
 
 fn connect(server: &Address) -> io::Result<TcpStream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for address in (&*server.host, server.port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, LIMIT) {
             Ok(stream) => {

@@ -1,8 +1,9 @@
-//! Nodes, as code that waits reads and writes them.
+//! Async operations on znodes.
 //!
-//! Flow       a read is asked again until there is an answer.  A write is asked once: only whoever wrote knows what it means that
-//!            nobody can say whether it was done.
-//! Invariant  a missing node is no error for who reads.
+//! Reads are retried until they get a reply. Writes are sent only once, because only the caller knows how to handle a
+//! write whose outcome is unknown.
+//!
+//! Invariant: reading a missing znode is not an error.
 
 use std::borrow::Cow;
 
@@ -18,56 +19,56 @@ use crate::core::{Failure, Reply, State};
 use crate::error::ClientError;
 use crate::handle::Client;
 
-/// How long a node lives. The numbers are the wire's.
+/// The lifetime and naming of a new znode. The values are those of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// Until somebody deletes it.
+    /// Exists until it is deleted.
     Persistent = 0,
-    /// As long as its session.
+    /// Exists until its session ends.
     Ephemeral = 1,
-    /// As `Persistent`, with a number behind its name that its parent counts.
+    /// Like `Persistent`, with the parent's sequence number appended to the name.
     PersistentSequential = 2,
-    /// As `Ephemeral`, with such a number.
+    /// Like `Ephemeral`, with the parent's sequence number appended to the name.
     EphemeralSequential = 3,
-    /// Until its last child is gone for a while.
+    /// Deleted by the server some time after its last child is deleted.
     Container = 4,
 }
 
-/// A node's data, and what is known of it.
+/// A znode's data and metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Znode {
-    /// Empty, too, where it has none.
+    /// The data. Null data is returned as empty.
     pub data: Vec<u8>,
-    /// See ZooKeeper's.
+    /// The metadata, as ZooKeeper defines it.
     pub stat: Stat,
 }
 
-/// What an operation of a multi has led to.
+/// The result of one operation in a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// A node was created: its path.
+    /// A znode was created at this path.
     Created(Box<str>),
-    /// Anything else.
+    /// The result of any other operation.
     Other,
 }
 
-/// Why a multi did nothing, as far as is known.
+/// Why a multi failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitError {
-    /// One of the operations is refused, with this code.
+    /// The server rejected one of the operations, so none was applied.
     Refused {
-        /// Which.
+        /// The index of the operation.
         op: usize,
-        /// Why.
+        /// The ZooKeeper error code.
         code: i32,
     },
-    /// The connection was lost before the answer.
+    /// The connection was lost before the reply, so the multi may have been applied.
     Unknown,
-    /// The session ended before it was sent.
+    /// The session ended before the multi was sent.
     SessionLost,
 }
 
-/// A create for a multi, with the open ACL. [`Client::create_op`] uses the client's ACL.
+/// Builds a create operation for a multi, with the open ACL. [`Client::create_op`] uses the client's ACL.
 pub fn create(path: impl Into<String>, data: &[u8], life: Life) -> MultiOp<'_> {
     MultiOp::Create(create_request(path.into(), data, life, vec![Acl::open()]))
 }
@@ -76,31 +77,31 @@ fn create_request<'a>(path: String, data: &'a [u8], life: Life, acl: Vec<Acl<'a>
     CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(acl), flags: life as i32 }
 }
 
-/// A delete for a multi, whatever the version.
+/// Builds a delete operation for a multi, for any version.
 pub fn delete(path: impl Into<String>) -> MultiOp<'static> {
     MultiOp::Delete(DeleteRequest { path: Some(Cow::Owned(path.into())), version: -1 })
 }
 
-/// A write for a multi, to this version only.
+/// Builds a setData operation for a multi, conditional on `version`.
 pub fn set<'a>(path: &'a str, data: &'a [u8], version: i32) -> MultiOp<'a> {
     MultiOp::SetData(SetDataRequest { path: Some(path.into()), data: Some(data), version })
 }
 
-/// A node's parent; empty for the root's children.
+/// Returns the parent of `path`. For a child of the root, this is the empty string.
 pub fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
-/// A record of an answer to what was asked of a node.
+/// Decodes the body of a reply. `path` is used in the error.
 pub fn decoded<'a, T: Record<'a>>(record: &'a [u8], path: &str) -> Result<T, ClientError> {
     decode(record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))
 }
 
 impl Client {
-    /// Waits for a session that is connected, and says which it is.
+    /// Waits until the client is connected, and returns the session id.
     ///
     /// # Errors
-    /// When there will be none any more.
+    /// If authentication failed or the client is closed.
     pub async fn connected(&self) -> Result<i64, ClientError> {
         loop {
             let happened = self.happened();
@@ -113,10 +114,10 @@ impl Client {
         }
     }
 
-    /// Asks until there is an answer; for reads. `None` if there is no such node.
+    /// Sends an idempotent request, and retries until it gets a reply. Returns `None` if the znode does not exist.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects the request.
     pub async fn read(&self, request: &Request<'_>, path: &str) -> Result<Option<Reply>, ClientError> {
         loop {
             match self.ask(request).await {
@@ -128,10 +129,10 @@ impl Client {
         }
     }
 
-    /// Reads several things at once, until there is an answer to each; `None` where there is no such node.
+    /// Pipelines several reads, and retries each until it gets a reply. A result is `None` if its znode does not exist.
     ///
     /// # Errors
-    /// For each that the server refuses.
+    /// A result is an error if the server rejects that request.
     pub async fn read_all(
         &self,
         requests: &[Request<'_>],
@@ -149,10 +150,10 @@ impl Client {
         answers
     }
 
-    /// A node, watched until its data changes if `watch` says so. A missing one is not watched.
+    /// Reads a znode. If `watch` is true, sets a data watch, unless the znode does not exist.
     ///
     /// # Errors
-    /// As [`read`](Client::read).
+    /// The same as [`read`](Client::read).
     pub async fn get(&self, path: &str, watch: bool) -> Result<Option<Znode>, ClientError> {
         let request = Request::GetData(GetDataRequest { path: path.into(), watch });
         let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
@@ -160,20 +161,21 @@ impl Client {
         Ok(Some(Znode { data: response.data.unwrap_or_default().to_vec(), stat: response.stat }))
     }
 
-    /// Whether a node is there, watched until it changes, comes or goes if `watch` says so.
+    /// Returns a znode's metadata, or `None` if it does not exist. If `watch` is true, watches for its creation,
+    /// deletion or a data change.
     ///
     /// # Errors
-    /// As [`read`](Client::read).
+    /// The same as [`read`](Client::read).
     pub async fn stat(&self, path: &str, watch: bool) -> Result<Option<Stat>, ClientError> {
         let request = Request::Exists(ExistsRequest { path: path.into(), watch });
         let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
         Ok(Some(decoded::<ExistsResponse>(&reply.record, path)?.stat))
     }
 
-    /// The names of a node's children, in no order, watched until there are others if `watch` says so.
+    /// Returns the names of a znode's children, in no particular order. If `watch` is true, sets a child watch.
     ///
     /// # Errors
-    /// As [`read`](Client::read).
+    /// The same as [`read`](Client::read).
     pub async fn children(&self, path: &str, watch: bool) -> Result<Option<Vec<String>>, ClientError> {
         let request = Request::GetChildren(GetChildrenRequest { path: path.into(), watch });
         let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
@@ -181,18 +183,18 @@ impl Client {
         Ok(Some(response.children.into_iter().map(Cow::into_owned).collect()))
     }
 
-    /// Waits until this server has everything that was answered by any before.
+    /// Waits until this server has applied every write that any server acknowledged before the call.
     ///
     /// # Errors
-    /// As [`read`](Client::read).
+    /// The same as [`read`](Client::read).
     pub async fn sync(&self, path: &str) -> Result<(), ClientError> {
         self.read(&Request::Sync(SyncRequest { path: Some(path.into()) }), path).await.map(drop)
     }
 
-    /// Does all of it or nothing, and says what has come of each.
+    /// Applies the operations atomically. Returns the result of each, and the zxid.
     ///
     /// # Errors
-    /// See [`CommitError`].
+    /// See [`MultiError`].
     pub async fn commit(&self, ops: Vec<MultiOp<'_>>) -> Result<(Vec<Done>, i64), CommitError> {
         let undecodable = CommitError::Refused { op: 0, code: Code::MarshallingError.to_i32() };
         let reply = match self.ask(&Request::Multi(MultiRequest { ops })).await {
@@ -202,7 +204,7 @@ impl Client {
             Err(Failure::SessionLost) => return Err(CommitError::SessionLost),
         };
         let response: MultiResponse<'_> = decode(&reply.record).map_err(|_| undecodable)?;
-        // The answer is none of failure, but its parts are; those before the one that failed would have worked.
+        // A failed multi has no error in its header, only in its results. Operations before the failed one have code 0.
         let failed = |result: &MultiResult<'_>| match result {
             MultiResult::Error(code) if *code != 0 => Some(*code),
             _ => None,
@@ -224,15 +226,15 @@ impl Client {
         Ok((done, reply.zxid))
     }
 
-    /// A create for a multi, with the [default ACL](Client::set_default_acl).
+    /// Builds a create operation for a multi, with the [default ACL](Client::set_default_acl).
     pub fn create_op<'a>(&self, path: impl Into<String>, data: &'a [u8], life: Life) -> MultiOp<'a> {
         MultiOp::Create(create_request(path.into(), data, life, self.default_acl()))
     }
 
-    /// Creates a node with the [default ACL](Client::set_default_acl), once.
+    /// Creates a znode with the [default ACL](Client::set_default_acl). The request is not retried.
     ///
     /// # Errors
-    /// As [`ask`](Client::ask).
+    /// The same as [`request`](Client::request).
     pub async fn create(&self, path: &str, data: &[u8], life: Life) -> Result<(Box<str>, Stat), Failure> {
         self.send_create(path, data, life).await.inspect(|(path, _)| self.note_created(path))
     }
@@ -247,10 +249,10 @@ impl Client {
         Ok((response.path.into(), response.stat))
     }
 
-    /// Writes a node's data, once, if it has this version; -1 is any.
+    /// Sets a znode's data if its version matches; -1 matches any version. The request is not retried.
     ///
     /// # Errors
-    /// As [`ask`](Client::ask).
+    /// The same as [`request`](Client::request).
     pub async fn set(&self, path: &str, data: &[u8], version: i32) -> Result<Stat, Failure> {
         let request = SetDataRequest { path: Some(path.into()), data: Some(data), version };
         let reply = self.ask(&Request::SetData(request)).await?;
@@ -259,18 +261,18 @@ impl Client {
         Ok(response.stat)
     }
 
-    /// Deletes a node, whatever its version: until it is gone.
+    /// Deletes a znode regardless of its version, and retries until it is gone.
     ///
     /// # Errors
-    /// When the server refuses. A missing node is as good as a deleted one.
+    /// If the server rejects the request. A missing znode is not an error.
     pub async fn remove(&self, path: &str) -> Result<(), ClientError> {
         self.read(&Request::Delete(DeleteRequest { path: Some(path.into()), version: -1 }), path).await.map(drop)
     }
 
-    /// Makes a node without data, and whatever is missing above it.
+    /// Creates an empty znode and any missing ancestors.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a create.
     pub async fn ensure(&self, path: &str, life: Life) -> Result<(), ClientError> {
         let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
         for end in ends {
@@ -283,7 +285,7 @@ impl Client {
                         break;
                     }
                     Err(Failure::Code(code)) => return Err(ClientError::refused(code, &path[..end])),
-                    // Done twice it is the same.
+                    // Retrying is safe, because `NodeExists` counts as success.
                     Err(Failure::Unknown | Failure::SessionLost) => drop(self.connected().await?),
                 }
             }
@@ -291,7 +293,7 @@ impl Client {
         Ok(())
     }
 
-    /// Whether a node exists, even one that we may not read.
+    /// Returns whether a znode exists, even if the client may not read it.
     async fn exists(&self, path: &str) -> Result<bool, ClientError> {
         self.sync(path).await?;
         match self.stat(path, false).await {

@@ -1,4 +1,4 @@
-//! Settings of authentication: the super user, the digest scheme, enforced schemes.
+//! Authentication settings: the super user, the digest scheme, enforced schemes and SASL.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,103 +9,109 @@ use sasl::gssapi::{Client, Service};
 
 use crate::kerberos::principal::Names;
 
-/// Settings of authentication and of the checks around ACLs.
+/// Settings for authentication and ACL checks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Auth {
-    /// `DigestAuthenticationProvider.superDigest`: `user:base64(hash(user:password))`. A connection whose digest
-    /// authentication gives exactly this becomes super. Default none.
+    /// `DigestAuthenticationProvider.superDigest`: `user:base64(hash(user:password))`. A client whose digest
+    /// credentials hash to this value becomes the super user. Default none.
     pub super_digest: Option<Secret>,
-    /// `DigestAuthenticationProvider.enabled`: the digest scheme exists. Default true.
+    /// `DigestAuthenticationProvider.enabled`: enables the digest scheme. Default true.
     pub digest_enabled: bool,
-    /// `DigestAuthenticationProvider.digestAlg`: the hash of the digest scheme. Default SHA-1.
+    /// `DigestAuthenticationProvider.digestAlg`: the hash function of the digest scheme. Default SHA-1.
     pub digest_algorithm: DigestAlgorithm,
     /// `enableEagerACLCheck`: writes are checked against the applied tree before they enter the pipeline. Default false.
     pub eager_acl_check: bool,
-    /// `enforce.auth.enabled` with `enforce.auth.schemes` (or `sessionRequireClientSASLAuth`, which is `sasl`): requests
-    /// of a connection without an identity of one of these schemes are answered SESSIONCLOSEDREQUIRESASLAUTH and the
-    /// connection is closed. Empty, the default: not enforced.
+    /// `enforce.auth.enabled` with `enforce.auth.schemes`, or `sessionRequireClientSASLAuth` for the scheme `sasl`: a
+    /// client must authenticate with one of these schemes. Otherwise its requests fail with
+    /// SESSIONCLOSEDREQUIRESASLAUTH and its connection is closed. Empty by default, which enforces nothing.
     pub enforced_schemes: Vec<Box<str>>,
-    /// `authProvider.N=…EnsembleAuthenticationProvider` with `ensembleAuthName`: names that an `ensemble` auth packet
-    /// may carry (empty: any). `None`, the default: the scheme does not exist.
+    /// `authProvider.N=…EnsembleAuthenticationProvider` with `ensembleAuthName`: the names accepted in an `ensemble`
+    /// auth packet. An empty list accepts any name. The default, `None`, disables the scheme.
     pub ensemble_names: Option<Vec<Box<str>>>,
-    /// `IPAuthenticationProvider.usexforwardedfor`: operators come through a proxy, which says who they are. Default false.
+    /// `IPAuthenticationProvider.usexforwardedfor`: on the admin port, takes the client's address from a proxy's
+    /// `X-Forwarded-For` header. Default false.
     pub uses_forwarded_for: bool,
-    /// `X509AuthenticationProvider.superUser`: whose certificate makes super, by the subject as Java writes it. Default nobody's.
+    /// `X509AuthenticationProvider.superUser`: the certificate subject of the super user, in Java's format. Default
+    /// none.
     pub x509_super: Option<Box<str>>,
-    /// `letAnySaslUserDoX`: entries with this id in ACLs are for everybody who has logged in by SASL. Default none.
+    /// `letAnySaslUserDoX`: an ACL entry with this id matches every client that has authenticated with SASL. Default
+    /// none.
     pub any_sasl_user: Option<Arc<str>>,
-    /// Who may log in by SASL.
+    /// SASL authentication of clients.
     pub sasl: Sasl,
 }
 
-/// Who may log in by SASL: users with DIGEST-MD5, or everybody with a ticket of Kerberos.
+/// SASL authentication of clients: DIGEST-MD5 for listed users, or Kerberos for any client with a valid ticket.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sasl {
-    /// Users of the section that `sasl.serverconfig` names, in the file that `java.security.auth.login.config` names. `None`: there is no
-    /// such section; every exchange then ends well and gives nothing, as in ZooKeeper.
+    /// The users in the section `sasl.serverconfig` of the login file `java.security.auth.login.config`. `None` if
+    /// there is no such section. Every SASL exchange then succeeds without granting an identity, as in ZooKeeper.
     pub users: Option<BTreeMap<Box<str>, Secret>>,
-    /// The keys by which tickets are read, where the section is for Kerberos.
+    /// The keytab that verifies tickets, if the section uses Kerberos.
     pub keytab: Option<PathBuf>,
-    /// `security.auth_to_local`, `kerberos.removeHostFromPrincipal` and `kerberos.removeRealmFromPrincipal`: who somebody is that has
-    /// logged in.
+    /// `security.auth_to_local`, `kerberos.removeHostFromPrincipal` and `kerberos.removeRealmFromPrincipal`: how an
+    /// authenticated principal maps to a user name.
     pub names: Names,
-    /// `superUser` and `superUser.X`: users who are super.
+    /// `superUser` and `superUser.X`: the SASL super users.
     pub super_users: Vec<Box<str>>,
-    /// `allowSaslFailedClients`: who fails may stay, as nobody. Default false.
+    /// `allowSaslFailedClients`: a client that fails SASL stays connected, unauthenticated. Default false.
     pub is_failure_allowed: bool,
 }
 
-/// How members of an ensemble log in to each other (`quorum.auth.enableSasl`).
+/// SASL authentication between members (`quorum.auth.enableSasl`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberLogin {
-    /// `quorum.auth.learnerRequireSasl`: how we log in, of the section `quorum.auth.learner.saslLoginContext`.
+    /// This member's credentials, from the section `quorum.auth.learner.saslLoginContext`. `None` unless
+    /// `quorum.auth.learnerRequireSasl` is set.
     pub own: Option<MemberProof>,
-    /// Who may log in, of the section `quorum.auth.server.saslLoginContext`.
+    /// How other members are verified, from the section `quorum.auth.server.saslLoginContext`.
     pub others: MemberJudge,
-    /// `quorum.auth.serverRequireSasl`: nobody else is a member.
+    /// `quorum.auth.serverRequireSasl`: rejects members that do not authenticate.
     pub is_required: bool,
 }
 
-/// What a member shows.
+/// The credentials that a member presents to other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberProof {
-    /// That it knows this user's password, by DIGEST-MD5.
+    /// A user name and password, for DIGEST-MD5.
     Password(Box<str>, Secret),
-    /// A ticket of Kerberos.
+    /// A Kerberos ticket.
     Ticket(MemberTicket),
 }
 
-/// A member's tickets for others.
+/// How a member obtains Kerberos tickets for other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberTicket {
-    /// Who we are.
+    /// This member's principal and the source of its credentials.
     pub client: Client,
-    /// `quorum.auth.kerberos.servicePrincipal`, with `kerberos.canonicalizeHostNames`: who the others are.
+    /// `quorum.auth.kerberos.servicePrincipal` and `kerberos.canonicalizeHostNames`: the service principal of the other
+    /// members.
     pub service: Service,
 }
 
-/// Whom a member believes.
+/// How a member verifies the credentials of other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberJudge {
-    /// Users with these passwords.
+    /// Accepts these users and passwords.
     Users(BTreeMap<Box<str>, Secret>),
-    /// Services on members' hosts, by their tickets.
+    /// Accepts Kerberos tickets of service principals on the members' hosts.
     Tickets(TicketReader),
 }
 
-/// How members' tickets are read.
+/// The settings for verifying members' Kerberos tickets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TicketReader {
-    /// The keys.
+    /// The keytab file.
     pub keytab: PathBuf,
-    /// `kerberos.canonicalizeHostNames`: principals have the hosts' own names, the member list may have others.
+    /// `kerberos.canonicalizeHostNames`: principals use canonical host names, which may differ from those in the member
+    /// list.
     pub is_canonical: bool,
 }
 
-/// Hash of the digest scheme, by the names that Java gives its algorithms.
+/// The hash function of the digest scheme. Each variant lists its Java name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DigestAlgorithm {
-    /// `SHA1`, the default; `SHA-1` and `SHA` are the same.
+    /// `SHA1`, the default. `SHA-1` and `SHA` are aliases.
     Sha1,
     /// `SHA-256`.
     Sha256,
@@ -123,17 +129,17 @@ pub enum DigestAlgorithm {
     Md5,
 }
 
-/// A text that must not reach a log: its `Debug` hides it.
+/// A string that must not be logged. Its `Debug` output hides the value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Box<str>);
 
 impl Secret {
-    /// Hides `text`.
+    /// Wraps `text`.
     pub fn new(text: &str) -> Secret {
         Secret(text.into())
     }
 
-    /// The text itself, to be compared and not to be shown.
+    /// Returns the secret value. Do not log or display it.
     pub fn reveal(&self) -> &str {
         &self.0
     }

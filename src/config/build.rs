@@ -1,6 +1,8 @@
-//! Settings to [`Config`]: the checks between keys, and the defaults that follow from other settings.
+//! Builds a [`Config`] from the merged settings. This applies the checks that involve several keys, and the defaults
+//! that depend on other settings.
 //!
-//! The order of checks is that of ZooKeeper's QuorumPeerConfig, except that all problems are reported, not the first.
+//! The checks run in the same order as in ZooKeeper's QuorumPeerConfig, but all problems are reported instead of only
+//! the first.
 
 use std::mem;
 use std::path::{Path, PathBuf};
@@ -20,18 +22,18 @@ mod sasl;
 mod segment;
 mod tls;
 
-/// Where a server without a zoo.cfg keeps its data.
+/// The data directory of a server that has no zoo.cfg.
 const DATA_DIR_DEFAULT: &str = "ringkeeper-data";
-/// ZooKeeper's sample file has this; what a file that is silent gets stands in the key table.
+/// The `tickTime` without a zoo.cfg, as in ZooKeeper's sample file. The default with a zoo.cfg is in the key table.
 const TICK_TIME_WITHOUT_FILE_MS: u32 = 2000;
 
-/// Four-letter commands of 3.9, to find misspelt ones in the whitelist.
+/// The four-letter commands of ZooKeeper 3.9, used to detect misspellings in the whitelist.
 const COMMANDS: [&str; 19] = [
     "ruok", "srvr", "stat", "mntr", "conf", "cons", "crst", "srst", "dump", "envi", "wchs", "wchc", "wchp", "dirs",
     "isro", "gtmk", "stmk", "hash", "*",
 ];
 
-/// Builds the configuration. What is wrong is added to the settings' problems; the result counts only without any.
+/// Builds the configuration. Errors are added to `settings.problems`, and the result is valid only if there are none.
 pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
     check_sasl_between_servers(settings);
     let logins = sasl::read(settings);
@@ -112,8 +114,10 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> Ensemble {
         settings.problem("minSessionTimeout", text);
     }
     if session_timeout_max_ms == 0 {
-        settings
-            .problem("maxSessionTimeout", "found 0; allowed: at least 1, as a timeout of 0 tells a client to give up");
+        settings.problem(
+            "maxSessionTimeout",
+            "found 0; allowed: at least 1, because clients treat a timeout of 0 as an expired session",
+        );
     }
     settings.resolve("tickTime", tick_time_ms);
     settings.resolve("minSessionTimeout", session_timeout_min_ms);
@@ -151,7 +155,7 @@ fn check_sasl_between_servers(settings: &mut Settings) {
     }
 }
 
-/// dataDir and dataLogDir, absolute.
+/// Returns the absolute paths of dataDir and dataLogDir.
 fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBuf) {
     let data_dir = match settings.text_if_set("dataDir") {
         Some(given) => given,
@@ -167,8 +171,15 @@ fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBu
     for (key, path) in [("dataDir", &data_dir), ("dataLogDir", &data_log_dir)] {
         let resolved = absolute(Path::new(&**path));
         if settings.is_set(key) && Path::new(&**path).is_relative() {
-            let windows = if has_drive(path) { ", as this is no Windows; allowed: a path like /data" } else { "" };
-            let text = format!("is relative to where the server was started; it is {}{windows}", resolved.display());
+            let windows = if has_drive(path) {
+                " (Windows drive letters are not supported); allowed: a path like /data"
+            } else {
+                ""
+            };
+            let text = format!(
+                "is relative to the server's working directory; it resolves to {}{windows}",
+                resolved.display()
+            );
             settings.warning(key, text);
         }
         let origin = if settings.is_set(key) { settings.origin(key) } else { settings.origin("dataDir") };
@@ -177,13 +188,13 @@ fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBu
     (absolute(Path::new(&*data_dir)), absolute(Path::new(&*data_log_dir)))
 }
 
-/// Whether a path begins as `C:` does.
+/// Returns whether a path starts with a drive letter, such as `C:`.
 fn has_drive(path: &str) -> bool {
     path.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && path[1..].starts_with(':')
 }
 
-/// The path from the root on. A process without a working directory has no absolute one; the path as given then fails
-/// where it is opened, with its name.
+/// Makes a path absolute. If the process has no working directory, the path is returned unchanged, and opening it later
+/// fails with an error that names it.
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
@@ -214,7 +225,7 @@ fn connection_throttle(settings: &Settings) -> ConnectionThrottle {
     }
 }
 
-/// Parts of a comma list, without white space and empty ones.
+/// Splits a comma-separated list, trims the items and drops empty ones.
 fn comma_list(text: &str) -> Vec<Box<str>> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(Into::into).collect()
 }
@@ -222,7 +233,7 @@ fn comma_list(text: &str) -> Vec<Box<str>> {
 fn whitelist(settings: &mut Settings) -> Whitelist {
     let mut commands = comma_list(&settings.text("4lw.commands.whitelist"));
     for unknown in commands.iter().filter(|command| !COMMANDS.contains(&&***command)) {
-        settings.warning("4lw.commands.whitelist", format!("names {unknown:?}, which is no command"));
+        settings.warning("4lw.commands.whitelist", format!("contains {unknown:?}, which is not a four-letter command"));
     }
     if commands.iter().any(|command| &**command == "*") {
         return Whitelist::All;
@@ -249,7 +260,7 @@ fn storage(settings: &mut Settings) -> Storage {
             "direct" => LogStrategy::Direct,
             "direct-dsync" => LogStrategy::DirectDsync,
             "mapped" => LogStrategy::Mapped,
-            other => unreachable!("the key's words do not include {other}"),
+            other => unreachable!("{other} is not an allowed value of the key"),
         },
         segment_size_kib: segment::size_kib(settings),
         backup_log_max_mib: settings.u32("ringkeeper.backup.retainLogMb"),

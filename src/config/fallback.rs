@@ -1,58 +1,61 @@
-//! Fallbacks: what counts in the place of a value that is not allowed, where ZooKeeper 3.9 goes on with another one.
+//! Fallbacks for invalid values that ZooKeeper 3.9 tolerates by using another value.
 //!
-//! Flow       [`value::parse`](super::value::parse) has refused the text -> `instead` -> a value, the default, or nothing.
-//! Invariant  nothing here where ZooKeeper does not start either: the value stays an error then, and so it does where a
-//!            server would start that serves nobody. Our own keys have no fallbacks.
+//! When [`value::parse`](super::value::parse) rejects a value, `for_invalid` returns a replacement, the default, or
+//! nothing.
 //!
-//! ZooKeeper parses the keys that it knows by name itself, and stops at nonsense. All others become system properties,
-//! and are read by `Integer.getInteger` or `Long.getLong` (nonsense is the default), by `Boolean.getBoolean` (all but
-//! "true" is false), or are compared with one word. The tables below are of those that differ.
+//! Invariant: a value remains an error if ZooKeeper would not start with it, or would start but be unable to serve
+//! clients. Ringkeeper's own keys have no fallbacks.
+//!
+//! ZooKeeper parses the keys that it knows by name itself, and fails on an invalid value. All other keys become system
+//! properties. It reads those with `Integer.getInteger` or `Long.getLong` (an invalid value means the default), with
+//! `Boolean.getBoolean` (anything but "true" is false), or by comparing them with one word. The tables below list the
+//! exceptions.
 
 use crate::keys::{Key, Kind, Scope, State};
 use crate::value::{self, Value};
 
-/// What counts in the place of a value.
+/// What is used instead of an invalid value.
 #[derive(Debug, PartialEq)]
 pub(super) enum Instead {
-    /// The default, as if nobody had set the key.
+    /// The default, as if the key were not set.
     Default,
     /// This value.
     Value(Value),
 }
 
-/// What a whole number beyond its bounds comes to. Without an entry it is the nearest that is allowed.
+/// How an out-of-range integer is handled. A key without an entry is clamped to its range.
 enum Beyond {
-    /// Nothing: ZooKeeper does not start, or serves nobody.
+    /// It is an error, because ZooKeeper would not start or could not serve clients.
     Error,
-    /// The default.
+    /// The default is used.
     Default,
-    /// This number.
+    /// This number is used.
     Number(i64),
 }
 
-/// Numbers beyond their bounds, by key.
+/// The handling of out-of-range integers, by key.
 const BEYOND: &[(&str, Beyond)] = &[
     ("clientPort", Beyond::Error),
     ("secureClientPort", Beyond::Error),
     ("admin.serverPort", Beyond::Error),
     ("electionAlg", Beyond::Error),
-    // Twenty ticks do not fit 31 bits, so that the longest session timeout would be below the shortest.
+    // Twenty ticks would overflow 31 bits, which would put the maximum session timeout below the minimum.
     ("tickTime", Beyond::Error),
     ("maxSessionTimeout", Beyond::Error),
-    // Any below -1 raises no client's timeout.
+    // A value below -1 imposes no minimum.
     ("minSessionTimeout", Beyond::Number(0)),
-    // It divides by it.
+    // ZooKeeper divides by this value.
     ("nio.sessionlessCnxnTimeout", Beyond::Error),
     ("znode.container.checkIntervalMs", Beyond::Error),
-    // Every request would be too long, every client one too many.
+    // Every request or client would exceed the limit.
     ("jute.maxbuffer", Beyond::Error),
     ("connection_throttle_tokens", Beyond::Error),
     ("leader.maxConcurrentSnapSyncs", Beyond::Error),
     ("leader.maxConcurrentDiffSyncs", Beyond::Error),
     ("testingonly.initialZxid", Beyond::Error),
-    // A container is older than any negative time.
+    // Every container is older than a negative interval.
     ("znode.container.maxNeverUsedIntervalMs", Beyond::Number(1)),
-    // Java's word for as long as it takes.
+    // Java treats this as no timeout.
     ("cnxTimeout", Beyond::Number(i32::MAX as i64)),
     ("largeRequestMaxBytes", Beyond::Default),
     ("electionPortBindRetry", Beyond::Default),
@@ -64,7 +67,7 @@ const BEYOND: &[(&str, Beyond)] = &[
 /// Properties that ZooKeeper parses as strictly as the keys that it knows by name.
 const STRICT: &[&str] = &["cnxTimeout", "testingonly.initialZxid", "admin.rateLimiterIntervalInMS"];
 
-/// Keys that Java keeps in 63 bits. What exceeds our bound is a number there, in others it is nonsense.
+/// Keys that Java reads as a `long`. For these, a value above 32 bits is out of range. For other keys it is unparsable.
 const LONG: &[&str] = &[
     "fsync.warningthresholdms",
     "snapSizeLimitInKb",
@@ -75,7 +78,8 @@ const LONG: &[&str] = &[
     "jvm.pause.sleep.time.ms",
 ];
 
-/// Keys of which ZooKeeper knows one word: what every other text means, and what follows from that.
+/// Keys that ZooKeeper compares with a single word. Each entry has the value that any other text means, and its
+/// consequence.
 const ONE_WORD: &[(&str, &str, &str)] = &[
     ("skipACL", "no", "ACLs are checked"),
     ("forceSync", "yes", "every write is synced"),
@@ -83,18 +87,18 @@ const ONE_WORD: &[(&str, &str, &str)] = &[
     ("snapshot.compression.method", "", "snapshots are not compressed"),
 ];
 
-/// What counts where `text` is not allowed for `key`; `None` where only an error will do.
+/// Returns the fallback for the invalid value `text`, or `None` if the value is an error.
 pub(super) fn instead(key: &Key, text: &str) -> Option<Instead> {
     let is_property = !matches!(key.scope, Scope::File | Scope::Own);
     match key.kind {
         _ if key.scope == Scope::Own => None,
         Kind::Int { min, max, .. } | Kind::Raised { floor: min, max, .. } => whole(key, text, min, max),
         Kind::Decimal { min, max } => decimal(key, text, min, max),
-        // The admin server alone is on unless the text is "false".
+        // Only the admin server is enabled by any text other than "false".
         Kind::Bool => is_property.then(|| Instead::Value(Value::Bool(key.name == "admin.enableServer"))),
         Kind::Word(..) => match ONE_WORD.iter().find(|(name, ..)| *name == key.name) {
             Some((_, word, _)) => Some(Instead::Value(Value::Text((*word).into()))),
-            // Java looks for key stores and their like only when TLS is used.
+            // Java reads key store settings and the like only when TLS is in use.
             None => {
                 (is_property && !matches!(key.state, State::Effective | State::Members)).then_some(Instead::Default)
             }
@@ -103,7 +107,7 @@ pub(super) fn instead(key: &Key, text: &str) -> Option<Instead> {
     }
 }
 
-/// What follows from a fallback, where its value alone does not tell.
+/// Returns a description of a fallback's effect, if the value alone does not make it clear.
 pub(super) fn consequence(key: &Key) -> Option<&'static str> {
     ONE_WORD.iter().find(|(name, ..)| *name == key.name).map(|(.., consequence)| *consequence)
 }
@@ -122,7 +126,7 @@ fn whole(key: &Key, text: &str, min: i64, max: i64) -> Option<Instead> {
     }
 }
 
-/// ZooKeeper stops at a fraction that is none, but for the one key whose reader has a default at hand.
+/// ZooKeeper fails on an unparsable decimal, except for `snapshotSizeFactor`, which falls back to its default.
 fn decimal(key: &Key, text: &str, min: f64, max: f64) -> Option<Instead> {
     match text.parse::<f64>() {
         _ if key.name == "snapshotSizeFactor" => Some(Instead::Default),

@@ -1,11 +1,12 @@
-//! Settings without effect here: which of them deserve a warning.
+//! Decides which of the settings that have no effect in Ringkeeper deserve a warning.
 //!
-//! Invariant  nobody is warned of a setting that asks for what is so anyway, nor of one that ZooKeeper would not look at.
+//! Invariant: there is no warning for a setting that requests the existing behaviour, or that ZooKeeper would also
+//! ignore.
 
 use crate::keys::{Key, State};
 use crate::value::{self, Value};
 
-/// Switches and what else begins as they do: while one is off, ZooKeeper looks at none of the others.
+/// Switches, each with the prefix of the keys that it controls. While a switch is off, ZooKeeper ignores those keys.
 const SWITCHES: &[(&str, &str)] = &[
     ("admin.enableServer", "admin."),
     ("audit.enable", "audit."),
@@ -16,7 +17,7 @@ const SWITCHES: &[(&str, &str)] = &[
     ("quorum.auth.enableSasl", "quorum.auth."),
 ];
 
-/// What this server always does, so that `true` asks for nothing new, and `false` for what cannot be had.
+/// Behaviour that is always on in Ringkeeper. `true` changes nothing, and `false` is not supported.
 const ALWAYS: &[&str] = &[
     "serializeLastProcessedZxid.enabled",
     "syncEnabled",
@@ -29,8 +30,8 @@ const ALWAYS: &[&str] = &[
     "request_stale_connection_check",
 ];
 
-/// What there is to say of `value` for `key`, which was given as `name`; nothing if it has an effect, or needs none.
-/// `is_on` tells switches.
+/// Returns the warning for setting `key`, written as `name`, to `value`. Returns `None` if the setting has an effect or
+/// requests nothing new. `is_on` returns whether a switch is enabled.
 pub(super) fn remark(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) -> bool) -> Option<String> {
     let text = reason(key)?;
     let switch = SWITCHES.iter().find(|(switch, family)| name.starts_with(family) && name != *switch);
@@ -38,7 +39,7 @@ pub(super) fn remark(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) 
     (is_looked_at && asks_for_more(key, value)).then(|| format!("has {text}"))
 }
 
-/// Why a setting has no effect, with whether it may get one; `None` if it has one.
+/// Returns why a setting has no effect, and whether that may change. Returns `None` if it has an effect.
 pub(super) fn reason(key: &Key) -> Option<String> {
     match key.state {
         State::Effective | State::Members | State::With(_) => None,
@@ -56,7 +57,7 @@ fn asks_for_more(key: &Key, value: &Value) -> bool {
         Value::Text(text) if text.is_empty() => return false,
         _ => {}
     }
-    // ZooKeeper's default is no wish; only its admin server is there by default, and is not here.
+    // ZooKeeper's default value requests nothing new. The `admin.` keys are the exception and are always reported.
     let is_default = key.default.is_some_and(|default| value::parse(key, default).as_ref() == Ok(value));
     !is_default || key.name.starts_with("admin.")
 }

@@ -1,8 +1,9 @@
-//! Every setting that ZooKeeper 3.9 knows, and ours: name, where it may be given, type with bounds, default, and
-//! whether it has an effect here.
+//! The table of all settings of ZooKeeper 3.9 and Ringkeeper. Each entry has a name, where it may be set, a type and
+//! range, a default, and whether it has an effect.
 //!
-//! Invariant  names are unique; a default obeys its own bounds; `keys/` holds the table, one file per family.
-//! Absent     meanings: what an effective setting does stands at its field in [`Config`](super::Config).
+//! Invariant: names are unique, and every default is within its range. The entries are in `keys/`, one file per topic.
+//!
+//! What a setting does is documented on its field in [`Config`](super::Config).
 
 mod access;
 mod admin;
@@ -13,104 +14,104 @@ pub(super) mod own;
 mod storage;
 mod tls;
 
-/// One setting.
+/// The definition of one setting.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key {
-    /// As in zoo.cfg. A name that ends in `*` stands for every name that begins so.
+    /// The name in zoo.cfg. A trailing `*` matches every name with that prefix.
     pub name: &'static str,
-    /// Where it may be given.
+    /// Where the setting may be given.
     pub scope: Scope,
-    /// What its value may be.
+    /// The type and range of the value.
     pub kind: Kind,
-    /// The value when nobody gives one; `None` when that is nothing, or follows from other settings.
+    /// The default value. `None` if there is none, or if it depends on other settings.
     pub default: Option<&'static str>,
-    /// What it does here.
+    /// Whether the setting has an effect in Ringkeeper.
     pub state: State,
 }
 
-/// Where a setting may be given. A zoo.cfg beats a `-D`: ZooKeeper writes unknown keys of the file over the system
-/// properties that `-D` made.
+/// Where a setting may be given. zoo.cfg overrides `-D`, because ZooKeeper copies unknown keys from the file over the
+/// system properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// zoo.cfg, where ZooKeeper knows it by name. `-Dname` works too, which is ours.
+    /// In zoo.cfg, where ZooKeeper knows the key by name. Ringkeeper also accepts `-Dname`.
     File,
-    /// zoo.cfg, or `-Dzookeeper.name`.
+    /// In zoo.cfg, or as `-Dzookeeper.name`.
     Property,
-    /// As `Property`, and `-Dname` when neither is given.
+    /// Like `Property`, with `-Dname` as a fallback.
     PropertyOrBare,
-    /// `-Dname` only; in zoo.cfg it has no effect, in ZooKeeper as here.
+    /// Only as `-Dname`. In zoo.cfg it has no effect, as in ZooKeeper.
     Jvm,
-    /// Ours, `ringkeeper.…`: zoo.cfg or `-Dname`.
+    /// A `ringkeeper.…` setting: in zoo.cfg, or as `-Dname`.
     Own,
 }
 
-/// What a value may be.
+/// The type and range of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Kind {
-    /// A whole number.
+    /// An integer.
     Int {
-        /// Least.
+        /// The minimum.
         min: i64,
-        /// Greatest.
+        /// The maximum.
         max: i64,
-        /// Unit or meaning of special values, for messages; may be empty.
+        /// The unit and the meaning of special values, for messages. May be empty.
         unit: &'static str,
     },
-    /// A whole number that is raised to `floor`, with a warning, as ZooKeeper does.
+    /// An integer. As in ZooKeeper, a value below `floor` is raised to it, with a warning.
     Raised {
-        /// Least that is used.
+        /// The lowest value that is used.
         floor: i64,
-        /// Greatest.
+        /// The maximum.
         max: i64,
-        /// Unit.
+        /// The unit.
         unit: &'static str,
     },
-    /// A number with a fraction.
+    /// A decimal number.
     Decimal {
-        /// Least.
+        /// The minimum.
         min: f64,
-        /// Greatest.
+        /// The maximum.
         max: f64,
     },
-    /// `true` or `false`, in any case.
+    /// `true` or `false`, case-insensitive.
     Bool,
-    /// One of these words, in any case if `true`.
+    /// One of these words. The match is case-insensitive if the flag is `true`.
     Word(&'static [&'static str], bool),
-    /// `auto`, or a whole number.
+    /// `auto`, or an integer.
     IntOrAuto {
-        /// Greatest.
+        /// The maximum.
         max: i64,
-        /// Unit.
+        /// The unit.
         unit: &'static str,
     },
-    /// A layout of roles.
+    /// An assignment of roles to executors.
     Layout,
-    /// A path, not empty.
+    /// A non-empty path.
     Path,
     /// Any text.
     Text,
-    /// Any text, never shown.
+    /// Any text. It is never displayed.
     Secret,
 }
 
-/// What a setting does here.
+/// Whether a setting has an effect in Ringkeeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// It works.
+    /// It always has an effect.
     Effective,
-    /// It works among the members of an ensemble. A standalone server has no use for it, which nobody needs to be told:
-    /// ZooKeeper's sample file has some of these.
+    /// It has an effect only in an ensemble. A standalone server ignores it without a warning, because ZooKeeper's
+    /// sample file contains some of these.
     Members,
-    /// It works while one of these settings is on.
+    /// It has an effect while one of these settings is enabled.
     With(&'static [&'static str]),
-    /// Accepted, no effect yet: what it belongs to is not built.
+    /// It is accepted, but its feature is not implemented yet. The text gives the reason.
     NotYet(&'static str),
-    /// Accepted, and will never have an effect: what it tunes does not exist here.
+    /// It is accepted, but tunes something that Ringkeeper does not have. The text gives the reason.
     Never(&'static str),
 }
 
-const RELOADED: &str = "stores that have changed are always read again";
-const SYNC: &str = "how learners are brought up to date cannot be tuned yet";
+const RELOADED: &str = "key stores and trust stores are always reloaded when they change";
+const SYNC: &str = "the synchronization of followers and observers cannot be tuned yet";
 
 const I32_MAX: i64 = i32::MAX as i64;
 
@@ -126,7 +127,7 @@ const fn int(min: i64, max: i64, unit: &'static str) -> Kind {
     Kind::Int { min, max, unit }
 }
 
-/// A count or a time that ZooKeeper keeps in 31 bits.
+/// A non-negative count or duration that ZooKeeper stores in an `int`.
 const fn natural(unit: &'static str) -> Kind {
     int(0, I32_MAX, unit)
 }
@@ -135,7 +136,7 @@ const fn positive(unit: &'static str) -> Kind {
     int(1, I32_MAX, unit)
 }
 
-/// Minus one is "off" or "default".
+/// An integer for which -1 means "off" or "default".
 const fn from_minus_one(unit: &'static str) -> Kind {
     int(-1, I32_MAX, unit)
 }
@@ -157,12 +158,12 @@ impl Key {
         Key { state: State::Never(reason), ..self }
     }
 
-    /// Whether the name stands for a family of names.
+    /// Returns whether the name is a wildcard for a family of names.
     pub fn is_family(&self) -> bool {
         self.name.ends_with('*')
     }
 
-    /// Whether this is the entry for `name`.
+    /// Returns whether this entry covers `name`.
     fn matches(&self, name: &str) -> bool {
         match self.name.strip_suffix('*') {
             Some(prefix) => name.len() > prefix.len() && name.starts_with(prefix),
@@ -171,37 +172,37 @@ impl Key {
     }
 }
 
-/// Every setting, in the order in which `check-config` shows them.
+/// Returns all settings, in the order in which `check-config` prints them.
 pub(super) fn all() -> impl Iterator<Item = &'static Key> + Clone {
     let tables: [&'static [Key]; 8] =
         [basic::KEYS, client::KEYS, storage::KEYS, access::KEYS, own::KEYS, ensemble::KEYS, tls::KEYS, admin::KEYS];
     tables.into_iter().flatten()
 }
 
-/// The entry for `name`, a whole name before a family.
+/// Returns the entry for `name`. An exact match takes precedence over a family.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
     all().find(|key| key.name == name).or_else(|| all().find(|key| key.matches(name)))
 }
 
-/// Whether the value of `name` is nobody's business, wherever it was meant to be written.
+/// Returns whether the value of `name` must be hidden. This includes unknown names that look like secrets.
 pub(super) fn is_secret(name: &str) -> bool {
     let name = name.strip_prefix("zookeeper.").unwrap_or(name);
     let looks_so = |word| name.to_ascii_lowercase().contains(word);
     find(name).is_some_and(|key| key.kind == Kind::Secret) || ["password", "secret"].into_iter().any(looks_so)
 }
 
-/// Whether `name` is one of a family, and not a key of its own that begins alike (`server.realm`).
+/// Returns whether `name` belongs to a family, as opposed to a separate key with the same prefix (`server.realm`).
 pub(super) fn is_family(name: &str) -> bool {
     find(name).is_some_and(Key::is_family)
 }
 
-/// The setting that `name` may be a misspelling of: the headings of the administrator's guide that ZooKeeper itself
-/// never reads, a difference in case, or up to two letters.
+/// Returns the setting that `name` is probably a misspelling of. It matches differences in case, up to two edits, and
+/// headings of ZooKeeper's administrator's guide that are not real keys.
 pub(super) fn resembling(name: &str) -> Option<&'static str> {
     if let Some((_, meant)) = HEADINGS.iter().find(|(heading, _)| *heading == name) {
         return Some(meant);
     }
-    // Short names are two letters away from anything.
+    // A short name is within two edits of too many keys.
     let distance_max = if name.len() < 5 { 0 } else { (name.len() / 4).min(2) };
     let lower = name.to_ascii_lowercase();
     let candidates = all().filter(|key| !key.is_family());
@@ -209,7 +210,7 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
     near.filter(|(distance, _)| *distance <= distance_max).min().map(|(_, name)| name)
 }
 
-/// Names that the administrator's guide prints as headings, and what ZooKeeper reads instead.
+/// Names that the administrator's guide uses as headings, each with the key that ZooKeeper actually reads.
 const HEADINGS: &[(&str, &str)] = &[
     ("connectionMaxTokens", "connection_throttle_tokens"),
     ("connectionTokenFillTime", "connection_throttle_fill_time"),
@@ -232,11 +233,11 @@ const HEADINGS: &[(&str, &str)] = &[
     ("requireClientAuthScheme", "sessionRequireClientSASLAuth"),
 ];
 
-/// Edits (insert, delete, replace, swap of neighbours) that lead from `a` to `b`.
+/// Returns the edit distance from `a` to `b`, counting insertions, deletions, substitutions and adjacent swaps.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     if a.len().abs_diff(b.len()) > 2 {
-        return usize::MAX; // More than anybody asks for; saves the table.
+        return usize::MAX; // Above any threshold, so skip the table.
     }
     let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
     for i in 0..=a.len() {
@@ -267,7 +268,7 @@ mod tests {
     fn names_are_unique() {
         let mut seen = HashSet::new();
         for key in all() {
-            assert!(seen.insert(key.name), "{} stands twice", key.name);
+            assert!(seen.insert(key.name), "{} is defined twice", key.name);
         }
     }
 

@@ -1,11 +1,14 @@
-//! Configuration: zoo.cfg and `-D` properties in, one checked [`Config`] out. Every setting stands here once, with its
-//! unit, its default, its bound and the reason.
+//! Configuration: turns zoo.cfg and `-D` properties into a validated [`Config`]. Each field documents its setting's
+//! unit, default and limits.
 //!
-//! Flow       properties (file) + defines (-D) -> settings (key, value, origin) -> checks -> `Config`.
-//! Invariant  a `Config` is consistent: nothing behind this module parses text, knows a key's name or checks a bound.
-//! Absent     what a running server does with another one (`server::reload`).
+//! The file's properties and the `-D` definitions are merged into settings (key, value and origin), which are then
+//! validated.
 //!
-//! `Ensemble` is what all servers of one ensemble must agree on, `Local` what each may choose for itself.
+//! Invariant: a `Config` is consistent. Code outside this module never parses a setting, knows a key's name or checks
+//! its range. Applying a new configuration to a running server is the job of `server::reload`.
+//!
+//! `EnsembleSettings` holds the settings on which all members must agree, and `LocalSettings` those that may differ
+//! between them.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -44,111 +47,120 @@ pub use settings::{Define, Effective};
 pub use storage::{LogStrategy, Purge, Retention, Storage};
 pub use tls::{ClientTls, Files, MemberTls, ReverseDns, Revocation, Stores};
 
-/// Everything that the server is told from outside, checked.
+/// The complete, validated configuration of a server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// What all servers must agree on.
+    /// The settings on which all members must agree.
     pub ensemble: Ensemble,
-    /// The others, and how to deal with them; `None` for a standalone server.
+    /// The member list and the settings for replication. `None` for a standalone server.
     pub membership: Option<Membership>,
-    /// What concerns this process alone.
+    /// The settings of this process.
     pub local: Local,
 }
 
-/// Settings on which the servers of an ensemble must agree, or they would decide the same request differently.
+/// Settings on which all members of an ensemble must agree. Otherwise they would handle the same request differently.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ensemble {
-    /// `tickTime`: the unit of sessions' expiry and of heartbeats, ms. 2000 without a zoo.cfg (as ZooKeeper's sample
-    /// file has it), 3000 when a zoo.cfg is silent (as ZooKeeper). 1 to 107,374,182, so that 20 ticks fit 31 bits.
+    /// `tickTime`: the time unit for session expiry and heartbeats, in ms. The default is 2000 without a zoo.cfg (as in
+    /// ZooKeeper's sample file), and 3000 if a zoo.cfg does not set it (as in ZooKeeper). The range is 1 to
+    /// 107,374,182, so that 20 ticks fit in 31 bits.
     pub tick_time_ms: u32,
-    /// `minSessionTimeout`: what a client asks for is raised to this, ms. Default 2 ticks.
+    /// `minSessionTimeout`: the lower limit for a client's session timeout, in ms. Default 2 ticks.
     pub session_timeout_min_ms: u32,
-    /// `maxSessionTimeout`: what a client asks for is cut to this, ms. Default 20 ticks, never below the minimum.
+    /// `maxSessionTimeout`: the upper limit for a client's session timeout, in ms. Default 20 ticks, and never below
+    /// the minimum.
     pub session_timeout_max_ms: u32,
-    /// `-Djute.maxbuffer`: the longest frame a client may send, bytes without the length prefix. Default 0xfffff
-    /// (1 MiB - 1); clients have the same default, so both ends must be raised together. From 1 to 2^31 - 1.
+    /// `-Djute.maxbuffer`: the longest frame that a client may send, in bytes, excluding the length prefix. The range
+    /// is 1 to 2^31 - 1. The default is 0xfffff (1 MiB - 1). Clients have the same default, so raise it on both sides.
     pub jute_max_buffer_bytes: u32,
-    /// `extendedTypesEnabled`: TTL nodes exist. Default false, since an old server reads their owner as a session.
+    /// `extendedTypesEnabled`: allows TTL znodes. Default false, because an old server reads their owner field as a
+    /// session id.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`: the owner encoding of 3.5.3 counts as a TTL too. Default false.
+    /// `emulate353TTLNodes`: also recognizes the TTL encoding of ZooKeeper 3.5.3 in the owner field. Default false.
     pub emulate_353_ttl: bool,
-    /// `enforceQuota`: a write over a hard quota fails with QUOTAEXCEEDED. Default false: quotas only warn.
+    /// `enforceQuota`: a write that exceeds a hard quota fails with QUOTAEXCEEDED. Default false, so quotas only log a
+    /// warning.
     pub enforce_quota: bool,
-    /// `digest.enabled`: every transaction carries the tree's digest, and it is compared on apply. Default true.
+    /// `digest.enabled`: every transaction carries the tree's digest, which is verified when it is applied. Default
+    /// true.
     pub digest_enabled: bool,
-    /// `closeSessionTxn.enabled`: closeSession records the ephemerals that it deletes. Default true; false only for
-    /// ensembles with members older than 3.6.
+    /// `closeSessionTxn.enabled`: a closeSession transaction lists the ephemeral znodes that it deletes. Default true.
+    /// Disable it only for ensembles with members older than 3.6.
     pub close_session_txn: bool,
     /// `skipACL=yes`: every ACL check passes. Default false.
     pub skip_acl: bool,
-    /// `reconfigEnabled`: reconfig is not refused at once (a standalone server answers UNIMPLEMENTED then). Default
+    /// `reconfigEnabled`: allows reconfig requests. A standalone server then answers them with UNIMPLEMENTED. Default
     /// false.
     pub reconfig_enabled: bool,
-    /// The reaping of container and TTL nodes, done by the leader.
+    /// Settings for the leader's cleanup of container and TTL znodes.
     pub containers: Containers,
 }
 
 /// Settings of this process.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Local {
-    /// The zoo.cfg that was read, absolute; `None` when the server was started without one.
+    /// The absolute path of the zoo.cfg that was read. `None` if the server was started without one.
     pub file: Option<PathBuf>,
-    /// `dataDir`: snapshots and `myid`. `ringkeeper-data` in the working directory without a zoo.cfg; always absolute
-    /// here. The files live in its subdirectories, `version-2` being ZooKeeper's own.
+    /// `dataDir`: the absolute path of the directory for snapshots and `myid`. Without a zoo.cfg it is
+    /// `ringkeeper-data` in the working directory. The data files are in subdirectories, of which `version-2` is
+    /// ZooKeeper's.
     pub data_dir: PathBuf,
-    /// `dataLogDir`: the transaction log. Default `dataDir`. A device of its own keeps syncs short.
+    /// `dataLogDir`: the directory for the transaction log. Default `dataDir`. A dedicated device keeps syncs fast.
     pub data_log_dir: PathBuf,
-    /// `clientPort`: the plain client port. 2181 without a zoo.cfg; with one it must be named there or in the server
-    /// list. 0 for a server that speaks TLS alone.
+    /// `clientPort`: the plaintext client port, or 0 for a TLS-only server. Without a zoo.cfg it is 2181. A zoo.cfg
+    /// must set it, directly or in the server list.
     pub client_port: u16,
-    /// `clientPortAddress`: every address that it has, IPv4 first. Empty is every address of the host, IPv6 and IPv4.
+    /// `clientPortAddress`: all addresses that the name resolves to, IPv4 first. Empty means all IPv6 and IPv4
+    /// interfaces.
     pub client_addresses: Vec<IpAddr>,
-    /// `clientPortListenBacklog`: connections that wait for accept. `None` (-1) leaves the choice to us: the kernel's
-    /// own limit, net.core.somaxconn.
+    /// `clientPortListenBacklog`: the length of the accept queue. `None` (-1) uses the kernel's limit,
+    /// net.core.somaxconn.
     pub listen_backlog: Option<u32>,
-    /// `maxClientCnxns`: connections per client address; the one over it is closed at once. Default 60, 0 is no limit.
+    /// `maxClientCnxns`: the maximum number of connections per client address. Further ones are closed immediately.
+    /// Default 60; 0 means no limit.
     pub max_client_cnxns: u32,
-    /// `maxCnxns`: connections in all. Default 0, no limit but the process's descriptors.
+    /// `maxCnxns`: the maximum total number of connections. Default 0, which leaves only the file descriptor limit.
     pub max_cnxns: u32,
-    /// `clientTcpKeepAlive`: SO_KEEPALIVE on client sockets. Default false: sessions' pings find the dead sooner.
+    /// `clientTcpKeepAlive`: sets SO_KEEPALIVE on client sockets. Default false, because session pings detect dead
+    /// clients sooner.
     pub client_tcp_keep_alive: bool,
-    /// `nio.sessionlessCnxnTimeout`: a connection that has not asked for a session by then is closed, ms. Default
-    /// 10,000, at least 1.
+    /// `nio.sessionlessCnxnTimeout`: a connection that has not requested a session within this time is closed, in ms.
+    /// Default 10,000; at least 1.
     pub sessionless_timeout_ms: u32,
-    /// `globalOutstandingLimit`: requests in the pipeline over which connections with one of their own outstanding
-    /// are not read. Default 1000, at least 1.
+    /// `globalOutstandingLimit`: when more requests than this are in the pipeline, the server stops reading from
+    /// connections that already have one outstanding. Default 1000; at least 1.
     pub global_outstanding_limit: u32,
-    /// `ringkeeper.slowRequestMs`: a request that takes longer is logged with the time of each stage, ms; 0 for none. Default 1,000:
-    /// clients begin to time out not much later.
+    /// `ringkeeper.slowRequestMs`: a request that takes longer than this is logged with the time of each stage, in ms;
+    /// 0 disables it. Default 1,000, because clients start to time out not much later.
     pub slow_request_ms: u32,
-    /// `audit.enable`: who changes what is logged. Default `None`, not.
+    /// `audit.enable`: logs each change and the client that made it. Default `None` (disabled).
     pub audit: Option<Audit>,
-    /// `ringkeeper.connectionMemoryMb`: what connections may hold all together, MiB: bytes received, requests that wait,
-    /// answers and notifications that are not taken. Default (`auto`) an eighth of the memory that the process may have, at
-    /// least 64 and eight requests of `jute.maxbuffer`.
+    /// `ringkeeper.connectionMemoryMb`: the memory limit for all connections together, in MiB. It covers received
+    /// bytes, queued requests, and unsent replies and notifications. The default (`auto`) is an eighth of the memory
+    /// available to the process, but at least 64 MiB and at least eight times `jute.maxbuffer`.
     pub connection_memory_mib: u32,
-    /// `request_throttle_*` and relatives.
+    /// `request_throttle_*` and related settings.
     pub request_throttle: RequestThrottle,
     /// `largeRequest*`.
     pub large_requests: LargeRequests,
     /// `connection_throttle_*`.
     pub connection_throttle: ConnectionThrottle,
-    /// `4lw.commands.whitelist`: four-letter commands that are answered.
+    /// `4lw.commands.whitelist`: the four-letter commands that are allowed.
     pub whitelist: Whitelist,
-    /// `readonlymode.enabled`: a member that finds no leader serves clients that only read. Default false. A standalone
-    /// server only shows it by answering `isro`.
+    /// `readonlymode.enabled`: a member without a leader serves read-only clients. Default false. On a standalone
+    /// server its only effect is to allow `isro`.
     pub read_only_mode: bool,
-    /// Where operators ask over HTTP.
+    /// The admin and metrics HTTP ports.
     pub operators: Operators,
-    /// TLS for clients. Default `None`, not.
+    /// TLS for client connections. Default `None` (disabled).
     pub tls: Option<ClientTls>,
-    /// Who may do what, beyond the ACLs.
+    /// Authentication and authorization settings.
     pub auth: Auth,
     /// The log, snapshots and their retention.
     pub storage: Storage,
     /// `ringkeeper.layout`: which roles share an executor. Default `auto`.
     pub layout: tuning::Layout,
-    /// `ringkeeper.spin`: how long an idle executor polls before it sleeps, µs. `None` (`auto`) leaves it to the plan.
-    /// At most 1,000,000.
+    /// `ringkeeper.spin`: how long an idle executor polls before it sleeps, in µs; at most 1,000,000. With `None`
+    /// (`auto`), the CPU placement plan decides.
     pub spin_us: Option<u32>,
 }

@@ -1,4 +1,4 @@
-//! From a path and `-D`s to a configuration, with everything that is to be said about it.
+//! Loads the configuration from a file and `-D` definitions, and collects all errors and warnings.
 
 use std::error::Error;
 use std::path::Path;
@@ -9,26 +9,26 @@ use crate::origin::{Origin, Remark};
 use crate::settings::{Define, Effective, Settings};
 use crate::{Config, build, keys, members, properties};
 
-/// Longest zoo.cfg that is read, bytes; a thousand servers need a tenth of it.
+/// The maximum size of a zoo.cfg, in bytes. A list of a thousand servers needs a tenth of it.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
-/// A configuration, and what was found on the way to it.
+/// A valid configuration, with its warnings and effective settings.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The configuration.
     pub config: Config,
-    /// What an operator should know: settings without effect, likely misspellings, values that were raised.
+    /// Warnings for the operator: settings without effect, likely misspellings and adjusted values.
     pub warnings: Vec<Remark>,
-    /// Every setting that has an effect, with its value and its origin; what `check-config` prints.
+    /// Every setting that has an effect, with its value and origin. `check-config` prints this list.
     pub effective: Vec<Effective>,
 }
 
-/// Why there is no configuration: everything that is wrong, not only the first.
+/// Why the configuration is invalid. It lists all problems, not only the first.
 #[derive(Clone, Debug)]
 pub struct LoadError {
-    /// What is wrong, in the order of the files; not empty.
+    /// The problems, in line order. There is at least one.
     pub problems: Vec<Remark>,
-    /// What would have been warned of.
+    /// The warnings that were also found.
     pub warnings: Vec<Remark>,
 }
 
@@ -44,10 +44,10 @@ impl fmt::Display for LoadError {
 
 impl Error for LoadError {}
 
-/// Reads `file`, if there is one, under the `-D`s of the command line.
+/// Loads the configuration from `file`, if given, and the command line's `-D` definitions.
 ///
 /// # Errors
-/// When the file cannot be read, or anything in it or in `defines` is wrong.
+/// If the file cannot be read, or a setting in it or in `defines` is invalid.
 pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<Loaded, LoadError> {
     let (properties, encoding) = match file {
         Some(path) => read(path).map(|(properties, encoding)| (Some(properties), encoding))?,
@@ -67,11 +67,11 @@ pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<Loaded, LoadError
     Err(LoadError { problems, warnings })
 }
 
-/// Reads anything as a zoo.cfg, up to where names would be resolved and other files read; for the fuzzer, which looks for
-/// panics.
+/// Fuzz target: parses arbitrary bytes as a zoo.cfg, which must not panic. It stops before resolving names or reading
+/// other files.
 pub fn fuzz_zoo_cfg(bytes: &[u8]) {
     let Ok(properties) = properties::parse(bytes) else { return };
-    assert!(properties.len() <= bytes.len(), "a property takes a byte at least");
+    assert!(properties.len() <= bytes.len(), "each property needs at least one byte");
     assert!(properties.is_sorted_by_key(|property| property.line), "properties come in the file's order");
     let settings = Settings::merge(&[], Some((Path::new("zoo.cfg"), &properties)));
     for (name, text, origin) in settings.family("server.") {
@@ -81,7 +81,7 @@ pub fn fuzz_zoo_cfg(bytes: &[u8]) {
     assert!(shown.iter().all(|setting| keys::find(&setting.key).is_some()), "only known settings have an effect");
 }
 
-/// Lines in their order, then the command line, then what is missing.
+/// Returns the sort key for diagnostics: file lines in order, then the command line, then missing settings.
 fn place(origin: &Origin) -> u64 {
     match origin {
         Origin::File { line, .. } => u64::from(*line),
@@ -90,7 +90,7 @@ fn place(origin: &Origin) -> u64 {
     }
 }
 
-/// The properties of a file, and what is to be said of its encoding.
+/// Reads the properties of a file. Also returns a warning about its encoding, if there is one.
 fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<Remark>), LoadError> {
     let failed = |text: String| {
         let problem = Remark::new(&Origin::Default, &path.display().to_string(), text);
@@ -98,7 +98,7 @@ fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<Remark>), Load
     };
     let length = fs::metadata(path).map(|found| found.len()).unwrap_or(0);
     if length > FILE_MAX_BYTES {
-        return Err(failed(format!("found {length} bytes; allowed: a file of at most {FILE_MAX_BYTES}")));
+        return Err(failed(format!("the file has {length} bytes; the limit is {FILE_MAX_BYTES}")));
     }
     let bytes = fs::read(path).map_err(|error| failed(format!("cannot be read: {error}")))?;
     let at = |line| Origin::File { path: Arc::new(path.to_owned()), line };
@@ -106,11 +106,11 @@ fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<Remark>), Load
         let problem = Remark::new(&at(error.line), "syntax", error.to_string());
         LoadError { problems: vec![problem], warnings: Vec::new() }
     })?;
-    let text = "is UTF-16, which ZooKeeper and its scripts cannot read; better saved as UTF-8";
+    let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
     Ok((properties, properties::is_utf16(&bytes).then(|| Remark::new(&at(1), "encoding", text))))
 }
 
-/// What has an effect, on a member of an ensemble or on a standalone server.
+/// Returns the settings that have an effect on an ensemble member or on a standalone server.
 fn effective(settings: &Settings, is_member: bool) -> Vec<Effective> {
     let mut shown = if is_member { settings.noted.clone() } else { Vec::new() };
     let has_effect = |key: &&keys::Key| match key.state {
@@ -133,7 +133,7 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<Effective> {
     shown
 }
 
-/// A zoo.cfg without the lines of its secrets, to be shown. `None` if it cannot be read.
+/// Returns the text of a zoo.cfg without the lines that contain secrets, or `None` if it cannot be read.
 pub fn without_secrets(file: &Path) -> Option<String> {
     let text = properties::without(&fs::read(file).ok()?, keys::is_secret).ok()?;
     Some(String::from_utf8_lossy(&text).into_owned())

@@ -1,7 +1,7 @@
-//! The server list: `server.N`, `group.N` and `weight.N` lines of zoo.cfg or of its dynamicConfigFile.
+//! Parses the server list: the `server.N`, `group.N` and `weight.N` lines of zoo.cfg or its dynamicConfigFile.
 //!
-//! Flow       the lines of a dynamicConfigFile are put among the settings, as if they stood in zoo.cfg -> each is parsed.
-//! Absent     what the lines mean together, which `build::membership` decides.
+//! The lines of a dynamicConfigFile are first added to the settings, as if they were in zoo.cfg. Each line is then
+//! parsed on its own. `build::membership` validates the list as a whole.
 
 use std::fs;
 use std::path::Path;
@@ -14,28 +14,28 @@ use crate::origin::{Origin, Remark};
 use crate::settings::Settings;
 use crate::{keys, properties};
 
-/// Longest membership file that is read, bytes.
+/// The maximum size of a dynamicConfigFile, in bytes.
 const DYNAMIC_FILE_MAX_BYTES: u64 = 1 << 20;
 
-/// Heaviest voter: the sum of a million of them fits 63 bits.
+/// The maximum weight of a voter. The sum of a million such weights fits in 63 bits.
 const WEIGHT_MAX: u64 = 1 << 40;
 
-/// The names that make a server list.
+/// The key prefixes of the server list.
 const FAMILIES: [&str; 3] = ["server.", "group.", "weight."];
 
 /// One `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Listed {
-    /// What it says.
+    /// The member that the line describes.
     pub member: Member,
-    /// Whether it names more addresses than the first.
+    /// Whether the line has more than one address.
     pub has_more_addresses: bool,
-    /// Where it stands.
+    /// Where the line is.
     pub origin: Origin,
 }
 
 impl Listed {
-    /// A remark on the line.
+    /// Creates a diagnostic about this line.
     pub fn remark(&self, text: &str) -> Remark {
         Remark::new(&self.origin, &format!("server.{}", self.member.sid.to_u64()), text)
     }
@@ -44,13 +44,13 @@ impl Listed {
 /// The `group.N` and `weight.N` lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Groups {
-    /// Number of a group and who is in it.
+    /// Each group's id and members.
     pub groups: Vec<(u64, Vec<Sid>, Origin)>,
-    /// Who weighs what.
+    /// Each member's weight.
     pub weights: Vec<(Sid, u64, Origin)>,
 }
 
-/// Reads the list from wherever it stands, by ascending ids; problems go to `settings`.
+/// Reads the server list, sorted by id, from zoo.cfg or the dynamicConfigFile. Problems are added to `settings`.
 pub(super) fn read(settings: &mut Settings) -> (Vec<Listed>, Groups) {
     if let Some(path) = settings.text_if_set("dynamicConfigFile") {
         adopt_dynamic_lines(settings, Path::new(&*path));
@@ -62,7 +62,7 @@ pub(super) fn read(settings: &mut Settings) -> (Vec<Listed>, Groups) {
     (listed, Groups { groups, weights })
 }
 
-/// Parses the lines of one family; what is wrong goes to the problems.
+/// Parses the lines with one prefix. Invalid lines are added to the problems.
 fn each_line<T>(
     settings: &mut Settings,
     family: &str,
@@ -88,7 +88,7 @@ fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
     for family in FAMILIES {
         let doubled = settings.family(family).find(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")));
         if let Some((rest, _, origin)) = doubled {
-            let text = "must stand in dynamicConfigFile, not beside it";
+            let text = "must be in the dynamicConfigFile when one is set";
             let remark = Remark::new(origin, &format!("{family}{rest}"), text);
             settings.problems.push(remark);
         }
@@ -100,7 +100,7 @@ fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
         if FAMILIES.iter().any(|family| property.key.starts_with(family)) && keys::is_family(&property.key) {
             settings.adopt(&property.key, property.value.trim(), origin);
         } else {
-            let text = "does not belong into a dynamicConfigFile; allowed: server.N, group.N, weight.N";
+            let text = "does not belong in a dynamicConfigFile; allowed: server.N, group.N, weight.N";
             settings.problems.push(Remark::new(&origin, &property.key, text));
         }
     }
@@ -111,7 +111,10 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
     let bytes = match fs::read(path) {
         Ok(bytes) if !too_long => bytes,
         Ok(_) => {
-            settings.problem("dynamicConfigFile", format!("{} is longer than a server list is", path.display()));
+            settings.problem(
+                "dynamicConfigFile",
+                format!("{} is too large for a server list (over 1 MiB)", path.display()),
+            );
             return None;
         }
         Err(error) => {
@@ -129,7 +132,8 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
     }
 }
 
-/// `<host>:<quorum port>:<election port>[:<role>][;[<client host>:]<client port>]`, several addresses joined by `|`.
+/// Parses `<host>:<quorum port>:<election port>[:<role>][;[<client host>:]<client port>]`. Multiple addresses are
+/// separated by `|`.
 pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<Listed, String> {
     let sid = number(name).ok_or_else(|| format!("a number instead of {name:?} in server.{name}"))?;
     let form = || "host:quorum port:election port[:participant|:observer][;[client host:]client port]".to_owned();
@@ -152,26 +156,26 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<Listed, S
     Ok(Listed { member, has_more_addresses, origin: origin.clone() })
 }
 
-/// `group.N=id:id:...`
+/// Parses `group.N=id:id:...`.
 fn parse_group(name: &str, text: &str, origin: &Origin) -> Result<(u64, Vec<Sid>, Origin), String> {
     let group = number(name).ok_or_else(|| format!("a number instead of {name:?} in group.{name}"))?;
     let sids: Option<Vec<Sid>> = text.split(':').map(|part| number(part.trim()).map(Sid::new)).collect();
-    Ok((group, sids.ok_or("ids of servers with colons between them")?, origin.clone()))
+    Ok((group, sids.ok_or("server ids separated by colons")?, origin.clone()))
 }
 
-/// `weight.N=number`
+/// Parses `weight.N=number`.
 fn parse_weight(name: &str, text: &str, origin: &Origin) -> Result<(Sid, u64, Origin), String> {
     let sid = number(name).ok_or_else(|| format!("a number instead of {name:?} in weight.{name}"))?;
     let weight = number(text).filter(|weight| *weight <= WEIGHT_MAX);
     Ok((Sid::new(sid), weight.ok_or_else(|| format!("a number up to {WEIGHT_MAX}"))?, origin.clone()))
 }
 
-/// A number of Java's that is not negative.
+/// Parses a non-negative Java `long`.
 fn number(text: &str) -> Option<u64> {
     text.parse::<u64>().ok().filter(|number| i64::try_from(*number).is_ok())
 }
 
-/// One address of a line.
+/// One address of a `server.N` line.
 struct Address {
     host: Box<str>,
     quorum_port: u16,
@@ -198,7 +202,7 @@ fn parse_client(text: &str) -> Option<(Option<Box<str>>, u16)> {
     Some((Some(host.into()), port(rest.strip_prefix(':')?)?))
 }
 
-/// Host, without the brackets of an IPv6 address, and what follows.
+/// Splits off the host, without the brackets of an IPv6 address, and returns it with the rest.
 fn split_host(text: &str) -> Option<(&str, &str)> {
     let (host, rest) = match text.strip_prefix('[') {
         Some(inner) => inner.split_once(']')?,
@@ -215,7 +219,7 @@ fn port(text: &str) -> Option<u16> {
 mod tests {
     use super::*;
 
-    /// Role and client part.
+    /// The observer flag and the client address.
     type Parsed = (bool, Option<(Option<Box<str>>, u16)>);
 
     fn parsed(text: &str) -> Option<Parsed> {

@@ -1,8 +1,11 @@
-//! An ensemble's members, and how they deal with each other: what the server list and its relatives come to.
+//! The validated server list of an ensemble, and the settings for communication between members.
 //!
-//! Flow       `members` reads the lines -> `build::membership` checks them -> [`Membership`].
-//! Invariant  ids are unique and ascending, ours is among them, somebody votes, and no two members share an address.
-//! Absent     addresses that are resolved: a host's name is looked up anew for each connection, as in ZooKeeper.
+//! `members` parses the lines, and `build::membership` validates them and builds the [`Membership`].
+//!
+//! Invariant: ids are unique and ascending, this server is in the list, there is at least one voter, and no two members
+//! share an address.
+//!
+//! Host names are stored unresolved. They are resolved again for each connection, as in ZooKeeper.
 
 use std::fmt::Write;
 
@@ -11,173 +14,180 @@ use ids::Sid;
 use crate::auth::MemberLogin;
 use crate::tls::MemberTls;
 
-/// What a member of an ensemble knows of it at its start.
+/// The ensemble configuration with which a member starts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Membership {
-    /// `myid`: which of them we are.
+    /// `myid`: this server's id.
     pub my_id: Sid,
-    /// Everybody, by ascending id.
+    /// All members, sorted by id.
     pub members: Vec<Member>,
-    /// Which voters together decide.
+    /// The quorum rule.
     pub quorum: Quorum,
-    /// Version of the server list: the end of dynamicConfigFile's name as hex, else 0.
+    /// The version of the server list: the hexadecimal extension of the dynamicConfigFile's name, or else 0.
     pub version: u64,
     /// `standaloneEnabled`: a list with one voter makes a standalone server. Default true.
     pub standalone_enabled: bool,
-    /// `tickTime`, ms: the unit of the limits, here once more.
+    /// `tickTime`: the unit of the limits below, in ms. This is a copy of the ensemble-wide setting.
     pub tick_time_ms: u32,
-    /// `initLimit`: how long joining and taking over a history may take, each read of it included, ms.
+    /// `initLimit`: the time limit for a learner to join and synchronize with the leader, and for each read during
+    /// that, in ms.
     pub init_limit_ms: u64,
-    /// `syncLimit`: how long a member may be silent or behind, ms.
+    /// `syncLimit`: how long a member may be silent or lag, in ms.
     pub sync_limit_ms: u64,
-    /// `connectToLearnerMasterLimit`: how long a learner tries to connect to its leader, in ticks, here ms. Default initLimit.
+    /// `connectToLearnerMasterLimit`: how long a learner tries to connect to its leader. It is set in ticks and stored
+    /// in ms. Default initLimit.
     pub connect_limit_ms: u64,
-    /// `leaderConnectDelayDuringRetryMs`: the longest pause between two such tries, ms; the first ones are shorter. Default
-    /// 100.
+    /// `leaderConnectDelayDuringRetryMs`: the maximum backoff between attempts to connect to the leader, in ms. The
+    /// first delays are shorter. Default 100.
     pub connect_retry_ms: u32,
-    /// `leader.maxTimeToWaitForEpoch`: how long an elected leader waits for a quorum to come while a voter looks for another
-    /// leader, ms. Default initLimit, which is how long it waits in any case.
+    /// `leader.maxTimeToWaitForEpoch`: how long an elected leader waits for a quorum to connect while a voter is
+    /// looking for another leader, in ms. The default is initLimit, which is also the upper limit.
     pub epoch_limit_ms: u64,
-    /// The ports on which members hear each other.
+    /// How this member listens for other members.
     pub listen: PeerListen,
-    /// How members speak TLS; `None` when they do not.
+    /// TLS between members, or `None` if it is disabled.
     pub tls: Option<MemberTls>,
-    /// How members log in to each other; `None` when they do not.
+    /// SASL between members, or `None` if it is disabled.
     pub login: Option<MemberLogin>,
-    /// Times of elections.
+    /// Election timeouts.
     pub election: ElectionTimes,
-    /// `localSessionsEnabled`, `localSessionsUpgradingEnabled`: whom new sessions are known to. All members must agree.
+    /// `localSessionsEnabled` and `localSessionsUpgradingEnabled`: whether new sessions are local to one server. All
+    /// members must agree.
     pub local_sessions: LocalSessions,
-    /// `leaderServes`: whether a leader takes clients. Default true. With false a member that becomes leader closes the
-    /// connections that it has.
+    /// `leaderServes`: whether the leader accepts clients. Default true. If false, a member closes its client
+    /// connections when it becomes leader.
     pub leader_serves: bool,
-    /// `leader.maxConcurrentSnapSyncs`: learners that are sent a whole state at a time, at least 1. An observer over it has to
-    /// come again; a voter never has. Default 10.
+    /// `leader.maxConcurrentSnapSyncs`: how many learners may receive a full snapshot at once. An observer above the
+    /// limit must retry, but a voter is always accepted. Default 10; at least 1.
     pub snap_syncs_max: u32,
-    /// `leader.maxConcurrentDiffSyncs`: the same for learners that are sent what they miss. Default 100.
+    /// `leader.maxConcurrentDiffSyncs`: how many learners may receive missing transactions at once, with the same
+    /// exception for voters. Default 100.
     pub diff_syncs_max: u32,
-    /// `observer.reconnectDelayMs`: an observer that knows its leader waits up to this before it connects, ms. Default 0.
+    /// `observer.reconnectDelayMs`: the maximum delay before an observer connects to a known leader, in ms. Default 0.
     pub observer_reconnect_ms: u32,
-    /// `testingonly.initialZxid`: the counter with which an epoch begins, to test how one ends. Default 0.
+    /// `testingonly.initialZxid`: the zxid counter at the start of each epoch, for testing rollover. Default 0.
     pub first_counter: u32,
-    /// `jute.maxbuffer` and `jute.maxbuffer.extrasize` together: the longest data that a packet between members may have,
-    /// bytes.
+    /// `jute.maxbuffer` plus `jute.maxbuffer.extrasize`: the maximum data length of a packet between members, in bytes.
     pub packet_data_max_bytes: usize,
-    /// `ringkeeper.heartbeatMs`: how often a leader of our make says to learners of our make that it is there, ms. Default
-    /// 30.
+    /// `ringkeeper.heartbeatMs`: the interval at which a Ringkeeper leader sends heartbeats to Ringkeeper learners, in
+    /// ms. Default 30.
     pub heartbeat_ms: u32,
-    /// `ringkeeper.suspectAfterMs`: how long such members believe in each other without hearing anything, ms. Default 500,
-    /// at least three heartbeats.
+    /// `ringkeeper.suspectAfterMs`: a Ringkeeper member treats another as failed after this much silence, in ms.
+    /// Default 500; at least three heartbeats.
     pub suspect_after_ms: u32,
 }
 
-/// One server of the list.
+/// One member of the server list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// N of `server.N`.
+    /// The server id: the N of `server.N`.
     pub sid: Sid,
-    /// Whether it only observes.
+    /// Whether the member is an observer.
     pub is_observer: bool,
-    /// Name or address, an IPv6 one without brackets.
+    /// The host name or IP address, without IPv6 brackets.
     pub host: Box<str>,
-    /// Where it listens when it leads.
+    /// The port on which the member accepts learners while it leads.
     pub quorum_port: u16,
-    /// Where it always listens, for elections.
+    /// The port for elections, which is always open.
     pub election_port: u16,
-    /// Where its clients connect, if the list says so: host, `None` for all of its addresses, and port.
+    /// The client address, if the line has one: the host (`None` for all interfaces) and the port.
     pub client: Option<(Option<Box<str>>, u16)>,
 }
 
-/// Which voters together decide.
+/// The rule for which sets of voters form a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Quorum {
-    /// More than half of them.
+    /// More than half of the voters.
     Majority,
-    /// More than half of the groups, each by more than half of its weight (`group.*`, `weight.*`).
+    /// More than half of the groups, each with more than half of its weight (`group.*`, `weight.*`).
     Groups {
-        /// Number of a group, and who is in it; ascending.
+        /// Each group's id and members, in ascending order.
         groups: Vec<(u64, Vec<Sid>)>,
-        /// Of every voter, 1 where none is given; ascending. A member of weight 0 is in no quorum.
+        /// Each voter's weight, in ascending order of id. The default is 1. A member with weight 0 does not contribute
+        /// to a quorum.
         weights: Vec<(Sid, u64)>,
     },
 }
 
-/// Sessions that only the server knows which has made them: without a transaction, and not to be moved.
+/// Whether new sessions are local. Only the server that created a local session knows it. It needs no transaction and
+/// cannot move to another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LocalSessions {
-    /// There are none: every member knows every session.
+    /// All sessions are global, so every member knows them.
     #[default]
     Never,
-    /// All new sessions are, and can own no ephemerals.
+    /// New sessions are local and cannot own ephemeral znodes.
     Always,
-    /// All new sessions are until their first ephemeral, at which everybody is told of them.
+    /// New sessions are local, and become global when they create their first ephemeral znode.
     UntilEphemeral,
 }
 
-/// How a member listens for others.
+/// How a member listens for other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerListen {
-    /// `quorumListenOnAllIPs`: on every address, not on the listed host's alone. Default false.
+    /// `quorumListenOnAllIPs`: listens on all interfaces instead of only on the listed host's address. Default false.
     pub on_all_addresses: bool,
-    /// `electionPortBindRetry`: how often a port that cannot be had is tried again. `None` (0): for ever. Default 3.
+    /// `electionPortBindRetry`: how many times a failed bind is retried. `None` (0) retries forever. Default 3.
     pub bind_retries: Option<u32>,
-    /// `tcpKeepAlive`: SO_KEEPALIVE on connections for elections. Default false.
+    /// `tcpKeepAlive`: sets SO_KEEPALIVE on election connections. Default false.
     pub keep_alive: bool,
 }
 
-/// Times of elections, ms.
+/// Election timeouts, in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElectionTimes {
-    /// `cnxTimeout`: to connect to another member. Default 5000.
+    /// `cnxTimeout`: the timeout for connecting to another member. Default 5000.
     pub connect_timeout_ms: u32,
-    /// `quorumCnxnTimeoutMs`: for who connects to the election port to say who they are. Default (-1) syncLimit.
+    /// `quorumCnxnTimeoutMs`: how long a peer that connects to the election port has to identify itself. The default
+    /// (-1) is syncLimit.
     pub hello_timeout_ms: u64,
-    /// `fastleader.minNotificationInterval`: silence before votes are sent again; doubles each time. Default 200.
+    /// `fastleader.minNotificationInterval`: the initial interval after which unanswered votes are sent again. It
+    /// doubles each time. Default 200.
     pub notification_min_ms: u32,
-    /// `fastleader.maxNotificationInterval`: where the doubling ends. Default 60,000.
+    /// `fastleader.maxNotificationInterval`: the maximum of that interval. Default 60,000.
     pub notification_max_ms: u32,
-    /// `observer.election.DelayMs`: an observer that has lost its leader waits up to this before it asks for another. Default
-    /// 200.
+    /// `observer.election.DelayMs`: the maximum delay before an observer that has lost its leader looks for a new one.
+    /// Default 200.
     pub observer_delay_ms: u32,
 }
 
 impl Membership {
-    /// Our own line.
+    /// Returns this server's entry.
     pub fn me(&self) -> &Member {
-        self.member(self.my_id).expect("we are in the list")
+        self.member(self.my_id).expect("this server is in the list")
     }
 
-    /// The line of `sid`, if there is one.
+    /// Returns the entry for `sid`, if there is one.
     pub fn member(&self, sid: Sid) -> Option<&Member> {
         let at = self.members.binary_search_by_key(&sid, |member| member.sid).ok()?;
         Some(&self.members[at])
     }
 
-    /// Those who vote.
+    /// Returns the voting members.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !member.is_observer)
     }
 
-    /// The list as members tell it each other, and as /zookeeper/config has it: with the version, without a newline at the
-    /// end.
+    /// Formats the list as members exchange it and as /zookeeper/config stores it: with the version, and without a
+    /// trailing newline.
     pub fn text(&self) -> String {
         let mut text: String = self.members.iter().map(|member| format!("{}\n", member.line())).collect();
         if let Quorum::Groups { groups, weights } = &self.quorum {
             for (group, sids) in groups {
                 let sids: Vec<String> = sids.iter().map(|sid| sid.to_u64().to_string()).collect();
-                writeln!(text, "group.{group}={}", sids.join(":")).expect("a String takes everything");
+                writeln!(text, "group.{group}={}", sids.join(":")).expect("writing to a String cannot fail");
             }
             for (sid, weight) in weights {
-                writeln!(text, "weight.{}={weight}", sid.to_u64()).expect("a String takes everything");
+                writeln!(text, "weight.{}={weight}", sid.to_u64()).expect("writing to a String cannot fail");
             }
         }
-        write!(text, "version={:x}", self.version).expect("a String takes everything");
+        write!(text, "version={:x}", self.version).expect("writing to a String cannot fail");
         text
     }
 }
 
 impl Member {
-    /// `server.N=...`, with everything spelt out.
+    /// Formats the member's `server.N=...` line, with all defaults written out.
     pub fn line(&self) -> String {
         let role = if self.is_observer { "observer" } else { "participant" };
         let (host, quorum, election) = (bracketed(&self.host), self.quorum_port, self.election_port);

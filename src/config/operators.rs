@@ -1,44 +1,47 @@
-//! Where operators ask over HTTP.
+//! Settings of the admin and metrics HTTP ports.
 
 use std::net::SocketAddr;
 
 use crate::tls::Stores;
 
-/// TLS of the port for operators, by the stores of members.
+/// TLS on the admin port. It uses the members' key and trust stores.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OperatorsTls {
-    /// `admin.forceHttps`: nobody is answered without it. Default false.
+    /// `admin.forceHttps`: rejects plain HTTP. Default false.
     pub is_forced: bool,
-    /// `ssl.quorum.keyStore.*` and what else begins so; with `admin.needClientAuth` for who shows a certificate alone.
+    /// `ssl.quorum.keyStore.*` and the other `ssl.quorum.` settings. With `admin.needClientAuth`, they require a client
+    /// certificate.
     pub stores: Stores,
 }
 
-/// The ports, and what ZooKeeper lets one choose about them.
+/// Settings of the admin and metrics HTTP ports.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Operators {
-    /// `admin.serverAddress` and `admin.serverPort`: commands, metrics, health. Default 127.0.0.1:8080, where ZooKeeper's is open to
-    /// everybody. `None` with `admin.enableServer=false`.
+    /// `admin.serverAddress` and `admin.serverPort`: the address for commands, metrics and health checks. The default
+    /// is 127.0.0.1:8080, whereas ZooKeeper listens on all interfaces. `None` with `admin.enableServer=false`.
     pub admin: Option<SocketAddr>,
-    /// `admin.portUnification` or `admin.forceHttps`. Default `None`, not.
+    /// TLS, enabled by `admin.portUnification` or `admin.forceHttps`. Default `None` (disabled).
     pub tls: Option<OperatorsTls>,
     /// `admin.needClientAuth`: requests for data need a client certificate, also where plain HTTP is accepted. Default false.
     pub needs_certificate: bool,
     /// `ringkeeper.admin.hostNames`, and `admin.serverAddress`: further names that a request's `Host` header may have.
     pub host_names: Vec<Box<str>>,
-    /// `metricsProvider.httpHost` and `metricsProvider.httpPort`: metrics and health alone. Only with Prometheus's provider, then
-    /// 0.0.0.0:7000 unless it is said.
+    /// `metricsProvider.httpHost` and `metricsProvider.httpPort`: the address for metrics and health checks only. It is
+    /// opened only with the Prometheus provider. Default 0.0.0.0:7000.
     pub metrics: Option<SocketAddr>,
-    /// `admin.commandURL`: what stands before a command. Default `/commands`.
+    /// `admin.commandURL`: the URL prefix for commands. Default `/commands`.
     pub command_url: Box<str>,
-    /// `ringkeeper.page.writable`: the tree can be changed from the web page, under its ACLs. Default false.
+    /// `ringkeeper.page.writable`: allows changing znodes from the web page, subject to their ACLs. Default false.
     pub is_page_writable: bool,
-    /// `admin.idleTimeout`: how long a client may say nothing, ms. Default 30,000.
+    /// `admin.idleTimeout`: how long an HTTP connection may be idle, in ms. Default 30,000.
     pub idle_timeout_ms: u32,
-    /// `admin.snapshot.enabled`: whether somebody who may do everything with the root gets the data. Default true.
+    /// `admin.snapshot.enabled`: allows a user with all permissions on the root znode to download a snapshot. Default
+    /// true.
     pub snapshot_enabled: bool,
-    /// `admin.restore.enabled`: whether he may replace them. Default true.
+    /// `admin.restore.enabled`: allows a user with all permissions on the root znode to restore a snapshot. Default
+    /// true.
     pub restore_enabled: bool,
-    /// `admin.rateLimiterIntervalInMS`: between two restores, ms; and between two snapshots for others, us, as ZooKeeper 3.9 takes the
-    /// number for them. Default 300,000.
+    /// `admin.rateLimiterIntervalInMS`: the minimum interval between two restores, in ms. The same number limits
+    /// rate-limited snapshot downloads, but in µs, because ZooKeeper 3.9 interprets it that way. Default 300,000.
     pub copy_pause: u32,
 }

@@ -1,4 +1,4 @@
-//! Where a setting came from, and what is said about it: problems that stop the start, warnings that do not.
+//! The origin of a setting, and diagnostics about settings. Problems prevent startup, and warnings do not.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,16 +7,16 @@ use std::sync::Arc;
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set it.
+    /// The setting was not given.
     Default,
     /// A line of a file.
     File {
         /// The file.
         path: Arc<PathBuf>,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: u32,
     },
-    /// A `-D` of the command line; the text is the property's whole name.
+    /// A `-D` on the command line, with the property's full name.
     Define(Box<str>),
 }
 
@@ -30,19 +30,19 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Something about one setting: where it stands, its key, what is to be said.
+/// A problem or warning about one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remark {
-    /// Where the setting stands; `Default` when it is missing.
+    /// Where the setting was given, or `Default` if it is missing.
     pub origin: Origin,
     /// The setting's name.
     pub key: Box<str>,
-    /// What was found and what is allowed, or what will not happen and why.
+    /// The message: what was found and what is allowed, or why the setting has no effect.
     pub text: String,
 }
 
 impl Remark {
-    /// A remark on `key`.
+    /// Creates a diagnostic about `key`.
     pub fn new(origin: &Origin, key: &str, text: impl Into<String>) -> Remark {
         Remark { origin: origin.clone(), key: key.into(), text: text.into() }
     }
@@ -52,7 +52,7 @@ impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
             Origin::Default => write!(f, "{}: {}", self.key, self.text),
-            // The property's name says the key already.
+            // The property's name already contains the key.
             Origin::Define(_) => write!(f, "{}: {}", self.origin, self.text),
             Origin::File { .. } => write!(f, "{}: {}: {}", self.origin, self.key, self.text),
         }

@@ -1,9 +1,13 @@
-//! Java's properties format, as `java.util.Properties.load` reads it.
+//! Parses Java's properties format, as `java.util.Properties.load` does.
 //!
-//! Flow       bytes -> text -> logical lines (comments dropped, continuations joined) -> key and value, unescaped.
-//! Invariant  never fails but for a malformed `\u` escape; what Java accepts gives Java's keys and values.
-//! Absent     Java's one encoding. Java takes every byte for Latin-1; we take UTF-16 and UTF-8 for what they are, since a
-//!            path typed today is UTF-8, and a line that is neither for Latin-1. A byte order mark is dropped.
+//! The bytes are decoded and split into logical lines, with comments dropped and continuations joined. Each line is
+//! then split into an unescaped key and value.
+//!
+//! Invariant: the only error is a malformed `\u` escape. Input that Java accepts yields the same keys and values as in
+//! Java.
+//!
+//! The exception is the encoding. Java always assumes Latin-1, but paths today are UTF-8. This parser detects UTF-16
+//! and UTF-8, and uses Latin-1 only for lines that are neither. A byte order mark is dropped.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,16 +19,16 @@ use std::str::Chars;
 pub struct Property {
     /// The key, unescaped.
     pub key: String,
-    /// The value, unescaped, with the white space at its end.
+    /// The value, unescaped, including trailing white space.
     pub value: String,
-    /// The line on which it begins, from 1.
+    /// The number of the line on which the property begins, starting at 1.
     pub line: u32,
 }
 
-/// A `\u` that four hexadecimal digits do not follow.
+/// A `\u` escape that is not followed by four hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
 }
 
@@ -36,10 +40,10 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// Every property of a file, in its order, duplicates included: the last one counts.
+/// Returns all properties in file order. Duplicates are included, and the last one takes effect.
 ///
 /// # Errors
-/// On a malformed `\u` escape, the format's one error.
+/// On a malformed `\u` escape, which is the format's only error.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
     let text = decode(bytes);
     let mut properties = Vec::new();
@@ -55,14 +59,14 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
     Ok(properties)
 }
 
-/// The file without the properties whose key `is_dropped`. Everything else stays as it is written, comments included; but
-/// UTF-16 becomes UTF-8, which others can read too.
+/// Returns the file without the properties whose key matches `is_dropped`. Everything else is preserved, including
+/// comments, except that UTF-16 is converted to UTF-8 so that other tools can read it.
 ///
 /// # Errors
-/// As `parse`.
+/// The same as `parse`.
 pub fn without(bytes: &[u8], is_dropped: impl Fn(&str) -> bool) -> Result<Vec<u8>, ParseError> {
     let converted = utf16(bytes);
-    // A character for each byte, so that every byte comes back, whatever it is part of. Keys are ASCII.
+    // Map each byte to one character, so that any encoding round-trips. Keys are ASCII.
     let text = latin1(converted.as_ref().map_or(bytes, |text| text.as_bytes()));
     let mut lines = NaturalLines { rest: text.trim_start_matches("\u{ef}\u{bb}\u{bf}"), number: 0 };
     let mut kept = String::with_capacity(text.len());
@@ -85,7 +89,7 @@ fn decode(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Cow::Borrowed(text);
     }
-    // An old comment in Latin-1 says nothing of a path in another line.
+    // Decode each line separately, so that an old Latin-1 comment does not corrupt a UTF-8 path on another line.
     let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
     lines.map(|line| str::from_utf8(line).map_or_else(|_| latin1(line), str::to_owned)).collect()
 }
@@ -94,12 +98,13 @@ fn latin1(bytes: &[u8]) -> String {
     bytes.iter().map(|&byte| char::from(byte)).collect()
 }
 
-/// Whether the file is in UTF-16, as some editors of Windows save it.
+/// Returns whether the file is UTF-16, as some Windows editors write it.
 pub fn is_utf16(bytes: &[u8]) -> bool {
     utf16_unit(bytes).is_some()
 }
 
-/// How to read two bytes of UTF-16: by its mark, or as what begins with ASCII has every second byte zero.
+/// Detects UTF-16 and returns the decoder for its byte order. It uses the byte order mark, or the zero byte of a
+/// leading ASCII character.
 fn utf16_unit(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match bytes {
         [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
@@ -120,12 +125,12 @@ fn utf16(bytes: &[u8]) -> Option<String> {
     )
 }
 
-/// White space within a line, in the format's sense.
+/// Returns whether the format treats `c` as white space within a line.
 fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}')
 }
 
-/// Lines ended by `\n`, `\r` or `\r\n`, with their numbers from 1.
+/// An iterator over lines that end in `\n`, `\r` or `\r\n`, with line numbers starting at 1.
 struct NaturalLines<'a> {
     rest: &'a str,
     number: u32,
@@ -147,12 +152,12 @@ impl<'a> Iterator for NaturalLines<'a> {
     }
 }
 
-/// A line that ends in an odd number of backslashes goes on in the next one, whose leading white space does not count.
-/// What looks like a comment there is none. A backslash at the end of the file counts for nothing.
+/// Joins continuation lines. A line that ends in an odd number of backslashes continues on the next line, without that
+/// line's leading white space. A continuation line is never a comment. A backslash at the end of the file is ignored.
 fn join_continuations<'a>(start: &'a str, lines: &mut NaturalLines<'a>) -> Cow<'a, str> {
     let mut logical = Cow::Borrowed(start);
     let mut piece = start;
-    // Only the newest piece is counted: what is left before it ends in an even number of backslashes, if in any.
+    // Count only in the newest piece, because the text before it ends in an even number of backslashes.
     while piece.bytes().rev().take_while(|&byte| byte == b'\\').count() % 2 == 1 {
         let joined = logical.to_mut();
         joined.pop();
@@ -167,8 +172,8 @@ fn join_continuations<'a>(start: &'a str, lines: &mut NaturalLines<'a>) -> Cow<'
     logical
 }
 
-/// The key ends at the first `=`, `:` or white space that no backslash precedes; one `=` or `:` with white space around
-/// it belongs to neither side.
+/// Splits a logical line into key and value. The key ends at the first unescaped `=`, `:` or white space. One `=` or
+/// `:` and the white space around it are dropped.
 fn split(logical: &str, line: u32) -> Result<Property, ParseError> {
     let mut escaped = false;
     let end = logical.find(|c: char| {
@@ -203,7 +208,7 @@ fn unescape(text: &str, line: u32) -> Result<String, ParseError> {
     Ok(plain)
 }
 
-/// The character of a `\u` escape, or of two that are a surrogate pair; half a pair becomes U+FFFD.
+/// Decodes a `\u` escape, or two that form a surrogate pair. An unpaired surrogate becomes U+FFFD.
 fn unicode(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
     let unit = code_unit(chars)?;
     if !(0xd800..0xdc00).contains(&unit) {
@@ -273,7 +278,8 @@ mod tests {
         assert_eq!(pairs("a=b\\\n\nc=d"), [owned("a", "b"), owned("c", "d")], "an empty line ends a continuation");
     }
 
-    /// Every continuation counted all backslashes before it again, so a file within the limit took minutes.
+    /// Regression: each continuation counted all earlier backslashes again, so a file within the size limit took
+    /// minutes.
     #[test]
     fn continued_backslashes_take_time_in_proportion() {
         let count = 250_000;
@@ -306,7 +312,7 @@ mod tests {
     fn utf8_is_read_as_such_and_other_bytes_as_latin_1() {
         assert_eq!(pair("\u{feff}dir=/dätä"), owned("dir", "/dätä"));
         assert_eq!(parse(b"dir=/d\xe4t\xe4").unwrap()[0].value, "/dätä");
-        // One old comment made nonsense of every path.
+        // Regression: one Latin-1 comment corrupted every UTF-8 path.
         assert_eq!(parse("#\u{fc}\ndir=/d\u{e4}".as_bytes()).unwrap()[0].value, "/dä");
         assert_eq!(parse(b"# f\xfcr\r\ndir=/d\xc3\xa4").unwrap()[0].value, "/dä");
     }
@@ -321,7 +327,7 @@ mod tests {
                 assert_eq!(parse(&bytes).unwrap(), parse(text.as_bytes()).unwrap());
                 assert_eq!(without(&bytes, |key| key == "tickTime").unwrap(), "dir=/d\u{e4}\u{1f600}\r\n".as_bytes());
                 bytes.push(b'x');
-                assert_eq!(parse(&bytes).unwrap().len(), 2, "half a character at the end is none");
+                assert_eq!(parse(&bytes).unwrap().len(), 2, "an incomplete code unit at the end is ignored");
             }
         }
         assert!(!is_utf16(b"") && !is_utf16(b"a") && !is_utf16(b"\0\0") && !is_utf16(b"a=b"));
@@ -334,7 +340,7 @@ mod tests {
         assert_eq!(without(b"\xef\xbb\xbfgone=1\na=1", |key| key == "gone").unwrap(), b"a=1");
     }
 
-    /// As `Properties.store` writes it.
+    /// Escapes text as `Properties.store` does.
     fn escape(text: &str) -> String {
         let escaped = text.chars().map(|c| match c {
             '\n' => "\\n".to_owned(),
@@ -352,8 +358,8 @@ mod tests {
         #[test]
         fn what_was_escaped_is_read_back(entries in prop::collection::vec((".+", ".*"), 0..8)) {
             let text: String = entries.iter().map(|(key, value)| format!("{}={}\n", escape(key), escape(value))).collect();
-            // Without a key's first character being a byte order mark, which is dropped at the start of a file, or a zero
-            // beside it, which is half of one in UTF-16.
+            // Skip input that starts with a byte order mark, which is dropped, or that has a zero byte that makes it
+            // look like UTF-16.
             prop_assume!(!text.starts_with('\u{feff}') && !is_utf16(text.as_bytes()));
             prop_assert_eq!(pairs(&text), entries);
         }

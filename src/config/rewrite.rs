@@ -1,10 +1,11 @@
-//! Rewrite: a server list that was changed while the ensemble ran goes back to where the next start reads it, into the files
-//! in which ZooKeeper keeps it.
+//! Saves the server list after a reconfiguration, in the same files as ZooKeeper, so that the next start uses it.
 //!
-//! Flow       text of a committed configuration -> `<zoo.cfg>.dynamic.<version>` -> `dynamicConfigFile=` in zoo.cfg, which
-//!            loses what the other file has.
-//! Invariant  each file is whole at every moment: written beside, synced, renamed. Older lists stay, and zoo.cfg as it was
-//!            before the first change stays as `<zoo.cfg>.bak`. Comments and the order of lines are kept.
+//! The committed list is written to `<zoo.cfg>.dynamic.<version>`. zoo.cfg then gets a `dynamicConfigFile=` line that
+//! points to it, and loses the settings that the list replaces.
+//!
+//! Invariant: each file is replaced atomically, by writing a temporary file, syncing it and renaming it. Older lists
+//! are kept, and the zoo.cfg from before the first change is kept as `<zoo.cfg>.bak`. Comments and line order are
+//! preserved.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -13,14 +14,15 @@ use std::path::{Path, PathBuf};
 
 use crate::properties;
 
-/// The list's key in zoo.cfg.
+/// The key in zoo.cfg that names the list's file.
 const POINTER: &str = "dynamicConfigFile";
 
-/// Writes `text`, a configuration as members tell it each other, as what `file` starts with next time. `names_client` if our
-/// own line says where clients connect. Returns where the list is. Blocks.
+/// Saves `text`, a configuration in the format that members exchange, as the server list of the zoo.cfg `file`. Set
+/// `names_client` if this server's line includes its client address. Returns the path of the list. This function
+/// blocks.
 ///
 /// # Errors
-/// When a file cannot be read or written. What was there before still counts then.
+/// If a file cannot be read or written. The previous configuration then remains in effect.
 pub fn rewrite(file: &Path, text: &str, names_client: bool) -> io::Result<PathBuf> {
     let (members, version) = text.rsplit_once("version=").ok_or(io::ErrorKind::InvalidInput)?;
     let mut members: Vec<&str> = members.lines().collect();
@@ -49,7 +51,7 @@ pub fn rewrite(file: &Path, text: &str, names_client: bool) -> io::Result<PathBu
     Ok(list)
 }
 
-/// A backslash begins an escape in this format.
+/// Escapes backslashes for the properties format.
 fn escape(path: &str) -> String {
     path.replace('\\', "\\\\")
 }
@@ -60,7 +62,7 @@ fn beside(file: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Puts `bytes` in the place of a file, or of none, durably.
+/// Creates or replaces a file, atomically and durably.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = beside(path, ".tmp");
     let mut file = File::create(&new)?;
@@ -94,11 +96,11 @@ mod tests {
         let later = LIST.replace("7", "8");
         rewrite(&file, &later, true).unwrap();
         assert!(fs::read_to_string(&file).unwrap().ends_with(".dynamic.100000008\n"));
-        assert!(list.exists(), "older lists stay");
+        assert!(list.exists(), "older lists are kept");
         assert_eq!(
             fs::read_to_string(dir.path().join("zoo.cfg.bak")).unwrap(),
             old,
-            "the backup is of the first change"
+            "the backup is from before the first change"
         );
     }
 

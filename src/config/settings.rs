@@ -1,8 +1,10 @@
-//! What was set where: `-D` and zoo.cfg merged into one value per key, each with its origin, checked one by one.
+//! Merges `-D` definitions and zoo.cfg into one validated value per key, and records where each came from.
 //!
-//! Flow       defines, then the file over them -> look-up in the key table -> type and bounds -> `Settings`.
-//! Invariant  every value in `Settings` is of its key's type and in its bounds; the typed getters cannot fail.
-//! Absent     checks between keys, which stand in `build`.
+//! The file overrides the definitions. Each name is then looked up in the key table, and its value is checked for type
+//! and range.
+//!
+//! Invariant: every value in `Settings` has its key's type and is in range, so the typed getters cannot fail. Checks
+//! that involve several keys are in `build`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,31 +19,31 @@ use crate::origin::{Origin, Remark};
 use crate::properties::Property;
 use crate::value::{self, Value};
 
-/// What ZooKeeper puts before a key to make it a system property.
+/// The prefix that ZooKeeper adds to a key to make it a system property.
 const SYSTEM_PREFIX: &str = "zookeeper.";
 
-/// Unknown names that are looked at for misspellings. Each is compared with every known one, and the longest zoo.cfg has
-/// room for a hundred thousand: with no bound, seconds of a start. Nobody has this many properties of their own.
+/// The maximum number of unknown names that are checked for misspellings. Each is compared with every known key, and a
+/// zoo.cfg can hold 100,000 names, which would delay startup by seconds. Real files have far fewer.
 pub(super) const COMPARED_MAX: usize = 1000;
 
-/// A `-Dname=value` of the command line.
+/// A `-Dname=value` on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Define {
-    /// The property's whole name.
+    /// The property's full name.
     pub name: String,
-    /// Its value; empty for a bare `-Dname`, as in Java.
+    /// The value. It is empty for a bare `-Dname`, as in Java.
     pub value: String,
 }
 
 impl Define {
-    /// From what stands behind `-D`.
+    /// Parses the text after `-D`.
     pub fn parse(text: &str) -> Define {
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
         Define { name: name.to_owned(), value: value.to_owned() }
     }
 }
 
-/// A value that somebody set.
+/// A value that was set explicitly.
 #[derive(Clone, Debug)]
 struct Setting {
     text: String,
@@ -49,27 +51,27 @@ struct Setting {
     origin: Origin,
 }
 
-/// Every value that was set, by the name in zoo.cfg.
+/// All values that were set, by their name in zoo.cfg.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     set: BTreeMap<String, Setting>,
-    /// Values that follow from others, to be shown in place of what was given.
+    /// Values derived from other settings. They are displayed instead of the given text.
     resolved: BTreeMap<&'static str, (String, Option<Origin>)>,
     /// The system properties that ZooKeeper's JVM would have: every `-D`, and lines of zoo.cfg with the prefix `zookeeper.`.
     pub system_properties: BTreeMap<String, String>,
-    /// What counts as a setting and is none.
+    /// Values that are displayed with the settings but are not settings, such as `myid`.
     pub noted: Vec<Effective>,
-    /// Unknown names so far, at most one more than [`COMPARED_MAX`].
+    /// The number of unknown names so far, capped at [`COMPARED_MAX`] + 1.
     unknown: usize,
-    /// What stops the start.
+    /// Errors that prevent startup.
     pub problems: Vec<Remark>,
-    /// What stops the start of a member; a standalone server does not look at these settings, as ZooKeeper's does not.
+    /// Errors that prevent startup only in an ensemble. A standalone server ignores these settings, as in ZooKeeper.
     pub member_problems: Vec<Remark>,
-    /// What stops nobody.
+    /// Diagnostics that do not prevent startup.
     pub warnings: Vec<Remark>,
 }
 
-/// A value on its way to its key.
+/// A value that has not been validated yet.
 struct Given {
     name: String,
     text: String,
@@ -77,12 +79,12 @@ struct Given {
 }
 
 impl Settings {
-    /// Merges what was given; problems and warnings are collected, not returned one by one.
+    /// Merges the definitions and the file. Problems and warnings are collected in the result.
     pub fn merge(defines: &[Define], file: Option<(&Path, &[Property])>) -> Settings {
         let mut settings = Settings::default();
         settings.system_properties.extend(defines.iter().map(|define| (define.name.clone(), define.value.clone())));
         let mut given = BTreeMap::new();
-        // A property without prefix counts only where the one with the prefix is missing.
+        // A property without the prefix applies only if the prefixed one is missing.
         let (prefixed, bare): (Vec<_>, Vec<_>) =
             defines.iter().partition(|define| define.name.starts_with(SYSTEM_PREFIX));
         for define in bare.into_iter().chain(prefixed) {
@@ -106,7 +108,8 @@ impl Settings {
         settings
     }
 
-    /// A later line of one file over an earlier one is the format's rule; over a `-D` it is worth a word.
+    /// Warns if a line overrides a `-D` with a different value. Overriding an earlier line of the file is normal in
+    /// this format.
     fn warn_of_shadowed(&mut self, replaced: Option<(&'static Key, Given)>, by: &Property) {
         let Some((_, Given { name, text, origin: origin @ Origin::Define(_) })) = replaced else { return };
         if text != by.value.trim() {
@@ -150,7 +153,7 @@ impl Settings {
         let name = property.key.trim();
         match keys::find(name) {
             Some(Key { scope: Scope::Jvm, .. }) => {
-                // Only what is safe to paste.
+                // Quote the value only if it is safe to paste into a shell.
                 let value = property.value.trim();
                 let is_plain = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._/".contains(&byte));
                 let value = if is_plain { value } else { "..." };
@@ -169,8 +172,9 @@ impl Settings {
         }
     }
 
-    /// A name that the table does not have. In a file and behind `zookeeper.` it is somebody's own property, unless it
-    /// looks like a misspelling; a bare `-D` is most likely the JVM's. Names with our prefix are ours to refuse.
+    /// Handles a name that is not in the key table. With the `ringkeeper.` prefix it is an error. In a file or after
+    /// `zookeeper.`, it is assumed to be a custom property unless it looks like a misspelling. A bare `-D` is most
+    /// likely meant for the JVM.
     fn take_unknown(&mut self, name: &str, origin: &Origin, of_zookeeper: bool) {
         let meant = self.meant_by(name, origin);
         if name.starts_with(OWN_PREFIX) {
@@ -183,15 +187,16 @@ impl Settings {
             let text = format!("has no effect: ZooKeeper adds the prefix itself; did you mean {rest}?");
             self.warnings.push(Remark::new(origin, name, text));
         } else if let Some(meant) = meant {
-            let meant_key = keys::find(meant).expect("resembling() answers from the table");
+            let meant_key = keys::find(meant).expect("resembling() returns a name from the table");
             if of_zookeeper || matches!(meant_key.scope, Scope::Jvm | Scope::PropertyOrBare) {
-                let text = format!("is read by nothing; did you mean {meant}?");
+                let text = format!("is not a known setting; did you mean {meant}?");
                 self.warnings.push(Remark::new(origin, name, text));
             }
         }
     }
 
-    /// The setting that an unknown name may be a misspelling of; beyond the bound nobody looks, and that is said once.
+    /// Returns the setting that an unknown name is probably a misspelling of. After [`COMPARED_MAX`] names, it warns
+    /// once and stops checking.
     fn meant_by(&mut self, name: &str, origin: &Origin) -> Option<&'static str> {
         if self.unknown > COMPARED_MAX {
             return None;
@@ -200,7 +205,7 @@ impl Settings {
         if self.unknown <= COMPARED_MAX {
             return keys::resembling(name);
         }
-        let text = format!("is unknown, as {COMPARED_MAX} names before it: no more are looked at for misspellings");
+        let text = format!("is unknown; only the first {COMPARED_MAX} unknown names are checked for misspellings");
         self.warnings.push(Remark::new(origin, name, text));
         None
     }
@@ -208,7 +213,7 @@ impl Settings {
     fn check(&mut self, key: &'static Key, given: Given) {
         let value = match value::parse(key, &given.text) {
             Ok(Value::Raised { found, used }) => {
-                let remark = format!("found {found}, {used} is the least and is used");
+                let remark = format!("found {found}; using the minimum, {used}");
                 self.warnings.push(Remark::new(&given.origin, &given.name, remark));
                 Value::Int(used)
             }
@@ -222,7 +227,7 @@ impl Settings {
         self.set.insert(name, Setting { text, value, origin });
     }
 
-    /// Puts what ZooKeeper goes on with in the place of a value that is not allowed, and says so; or it is a problem.
+    /// Replaces an invalid value with ZooKeeper's fallback and warns. If there is no fallback, it records a problem.
     fn fall_back(&mut self, key: &'static Key, given: Given, allowed: &str) {
         let Given { name, text, origin } = given;
         let Some(instead) = fallback::instead(key, &text) else {
@@ -240,9 +245,9 @@ impl Settings {
             return;
         }
         let counts = match (&instead, key.default) {
-            (Instead::Value(value), _) => format!("{value} counts"),
-            (Instead::Default, Some(default)) => format!("the default counts, {default}"),
-            (Instead::Default, None) => "it counts as not set".to_owned(),
+            (Instead::Value(value), _) => format!("using {value}"),
+            (Instead::Default, Some(default)) => format!("using the default, {default}"),
+            (Instead::Default, None) => "treating it as not set".to_owned(),
         };
         let so = fallback::consequence(key).map_or_else(String::new, |consequence| format!(", so {consequence}"));
         self.warnings.push(Remark::new(&origin, &name, format!("{found}; {counts}{so}; allowed: {allowed}")));
@@ -251,7 +256,7 @@ impl Settings {
         }
     }
 
-    /// Says which settings have no effect here. All must be known: one may be the switch of others.
+    /// Warns about settings that have no effect. This runs last, because one setting may be the switch for others.
     fn warn_of_ineffective(&mut self) {
         let mut warnings = Vec::new();
         for (name, setting) in &self.set {
@@ -263,50 +268,51 @@ impl Settings {
         self.warnings.extend(warnings);
     }
 
-    /// Sets a line of the server list that stands in a file of its own.
+    /// Adds a server list line from the dynamicConfigFile.
     pub fn adopt(&mut self, name: &str, text: &str, origin: Origin) {
         let setting = Setting { text: text.to_owned(), value: Value::Text(text.into()), origin };
         self.set.insert(name.to_owned(), setting);
     }
 
-    /// Something that counts as a setting and is none: it is shown among them.
+    /// Records a value that is not a setting, but is displayed with the settings.
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
         self.noted.push(Effective { key: name.to_owned(), value: value.to_string(), origin });
     }
 
-    /// Whether anybody set `name`, rightly.
+    /// Returns whether `name` was set to a usable value.
     pub fn is_set(&self, name: &str) -> bool {
         self.set.contains_key(name)
     }
 
-    /// Whether `name` is set to something else than false and 0.
+    /// Returns whether `name` is set to a value other than false or 0.
     pub fn is_on(&self, name: &str) -> bool {
         self.set.get(name).is_some_and(|setting| !matches!(setting.value, Value::Bool(false) | Value::Int(0)))
     }
 
-    /// Where `name` was set.
+    /// Returns where `name` was set.
     pub fn origin(&self, name: &str) -> Origin {
         self.set.get(name).map_or(Origin::Default, |setting| setting.origin.clone())
     }
 
-    /// What was set under names that begin with `prefix`: rest of the name, text, origin; in the order of the names.
+    /// Returns the settings whose names begin with `prefix`, sorted by name. Each item has the rest of the name, the
+    /// text and the origin.
     pub fn family<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str, &'a Origin)> + 'a {
         let from = self.set.range(prefix.to_owned()..);
         let named = from.map_while(move |(name, setting)| Some((name.strip_prefix(prefix)?, setting)));
         named.map(|(rest, setting)| (rest, setting.text.as_str(), &setting.origin))
     }
 
-    /// Value of a key that may be nothing.
+    /// Returns the value of a key or its default, if either exists.
     fn value(&self, name: &str) -> Option<Value> {
         if let Some(setting) = self.set.get(name) {
             return Some(setting.value.clone());
         }
         let key = keys::find(name).expect("the caller names a key of the table");
         let default = key.default?;
-        Some(value::parse(key, default).expect("every default obeys its bounds, which a test sees to"))
+        Some(value::parse(key, default).expect("every default is valid, which a test checks"))
     }
 
-    /// Value of a whole number that may be nothing.
+    /// Returns an optional integer setting. `auto` gives `None`.
     pub fn int_if_set(&self, name: &str) -> Option<i64> {
         match self.value(name)? {
             Value::Int(number) => Some(number),
@@ -315,23 +321,23 @@ impl Settings {
         }
     }
 
-    /// Value of a whole number with a default.
+    /// Returns an integer setting that has a default.
     pub fn int(&self, name: &str) -> i64 {
         self.int_if_set(name).expect("the key has a default")
     }
 
-    /// Value of a whole number that its bounds keep within 32 bits unsigned.
+    /// Returns an integer setting whose range fits in a `u32`.
     pub fn u32(&self, name: &str) -> u32 {
         u32::try_from(self.int(name)).expect("the key's bounds are within 32 bits")
     }
 
-    /// As `u32`, with zero and less for nothing.
+    /// Like `u32`, but returns `None` for zero or less.
     pub fn u32_over_zero(&self, name: &str) -> Option<u32> {
         let number = self.int(name);
         (number > 0).then(|| u32::try_from(number).expect("the key's bounds are within 32 bits"))
     }
 
-    /// Value of a number with a fraction.
+    /// Returns a decimal setting.
     pub fn decimal(&self, name: &str) -> f64 {
         match self.value(name) {
             Some(Value::Decimal(number)) => number,
@@ -339,15 +345,15 @@ impl Settings {
         }
     }
 
-    /// Value of a truth value.
+    /// Returns a boolean setting.
     pub fn bool(&self, name: &str) -> bool {
         match self.value(name) {
             Some(Value::Bool(truth)) => truth,
-            other => unreachable!("{name} is a truth value with a default, not {other:?}"),
+            other => unreachable!("{name} is a boolean with a default, not {other:?}"),
         }
     }
 
-    /// Text of a key that may be nothing.
+    /// Returns an optional text setting.
     pub fn text_if_set(&self, name: &str) -> Option<Box<str>> {
         match self.value(name)? {
             Value::Text(text) => Some(text),
@@ -355,12 +361,12 @@ impl Settings {
         }
     }
 
-    /// Text of a key with a default.
+    /// Returns a text setting that has a default.
     pub fn text(&self, name: &str) -> Box<str> {
         self.text_if_set(name).expect("the key has a default")
     }
 
-    /// The text as it was given, or the default's, with where it comes from.
+    /// Returns the value to display for a setting, and its origin.
     pub fn shown(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
         if let Some((value, origin)) = self.resolved.get(name) {
             return Some((value.clone(), origin.clone().unwrap_or_else(|| self.origin(name))));
@@ -374,22 +380,22 @@ impl Settings {
         Some((text, self.origin(name)))
     }
 
-    /// From here on `name` is shown as `value`, which its own text does not say (a default that follows from others).
+    /// Displays `name` as `value` from now on. This is for defaults that depend on other settings.
     pub fn resolve(&mut self, name: &'static str, value: impl fmt::Display) {
         self.resolved.insert(name, (value.to_string(), None));
     }
 
-    /// As `resolve`, for a value that another line gives.
+    /// Like `resolve`, for a value that comes from another line.
     pub fn resolve_from(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
         self.resolved.insert(name, (value.to_string(), Some(origin)));
     }
 
-    /// Adds a problem with `name`, which stands where it was set.
+    /// Adds a problem about `name`, located where it was set.
     pub fn problem(&mut self, name: &str, text: impl Into<String>) {
         self.problems.push(Remark::new(&self.origin(name), name, text));
     }
 
-    /// Adds a warning about `name`, which stands where it was set.
+    /// Adds a warning about `name`, located where it was set.
     pub fn warning(&mut self, name: &str, text: impl Into<String>) {
         self.warnings.push(Remark::new(&self.origin(name), name, text));
     }
@@ -398,9 +404,9 @@ impl Settings {
 /// One setting that has an effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
-    /// Its name in zoo.cfg.
+    /// The name in zoo.cfg.
     pub key: String,
-    /// Its value; `<hidden>` for a secret.
+    /// The value, or `<hidden>` for a secret.
     pub value: String,
     /// Where the value came from.
     pub origin: Origin,

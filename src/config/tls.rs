@@ -1,6 +1,7 @@
-//! TLS of the client port and between members: stores, and what is allowed.
+//! TLS settings for the client port and for connections between members.
 //!
-//! Invariant  stores are read when the configuration is, so that what is wrong with them stops a start and no client.
+//! Invariant: key and trust stores are read with the configuration, so that a bad store fails at startup instead of
+//! when a client connects.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -13,32 +14,36 @@ use tls::store::{self, Store, StoreError};
 
 use crate::auth::Secret;
 
-/// Nobody has a larger one: a thousand certificates.
+/// The maximum size of a store file, enough for a thousand certificates.
 const FILE_MAX_BYTES: u64 = 4 << 20;
 
 /// TLS for clients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientTls {
-    /// `secureClientPort` and `secureClientPortAddress`: where only TLS is spoken. No address is every one of the host. Default `None`.
+    /// `secureClientPortAddress` and `secureClientPort`: the TLS-only port. An empty address list means all interfaces.
+    /// Default `None`.
     pub port: Option<(Vec<IpAddr>, u16)>,
-    /// `client.portUnification`: the plain port takes TLS as well. Default false.
+    /// `client.portUnification`: the plaintext port also accepts TLS. Default false.
     pub is_plain_port_shared: bool,
-    /// `netty.server.outstandingHandshake.limit`: more handshakes at once are closed. Default none.
+    /// `netty.server.outstandingHandshake.limit`: the maximum number of concurrent handshakes. Further connections are
+    /// closed. Default no limit.
     pub handshakes_max: Option<u32>,
-    /// `netty.server.earlyDropSecureConnectionHandshakes`: nobody is greeted while clients are not served. Default false.
+    /// `netty.server.earlyDropSecureConnectionHandshakes`: closes connections before the handshake while the server is
+    /// not serving clients. Default false.
     pub drops_early: bool,
-    /// `ssl.clientHostnameVerification`: a client's certificate has to name the address that it comes from. Default false.
+    /// `ssl.clientHostnameVerification`: a client's certificate must match the address that it connects from. Default
+    /// false.
     pub checks_addresses: bool,
-    /// `ssl.keyStore.*`, `ssl.trustStore.*` and what else begins with `ssl.`.
+    /// `ssl.keyStore.*`, `ssl.trustStore.*` and the other `ssl.` settings.
     pub stores: Stores,
 }
 
 /// TLS between members.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MemberTls {
-    /// `sslQuorum`: we dial with it. Default false.
+    /// `sslQuorum`: outgoing connections use TLS. Default false.
     pub dials: bool,
-    /// `portUnification`: who connects without it is let in too. Default false.
+    /// `portUnification`: also accepts incoming connections without TLS. Default false.
     pub takes_plain: bool,
     /// `ssl.quorum.hostnameVerification`: the certificate of a member that we dial must name its host. If it is not set, it is true
     /// with `fips-mode=false` and false otherwise, as in ZooKeeper.
@@ -47,7 +52,7 @@ pub struct MemberTls {
     pub checks_clients: bool,
     /// `ssl.quorum.allowReverseDnsLookup`. Default true.
     pub reverse_dns: ReverseDns,
-    /// `ssl.quorum.keyStore.*`, `ssl.quorum.trustStore.*` and what else begins so.
+    /// `ssl.quorum.keyStore.*`, `ssl.quorum.trustStore.*` and the other `ssl.quorum.` settings.
     pub stores: Stores,
 }
 
@@ -62,65 +67,66 @@ pub enum ReverseDns {
     All,
 }
 
-/// Who is asked whether a certificate was taken back (`ssl.crl`, `ssl.ocsp`).
+/// How certificates are checked for revocation (`ssl.crl`, `ssl.ocsp`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Revocation {
-    /// Nobody, the default.
+    /// They are not checked. This is the default.
     Ignored,
-    /// Its authority's lists.
+    /// Against the issuer's certificate revocation lists.
     Lists,
-    /// Its authority's responder, and the lists if that says nothing.
+    /// With the issuer's OCSP responder, falling back to its revocation lists if there is no answer.
     Responders,
 }
 
-/// Stores with what they held when they were read, and what is allowed.
+/// A key store and a trust store, with their loaded contents and the TLS rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stores {
     pub(super) key_store: StoreFile,
     pub(super) trust_store: Option<StoreFile>,
-    /// Versions, ciphers, certificates of clients.
+    /// The allowed versions and ciphers, and the client certificate policy.
     pub rules: Rules,
-    /// Whether certificates may have been taken back.
+    /// How certificates are checked for revocation.
     pub revocation: Revocation,
-    /// Who we are, and whom we trust.
+    /// The server's keys and the trusted certificates.
     pub contents: Arc<Contents>,
 }
 
-/// A store, and how it is opened.
+/// The location and password of a store.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoreFile {
     pub(super) path: PathBuf,
     pub(super) password: Password,
-    /// Its name says that it is of type BCFKS, which is DER as PKCS #12 is.
+    /// Whether the configured type or the file name indicates BCFKS. Like PKCS #12 it is DER, so the content does not
+    /// reveal it.
     pub(super) is_bcfks: bool,
 }
 
-/// What opens a store.
+/// The source of a store's password.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Password {
-    /// Itself; empty for none.
+    /// The password itself. Empty if there is none.
     Text(Secret),
-    /// All of a file, but for the end of its line.
+    /// The contents of a file, without the trailing line break.
     File(PathBuf),
 }
 
-/// What keeps TLS from working.
+/// Why a store could not be loaded.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Fault {
-    /// Of the trust store, else of the key store.
+    /// Whether the trust store failed, as opposed to the key store.
     pub is_trust_store: bool,
-    /// What is wrong with it.
+    /// The error message.
     pub text: String,
 }
 
-/// What the files of a port have in them.
+/// The raw contents of a port's store and password files, used to detect changes.
 pub type Files = Vec<Option<Vec<u8>>>;
 
 fn bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_MAX_BYTES {
-        return Err(io::Error::other("is longer than 4 MiB"));
+        return Err(io::Error::other("the file is larger than 4 MiB"));
     }
     Ok(bytes)
 }
@@ -154,7 +160,7 @@ impl StoreFile {
     }
 }
 
-/// Reads what stores hold.
+/// Loads the contents of the stores.
 pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Result<Contents, Fault> {
     let of_keys = |text| Fault { is_trust_store: false, text };
     let of_trust = |text| Fault { is_trust_store: true, text };
@@ -163,26 +169,26 @@ pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Re
     let mut trusted = Vec::new();
     if let Some(file) = trust_store {
         let store = file.open().map_err(of_trust)?;
-        // Java wants them marked. `openssl pkcs12` marks none.
+        // Java uses only certificates that are marked as trusted, but `openssl pkcs12` marks none.
         trusted = if store.trusted.is_empty() { store.certificates } else { store.trusted };
         if trusted.is_empty() {
-            return Err(of_trust(format!("{}: has no certificate", file.path.display())));
+            return Err(of_trust(format!("{}: contains no certificate", file.path.display())));
         }
     }
     Ok(Contents { identities, trusted })
 }
 
 impl Stores {
-    /// What the files have in them now, to be compared with another time.
+    /// Reads the current contents of the files, to compare with an earlier result.
     pub fn files(&self) -> Files {
         let stores = [Some(&self.key_store), self.trust_store.as_ref()].into_iter().flatten();
         stores.flat_map(StoreFile::files).map(|path| bytes(path).ok()).collect()
     }
 
-    /// The same with what the stores hold now.
+    /// Returns a copy with the stores reloaded from disk.
     ///
     /// # Errors
-    /// When they can't be used, and why.
+    /// If a store cannot be loaded.
     pub fn read_again(&self) -> Result<Stores, String> {
         let contents = read(&self.key_store, self.trust_store.as_ref()).map_err(|fault| fault.text)?;
         Ok(Stores { contents: Arc::new(contents), ..self.clone() })

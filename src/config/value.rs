@@ -1,35 +1,35 @@
-//! One value's text against its key's type and bounds.
+//! Parses one value and checks it against its key's type and range.
 //!
-//! Whole numbers are read as the Java call behind the key reads them: `Integer.parseInt` for keys that ZooKeeper knows
-//! by name, `Integer.getInteger` for system properties, which also takes 0x10, #10 and 010. What counts instead of a text
-//! that is no value stands in `fallback`.
+//! Integers are parsed as ZooKeeper parses that key: with `Integer.parseInt` for keys that it knows by name, and with
+//! `Integer.getInteger` for system properties, which also accepts 0x10, #10 and 010. Invalid values are handled in
+//! `fallback`.
 
 use std::fmt;
 
 use crate::keys::{Key, Kind, Scope};
 
-/// A value of its key's type, in bounds.
+/// A value that has its key's type and is in range.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
-    /// Of a whole number; of `IntOrAuto` unless it was `auto`.
+    /// An integer, including an `IntOrAuto` that is not `auto`.
     Int(i64),
-    /// Of a number with a fraction.
+    /// A decimal number.
     Decimal(f64),
-    /// Of a truth value.
+    /// A boolean.
     Bool(bool),
-    /// Of everything else, and of `auto`.
+    /// Any other value, including `auto`.
     Text(Box<str>),
-    /// Below the floor of its kind: what was found and what is used.
+    /// An integer that was raised to its key's minimum.
     Raised {
-        /// As it was written.
+        /// The value that was given.
         found: i64,
-        /// The floor.
+        /// The minimum, which is used instead.
         used: i64,
     },
 }
 
 impl fmt::Display for Value {
-    /// As it is written in a file; an empty text is called nothing.
+    /// Formats the value as it would appear in a file. An empty text is written as "nothing".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::Int(number) | Value::Raised { used: number, .. } => write!(f, "{number}"),
@@ -41,7 +41,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Reads `text` as a value of `key`. The error says what is allowed.
+/// Parses `text` as a value of `key`. The error describes the allowed values.
 pub(super) fn parse(key: &Key, text: &str) -> Result<Value, String> {
     let parsed = match key.kind {
         Kind::Int { min, max, .. } => whole(key, text).filter(|n| (min..=max).contains(n)).map(Value::Int),
@@ -62,26 +62,27 @@ pub(super) fn parse(key: &Key, text: &str) -> Result<Value, String> {
     parsed.ok_or_else(|| allowed(key.kind))
 }
 
-/// What other formats would take off a text, and this one does not: said, as the value is taken as it stands.
+/// Returns a warning if `text` has a trailing comment or quotes. Other formats strip those, but here they are part of
+/// the value.
 pub(super) fn oddity(key: &Key, text: &str) -> Option<&'static str> {
     if !matches!(key.kind, Kind::Path | Kind::Text) {
-        return None; // Others are refused, or hidden.
+        return None; // Other kinds reject such text, or must not be displayed.
     }
     if text.contains(" #") || text.contains("\t#") {
-        return Some("what stands behind # is part of the value; a comment has a line of its own");
+        return Some("the text after # is part of the value; put comments on their own line");
     }
     let is_quoted =
         text.len() > 1 && ['"', '\''].iter().any(|quote| text.starts_with(*quote) && text.ends_with(*quote));
     is_quoted.then_some("the quotes are part of the value")
 }
 
-/// A finite number as Java writes it, with the letter of its type or without.
+/// Parses a finite number in Java's syntax, with an optional type suffix.
 pub(super) fn decimal(text: &str) -> Option<f64> {
     let digits = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     digits.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// A whole number of Java's 63 bits, whatever the key's bounds are.
+/// Parses a Java `long`, without checking the key's range.
 pub(super) fn whole(key: &Key, text: &str) -> Option<i64> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
@@ -90,13 +91,13 @@ pub(super) fn whole(key: &Key, text: &str) -> Option<i64> {
     let by_name = matches!(key.scope, Scope::File | Scope::Own);
     let (radix, digits) = if by_name { (10, digits) } else { radix(digits) };
     if !digits.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-        return None; // A second sign would pass below.
+        return None; // The parser below would accept a second sign.
     }
     let magnitude = i128::from_str_radix(digits, radix).ok()?;
     i64::try_from(if negative { -magnitude } else { magnitude }).ok()
 }
 
-/// The prefixes of Java's `Integer.decode`.
+/// Splits off the radix prefixes that Java's `Integer.decode` accepts.
 fn radix(digits: &str) -> (u32, &str) {
     let hex = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")).or_else(|| digits.strip_prefix('#'));
     match (hex, digits.strip_prefix('0')) {
@@ -118,7 +119,7 @@ fn word(text: &str, words: &[&str], any_case: bool) -> Option<Value> {
     Some(Value::Text((*found).into()))
 }
 
-/// What a kind allows, for people.
+/// Describes the allowed values, for error messages.
 fn allowed(kind: Kind) -> String {
     let in_unit = |unit: &str| if unit.is_empty() { String::new() } else { format!(" ({unit})") };
     match kind {
@@ -159,7 +160,7 @@ mod tests {
         }
     }
 
-    /// Every whole number in the table: both bounds pass, one beyond either does not.
+    /// For every number in the table, both bounds are accepted and the values just outside them are rejected.
     #[test]
     fn every_bound_holds() {
         let mut checked = 0;

@@ -1,4 +1,4 @@
-//! Lines in a frame, as an SVG.
+//! Draws line charts as SVG.
 
 use std::ops::Range;
 
@@ -7,9 +7,9 @@ use plotters::prelude::{
 };
 use plotters::style::{BLACK, Color};
 
-/// Width and height of a chart, px.
+/// The width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (620, 330);
-/// Told apart by all common kinds of colour vision (Okabe and Ito).
+/// The Okabe-Ito palette, which is distinguishable with all common kinds of colour blindness.
 const COLOURS: [RGBColor; 7] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
@@ -20,29 +20,29 @@ const COLOURS: [RGBColor; 7] = [
     RGBColor(90, 90, 90),
 ];
 
-/// Points beyond it are left out: no load has them, but a file may say anything.
+/// Points beyond this magnitude are dropped. No real run has them, but an input file might.
 const LARGEST: f64 = 1e15;
 
-/// Points under a name.
+/// A named series of points.
 pub type Line<'n> = (&'n str, Vec<(f64, f64)>);
-/// How a number on a scale is written.
+/// Formats a value on an axis.
 pub type Label<'l> = &'l dyn Fn(&f64) -> String;
 
-/// What is drawn.
+/// A line chart.
 pub struct Chart<'c> {
-    /// Above it.
+    /// The title above the chart.
     pub title: &'c str,
-    /// In it.
+    /// The series to draw.
     pub lines: Vec<Line<'c>>,
-    /// Where both scales begin; `None` is where the lines do.
+    /// Where both axes begin. With `None`, each begins at the smallest value.
     pub from: Option<f64>,
-    /// Along the bottom.
+    /// The formatter for the x axis.
     pub x_label: Label<'c>,
-    /// Along the left.
+    /// The formatter for the y axis.
     pub y_label: Label<'c>,
 }
 
-/// A number whose decimal logarithm stands on the scale.
+/// Formats a label on a logarithmic axis, given the value's base-10 logarithm.
 pub fn decade(log: &f64) -> String {
     match 10_f64.powf(*log) {
         small if small < 1.0 => format!("{small:.2}"),
@@ -52,12 +52,12 @@ pub fn decade(log: &f64) -> String {
     }
 }
 
-/// Formats a scale's value without the error of binary fractions, which would make the label too wide for the chart.
+/// Formats an axis value without floating-point noise, which would make the label too wide for the chart.
 pub(super) fn rounded(value: &f64) -> String {
     ((value * 1e6).round() / 1e6).to_string()
 }
 
-/// From the least to the greatest, and a little more, so that there is always something to draw on.
+/// Returns the range of the values plus a margin, so that it is never empty.
 fn range(values: impl Iterator<Item = f64> + Clone, least: Option<f64>) -> Range<f64> {
     let least = least.unwrap_or_else(|| values.clone().fold(f64::INFINITY, f64::min));
     let most = values.fold(least, f64::max);
@@ -65,17 +65,17 @@ fn range(values: impl Iterator<Item = f64> + Clone, least: Option<f64>) -> Range
 }
 
 impl Chart<'_> {
-    /// The chart; nothing if there is no point.
+    /// Renders the chart. Returns an empty string if there are no points.
     ///
     /// # Panics
-    /// Never: text in memory takes whatever is drawn.
+    /// Never, because drawing into a string cannot fail.
     pub fn svg(mut self) -> String {
         let mut svg = String::new();
         for (_, line) in &mut self.lines {
             line.retain(|(x, y)| x.abs() < LARGEST && y.abs() < LARGEST);
         }
         if self.lines.iter().any(|(_, line)| !line.is_empty()) {
-            self.draw(&mut svg).expect("text in memory takes whatever is drawn");
+            self.draw(&mut svg).expect("drawing into a string cannot fail");
         }
         svg
     }
@@ -127,7 +127,7 @@ impl Chart<'_> {
 mod tests {
     use super::*;
 
-    /// The label `0.6000000000000001` was cut off at the edge of its chart.
+    /// Regression: the label `0.6000000000000001` was cut off at the edge of its chart.
     #[test]
     fn labels_have_no_floating_point_error() {
         assert_eq!([3.0 * 0.2, 25_000.0, 0.005].each_ref().map(rounded), ["0.6", "25000", "0.005"]);

@@ -1,6 +1,6 @@
-//! What is seen while requests count: answers, refusals and losses, second by second and in all.
+//! Records replies, errors and lost requests during a measurement, per second and in total.
 //!
-//! Invariant  an answer costs one entry in one histogram; sums and quantiles are made once a second.
+//! Invariant: a reply costs one histogram update. Sums and quantiles are computed once per second.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use hdrhistogram::Histogram;
 use crate::hdr::HdrLog;
 use crate::workload::Operation;
 
-/// An empty histogram of ns, from 1 µs to 10 min with an error of 0.1 %.
+/// Returns an empty latency histogram in ns. It covers 1 µs to 10 min with 0.1 % precision.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, 600_000_000_000, 3).expect("constant bounds are legal")
 }
 
-/// Adds a time to a histogram of ns.
+/// Records a duration in a histogram, in ns.
 pub fn record(times: &mut Histogram<u64>, time: Duration) {
     times.saturating_record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
 }
 
-/// What became of one kind of operation.
+/// The results for one kind of operation.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// From the moment each was meant to begin to its answer, ns. Refusals are here, too.
+    /// The time from each operation's scheduled start to its reply, in ns. Error replies are included.
     pub latencies: Histogram<u64>,
-    /// Answers with an error code.
+    /// The number of replies with an error code.
     pub refused: u64,
-    /// Operations whose connection was lost before there was an answer.
+    /// The number of operations whose connection was lost before the reply.
     pub lost: u64,
 }
 
@@ -38,23 +38,23 @@ impl Default for Tally {
     }
 }
 
-/// By `Operation` as a number.
+/// One tally for each `Operation`, indexed by its discriminant.
 pub type Tallies = [Tally; Operation::ALL.len()];
 
-/// One second of a load, all operations together.
+/// The results of one second, for all operations together.
 #[derive(Clone, Copy, Debug)]
 pub struct Second {
-    /// Its end, from the first request on.
+    /// The end of this second, relative to the start of the measurement.
     pub until: Duration,
-    /// How long it really was.
+    /// The actual length of the interval.
     pub len: Duration,
-    /// Answers, refusals among them.
+    /// The number of replies, including errors.
     pub answers: u64,
-    /// What half of them took at most.
+    /// The median latency.
     pub p50: Duration,
-    /// What 99 of 100 took at most.
+    /// The 99th percentile latency.
     pub p99: Duration,
-    /// Refused or lost.
+    /// The number of operations that failed or were lost.
     pub errors: u64,
 }
 
@@ -66,46 +66,46 @@ impl fmt::Display for Second {
     }
 }
 
-/// The longest time without success.
+/// Tracks the longest time without a successful operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Gap {
     last: Instant,
-    /// So far.
+    /// The longest gap so far.
     pub longest: Duration,
 }
 
 impl Gap {
-    /// From now on.
+    /// Starts tracking at `now`.
     pub fn since(now: Instant) -> Gap {
         Gap { last: now, longest: Duration::ZERO }
     }
 
-    /// Something has succeeded, or the time is over.
+    /// Ends the current gap, because an operation succeeded or the measurement is over.
     pub fn end(&mut self, now: Instant) {
         self.longest = self.longest.max(now.saturating_duration_since(self.last));
         self.last = now;
     }
 }
 
-/// See the head of the file.
+/// Records the results of one measurement.
 pub struct Count {
     begin: Instant,
-    /// Of the second that is under way.
+    /// The start of the current second.
     second_begin: Instant,
     current: Tallies,
     log: Option<Arc<HdrLog>>,
-    /// Of those that are over.
+    /// The totals of all completed seconds.
     pub tallies: Tallies,
-    /// Those that are over.
+    /// The completed seconds.
     pub seconds: Vec<Second>,
-    /// How much later than meant requests of an open loop were sent, ns.
+    /// How late the requests of an open loop were sent, in ns.
     pub lag: Histogram<u64>,
-    /// Of everybody.
+    /// The longest time in which no session had a success.
     pub gap: Gap,
 }
 
 impl Count {
-    /// From now on.
+    /// Starts a measurement at `now`.
     pub fn begin(now: Instant, log: Option<Arc<HdrLog>>) -> Count {
         Count {
             begin: now,
@@ -119,14 +119,14 @@ impl Count {
         }
     }
 
-    /// Nothing counts any more.
+    /// Ends the measurement.
     pub fn end(&mut self, now: Instant) {
         self.on_second(now);
         self.gap.end(now);
         self.log = None;
     }
 
-    /// An operation that was meant to begin at `due` is answered.
+    /// Records the reply to an operation that was scheduled for `due`.
     pub fn on_answer(&mut self, operation: Operation, due: Instant, code: i32, now: Instant) {
         let tally = &mut self.current[operation as usize];
         record(&mut tally.latencies, now.saturating_duration_since(due));
@@ -137,12 +137,12 @@ impl Count {
         }
     }
 
-    /// An operation will have no answer.
+    /// Records an operation whose connection was lost.
     pub fn on_lost(&mut self, operation: Operation) {
         self.current[operation as usize].lost += 1;
     }
 
-    /// A second is over, or the last part of one.
+    /// Completes the current second, which may be a partial one at the end, and returns its results.
     pub fn on_second(&mut self, now: Instant) -> Second {
         let len = now.saturating_duration_since(self.second_begin);
         let (mut all, mut errors) = (histogram(), 0);
@@ -189,7 +189,7 @@ mod tests {
         count.on_second(at(3_000));
         let [get, set] = [Operation::Get, Operation::Set].map(|operation| &count.tallies[operation as usize]);
         assert_eq!((get.latencies.len(), get.refused, set.latencies.len(), set.lost), (2, 1, 1, 1));
-        assert_eq!(count.gap.longest, Duration::from_millis(2_100), "a refusal is no success");
+        assert_eq!(count.gap.longest, Duration::from_millis(2_100), "an error reply does not end a gap");
         assert_eq!(count.seconds.len(), 3);
     }
 }

@@ -1,4 +1,4 @@
-//! What is done to the servers while a load runs: a shell command at each of some moments.
+//! Injects faults during a benchmark, by running shell commands at scheduled times.
 
 use std::process::{Command, Stdio};
 use std::str::FromStr;
@@ -10,19 +10,19 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-/// Between two looks whether the load has been stopped.
+/// How often a waiting thread checks whether the benchmark was stopped.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// A command and its moment, as `5=kill -9 1234`.
+/// A command and the time at which to run it, written as `5=kill -9 1234`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
-    /// From the first request that counts.
+    /// The time since the start of the measurement.
     pub at: Duration,
-    /// For `sh -c`.
+    /// The command, which is run with `sh -c`.
     pub command: String,
 }
 
-/// Text that is no fault.
+/// The error for an invalid fault specification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultError(String);
 
@@ -46,26 +46,26 @@ impl FromStr for Fault {
     }
 }
 
-/// What came of a command.
+/// The result of one fault command.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Step {
-    /// When it began, from the first request that counts.
+    /// When the command started, relative to the start of the measurement.
     pub at_s: f64,
-    /// What was run.
+    /// The command.
     pub command: String,
-    /// Why it is not known to have worked; `None` if it has.
+    /// Why the command failed, or that it is still running. `None` if it succeeded.
     pub problem: Option<String>,
 }
 
-/// Commands that wait for their moments, each on a thread of its own: one may be a server that goes on.
+/// Scheduled fault commands. Each runs on its own thread, because a command may start a server and never exit.
 #[derive(Default)]
 pub struct Faults(Arc<Mutex<Vec<Step>>>);
 
 impl Faults {
-    /// From now on, until `stop` is set.
+    /// Schedules the faults relative to now. Those that have not started when `stop` is set are skipped.
     ///
     /// # Errors
-    /// When there is no thread for one.
+    /// If a thread cannot be started.
     pub fn begin(faults: &[Fault], stop: &Arc<AtomicBool>) -> io::Result<Faults> {
         let (begin, all) = (Instant::now(), Faults::default());
         for fault in faults.iter().cloned() {
@@ -75,12 +75,12 @@ impl Faults {
         Ok(all)
     }
 
-    /// What has begun so far, in its order.
+    /// Returns the commands that have started so far, in order.
     ///
     /// # Panics
-    /// Never: nobody panics with it.
+    /// Never, because no thread panics while it holds the lock.
     pub fn steps(&self) -> Vec<Step> {
-        self.0.lock().expect("nobody panics with it").clone()
+        self.0.lock().expect("the lock is not poisoned").clone()
     }
 }
 
@@ -91,7 +91,7 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<Step>>, stop: &AtomicBool
         }
         thread::sleep(fault.at.saturating_sub(begin.elapsed()).min(LOOK_PAUSE));
     }
-    // Standard output is for the result.
+    // Standard output is reserved for the benchmark's results.
     let started = Command::new("sh").arg("-c").arg(&fault.command).stdin(Stdio::null()).stdout(io::stderr()).spawn();
     let step = Step {
         at_s: begin.elapsed().as_secs_f64(),
@@ -99,12 +99,12 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<Step>>, stop: &AtomicBool
         problem: Some(started.as_ref().map_or_else(ToString::to_string, |_| "has not ended yet".to_owned())),
     };
     let at = {
-        let mut steps = steps.lock().expect("nobody panics with it");
+        let mut steps = steps.lock().expect("the lock is not poisoned");
         steps.push(step);
         steps.len() - 1
     };
     if let Ok(status) = started.and_then(|mut child| child.wait()) {
-        steps.lock().expect("nobody panics with it")[at].problem = (!status.success()).then(|| status.to_string());
+        steps.lock().expect("the lock is not poisoned")[at].problem = (!status.success()).then(|| status.to_string());
     }
 }
 

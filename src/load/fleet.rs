@@ -1,9 +1,10 @@
-//! Many sessions on one executor, and what they do.
+//! Runs the sessions of a benchmark on one executor.
 //!
-//! Flow       a task per session hears answers (`serve`); in a closed loop it begins the next operation, in an open one
-//!            `load` begins each when it is due. What takes more than one request is in `recipe`.
-//! Invariant  no borrow is held across a wait. A server that leaves a request without answer for `SILENCE_MAX` ends the load
-//!            with an error.
+//! One task per session receives its replies (`serve`). In a closed loop, that task also starts the next operation. In
+//! an open loop, `load` starts each operation when it is due. Operations that need several requests are in `recipe`.
+//!
+//! Invariant: no borrow is held across an await. If a request gets no reply within `RESPONSE_TIMEOUT`, the benchmark
+//! ends with an error.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -30,50 +31,52 @@ use crate::session::{News, Sent, Servers, Session, record};
 use crate::template::{Template, children, create, delete, node_path};
 use crate::workload::{Draw, Mix, Operation, Pace, Task};
 
-/// Sessions that are asked for at the same time.
+/// How many sessions are opened concurrently.
 const OPENED_AT_ONCE: usize = 32;
-/// What a session receives at once: many answers, even when values are long.
+/// The size of a receive buffer. It holds many replies, even with large values.
 const RECEIVE_BYTES: usize = 256 << 10;
-/// Between two looks whether all is answered.
+/// How often to check whether all requests have completed.
 const LOOK_PAUSE: Duration = Duration::from_millis(1);
-/// Between two looks whether something has failed, in a closed loop.
+/// How often a closed loop checks for a failure.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
-/// Requests on their way on each session while nodes are made and removed, and their values' bytes on all together.
+/// Limits for creating and deleting the test znodes: requests in flight per session, and value bytes in flight over all
+/// sessions.
 const FILL_WINDOW: usize = 256;
 const FILL_BYTES: usize = 16 << 20;
-/// The error code for a node that is not there.
+/// The error code for a missing znode.
 const NO_NODE: i32 = -101;
-/// Of a session's timeout, the part between two looks whether it needs a ping, or its server is silent.
+/// How many times per session timeout the sessions' ping and silence timers are checked.
 const LOOKS_PER_TIMEOUT: u32 = 200;
-/// Values begin at so many places of the same random bytes: a server that packs what it writes shall not gain from it.
+/// Values start at one of this many offsets in a random buffer, so that a server gains nothing by compressing its
+/// writes.
 const VALUE_PLACES: usize = 1 << 16;
-/// Operations of several requests that may be under way.
+/// The maximum number of multi-request operations in progress.
 const RECIPES_MAX: usize = 1 << 16;
 
-/// A session and what it went through.
+/// A session and its connection history.
 pub(super) struct Client {
     pub(super) session: Rc<Session>,
     health: Cell<SessionHealth>,
 }
 
-/// See the head of the file.
+/// All sessions of a benchmark, and the state that they share.
 pub struct Fleet {
-    /// Those that ask, then those that do not.
+    /// The active sessions, followed by the idle ones.
     pub(super) clients: Vec<Client>,
     asking: usize,
     pub(super) servers: Rc<Servers>,
-    /// Above everything of this load.
+    /// The parent znode of everything that this benchmark creates.
     pub(super) parent: String,
-    /// By `Operation` as a number.
+    /// The request template of each `Operation`, indexed by its discriminant.
     templates: [Option<Template>; Operation::ALL.len()],
     values: Vec<u8>,
     draw: RefCell<Draw>,
-    /// While a closed loop begins an operation for each that is answered.
+    /// Until this time, a closed loop starts a new operation for each one that completes.
     refill_until: Cell<Option<Instant>>,
-    /// Operations of several requests that are under way, and how many there have been.
+    /// The number of multi-request operations in progress, and the number started so far.
     underway: Cell<usize>,
     pub(super) begun: Cell<u32>,
-    /// Who waits for the next change of the watched node, and whose turn it is to change it.
+    /// The receivers that wait for the next change of the watched znode, and the permit to change it.
     pub(super) audience: RefCell<Vec<LocalReceiver<()>>>,
     pub(super) audience_turn: Semaphore,
     counting: RefCell<Option<Count>>,
@@ -83,10 +86,10 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Gets all sessions of a load, and those who serve them.
+    /// Opens all sessions and spawns their tasks.
     ///
     /// # Errors
-    /// When one cannot be had.
+    /// If a session cannot be opened.
     pub async fn open(load: &Load) -> Result<(Rc<Fleet>, Crew), LoadError> {
         let pool = Pool::receiving(RECEIVE_BYTES);
         let servers = Rc::new(Servers {
@@ -135,7 +138,7 @@ impl Fleet {
         Ok((fleet, Crew(tasks)))
     }
 
-    /// Hears a session's answers, and brings it back when its connection is lost.
+    /// Receives a session's replies, and reconnects when its connection is lost.
     async fn serve(self: Rc<Fleet>, at: usize, mut inbox: ReceiveBuffer) {
         let Client { session, health } = &self.clients[at];
         loop {
@@ -178,7 +181,7 @@ impl Fleet {
         self.count(task.operation, due, code, now);
     }
 
-    /// An operation is answered.
+    /// Records a completed operation.
     pub(super) fn count(&self, operation: Operation, due: Instant, code: i32, now: Instant) {
         if let Some(count) = &mut *self.counting.borrow_mut() {
             count.on_answer(operation, due, code, now);
@@ -191,7 +194,7 @@ impl Fleet {
         }
     }
 
-    /// Begins as many operations as have ended, in a closed loop.
+    /// In a closed loop, starts `count` operations to replace those that have ended.
     fn refill(self: &Rc<Fleet>, at: usize, count: usize) {
         let now = Instant::now();
         if count > 0 && self.refill_until.get().is_some_and(|end| now < end) {
@@ -203,7 +206,7 @@ impl Fleet {
         }
     }
 
-    /// Begins an operation, unless the server is lost or too far behind: then the load ends.
+    /// Starts an operation. If the server is unresponsive or too far behind, fails the benchmark instead.
     fn begin(self: &Rc<Fleet>, at: usize, task: Task, due: Instant) {
         let session = &self.clients[at].session;
         if session.is_full() || self.underway.get() >= RECIPES_MAX {
@@ -218,7 +221,7 @@ impl Fleet {
         }
     }
 
-    /// Carries out what takes several requests.
+    /// Runs an operation that needs several requests.
     async fn follow(self: Rc<Fleet>, at: usize, task: Task, due: Instant) {
         match in_time(self.carry_out(at, task, due)).await {
             Ok(()) => {}
@@ -229,20 +232,21 @@ impl Fleet {
         self.refill(at, 1);
     }
 
-    /// Who watches what `Operation::Notify` changes: the idle sessions, or all others if there are none.
+    /// Returns the sessions that watch the znode of `Operation::Notify`: the idle sessions, or all sessions if none are
+    /// idle.
     pub(super) fn audience_sessions(&self) -> impl Iterator<Item = &Rc<Session>> {
         let from = if self.clients.len() > self.asking { self.asking } else { 0 };
         self.clients[from..].iter().map(|client| &client.session)
     }
 
-    /// Data for a task.
+    /// Returns the value to write for a task.
     pub(super) fn value(&self, task: Task) -> &[u8] {
-        // Fibonacci hashing: neighbours get places far from each other.
+        // Fibonacci hashing gives neighbouring znodes distant offsets.
         let place = (task.node.wrapping_mul(0x9e37_79b9) >> 16) as usize;
         &self.values[place..][..task.value_len as usize]
     }
 
-    /// The load has failed; whoever drives it will see.
+    /// Records a failure, which the driving task reports at its next check.
     pub(super) fn fail(&self, error: LoadError) {
         self.failure.borrow_mut().get_or_insert(error);
     }
@@ -255,15 +259,15 @@ impl Fleet {
         self.failure.borrow_mut().take().map_or(Ok(()), Err)
     }
 
-    /// From now on this is asked.
+    /// Switches to another mix of operations.
     pub fn change(&self, mix: &Mix) {
         self.draw.borrow_mut().change(mix);
     }
 
-    /// Loads the servers for so long, and waits for the last answer.
+    /// Generates load for `time`, and then waits for the last reply.
     ///
     /// # Errors
-    /// When servers stay silent, or fall too far behind.
+    /// If a server does not respond or falls too far behind.
     pub async fn load(self: &Rc<Fleet>, pace: Pace, time: Duration) -> Result<(), LoadError> {
         let begin = Instant::now();
         let end = begin + time;
@@ -288,7 +292,7 @@ impl Fleet {
                     count::record(&mut count.lag, now - due);
                 }
                 turn += 1;
-                due += self.draw.borrow_mut().gap(pace).expect("this loop is open");
+                due += self.draw.borrow_mut().gap(pace).expect("an open loop has a gap between requests");
             }
             self.check()?;
             sleep(due.saturating_duration_since(Instant::now()).max(Duration::from_micros(1))).await;
@@ -296,7 +300,7 @@ impl Fleet {
         self.settle().await
     }
 
-    /// Waits until everything is answered.
+    /// Waits until all operations have completed.
     async fn settle(&self) -> Result<(), LoadError> {
         let asking = || self.clients[..self.asking].iter().map(|client| &client.session);
         while self.underway.get() > 0 || asking().any(|session| session.outstanding() > 0) {
@@ -309,37 +313,37 @@ impl Fleet {
         self.check()
     }
 
-    /// From now on what is seen counts.
+    /// Starts recording results.
     pub fn begin_count(&self, log: Option<Arc<HdrLog>>) {
         let now = Instant::now();
         self.clients.iter().for_each(|client| client.health.set(SessionHealth::since(now)));
         self.counting.replace(Some(Count::begin(now, log)));
     }
 
-    /// A second is over. Gives what was seen in it.
+    /// Completes the current second and returns its results.
     ///
     /// # Panics
-    /// When nothing counts.
+    /// If no measurement is running.
     pub fn on_second(&self) -> Second {
-        self.counting.borrow_mut().as_mut().expect("seconds end while something counts").on_second(Instant::now())
+        self.counting.borrow_mut().as_mut().expect("a measurement is running").on_second(Instant::now())
     }
 
-    /// Nothing counts any more. Gives what was seen.
+    /// Stops recording and returns the results.
     ///
     /// # Panics
-    /// When nothing did.
+    /// If no measurement is running.
     pub fn end_count(&self, mix: &Mix, pace: Pace, generator_share: f64, steps: Vec<Step>) -> Outcome {
         let now = Instant::now();
-        let mut count = self.counting.take().expect("somebody has begun");
+        let mut count = self.counting.take().expect("a measurement is running");
         count.end(now);
         let sessions = self.clients[..self.asking].iter().map(|client| client.health.get().on_success(now)).collect();
         Outcome { mix: mix.clone(), pace, count, generator_share, steps, sessions }
     }
 
-    /// Makes the load's parent, and the nodes below it.
+    /// Creates the benchmark's parent znode and the znodes below it.
     ///
     /// # Errors
-    /// When a server refuses, or is lost.
+    /// If a server rejects a request or a connection is lost.
     pub async fn make_nodes(&self, count: u32) -> Result<(), LoadError> {
         for path in [&self.parent, &self.locks(), &self.watched()] {
             self.ask_all(1, [create(path.clone(), &[], 0)].into_iter()).await?;
@@ -356,14 +360,14 @@ impl Fleet {
         .await
     }
 
-    /// Removes everything.
+    /// Deletes all znodes of the benchmark.
     ///
     /// # Errors
-    /// As `make_nodes`.
+    /// The same as `make_nodes`.
     pub async fn clear(&self) -> Result<(), LoadError> {
         let session = &self.clients[0].session;
         for above in [self.locks(), self.parent.clone()] {
-            // Its server may not have heard yet of what others have made.
+            // This session's server may not have applied the other sessions' writes yet.
             in_time(session.ask(&Request::Sync(SyncRequest { path: Some(above.as_str().into()) }))).await?;
             let answer = in_time(session.ask(&children(&above))).await?;
             let names = record::<GetChildrenResponse<'_>>(&answer)?.children;
@@ -372,7 +376,7 @@ impl Fleet {
         self.ask_all(1, [delete(self.parent.clone())].into_iter()).await
     }
 
-    /// Ends the sessions.
+    /// Closes the sessions.
     pub async fn end(&self) {
         self.is_over.set(true);
         for client in &self.clients {
@@ -380,7 +384,7 @@ impl Fleet {
         }
     }
 
-    /// Asks for all of this, much at a time. `value_len` is that of the longest value.
+    /// Sends all requests in pipelined batches. `value_len` is the length of the longest value.
     async fn ask_all<'r>(
         &self,
         value_len: usize,
@@ -398,7 +402,7 @@ impl Fleet {
             in_time(async {
                 for answer in asked {
                     match answer.await?.code {
-                        // An ephemeral node goes by itself when its session has expired.
+                        // An ephemeral znode is already gone if its session has expired.
                         0 | NO_NODE => {}
                         code => return Err(LoadError::Refused(code)),
                     }
@@ -410,11 +414,12 @@ impl Fleet {
     }
 }
 
-/// The tasks of a fleet. An executor that ends leaves what still waits as it is, sockets included.
+/// The tasks of a [`SessionPool`]. They must be cancelled, because an executor that exits leaks its pending tasks and
+/// their sockets.
 pub struct Crew(Vec<glommio::Task<()>>);
 
 impl Crew {
-    /// Ends them.
+    /// Cancels the tasks.
     pub async fn dismiss(self) {
         for task in self.0 {
             task.cancel().await;
@@ -422,7 +427,7 @@ impl Crew {
     }
 }
 
-/// Waits for something, but not for ever.
+/// Waits for a future, for at most `RESPONSE_TIMEOUT`.
 pub(super) async fn in_time<T, E: Into<LoadError>>(future: impl Future<Output = Result<T, E>>) -> Result<T, LoadError> {
     future::or(async { future.await.map_err(Into::into) }, async {
         sleep(SILENCE_MAX).await;

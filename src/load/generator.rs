@@ -1,7 +1,9 @@
-//! Drives a load: sessions, nodes, warm-up, what counts, and the end.
+//! Runs the phases of a benchmark.
 //!
-//! Flow       sessions -> a parent of the load's own -> nodes -> for each mix: warm-up -> what counts -> all of it is removed.
-//! Invariant  an operation that has begun is waited for, so that none is missing in the figures.
+//! It opens the sessions and creates the test znodes under a parent of its own. For each mix it runs a warm-up and then
+//! a measurement. Finally it deletes the znodes.
+//!
+//! Invariant: every operation that starts is awaited, so that none is missing from the results.
 
 use std::fmt;
 use std::rc::Rc;
@@ -21,18 +23,18 @@ use crate::plan::{Load, LoadError};
 use crate::search::Search;
 use crate::workload::{Mix, Operation, Pace};
 
-/// What a load does, one after the other; for each mix the two in the middle.
+/// The phases of a benchmark, in order. Warm-up and measurement repeat for each mix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase<'a> {
-    /// Sessions are opened.
+    /// Opening the sessions.
     Connecting,
-    /// Nodes are made.
+    /// Creating the test znodes.
     Filling,
-    /// Requests do not count yet.
+    /// Sending requests without recording them.
     WarmingUp(&'a Mix),
-    /// Requests count.
+    /// Sending and recording requests.
     Measuring(&'a Mix),
-    /// Nodes are removed.
+    /// Deleting the test znodes.
     Clearing,
 }
 
@@ -40,30 +42,31 @@ impl fmt::Display for Phase<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Phase::Connecting => f.write_str("connecting"),
-            Phase::Filling => f.write_str("making nodes"),
+            Phase::Filling => f.write_str("creating znodes"),
             Phase::WarmingUp(mix) => write!(f, "warming up: {mix}"),
             Phase::Measuring(mix) => write!(f, "measuring: {mix}"),
-            Phase::Clearing => f.write_str("removing nodes"),
+            Phase::Clearing => f.write_str("deleting znodes"),
         }
     }
 }
 
-/// What whoever waits for a load may want to know.
+/// A progress event of a running benchmark.
 #[derive(Clone, Copy, Debug)]
 pub enum Progress<'a> {
-    /// This begins.
+    /// A phase has started.
     Phase(Phase<'a>),
-    /// A second is over.
+    /// A second of the measurement has ended.
     Second(&'a Second),
-    /// A rate was tried, and 99 of 100 answers took so long at most.
+    /// The rate search tried this rate, and measured this p99 latency.
     Tried(f64, Duration),
 }
 
 impl Load {
-    /// Does it, and gives what was seen of each mix. One for which no rate was found is left out.
+    /// Runs the benchmark and returns the results of each mix. A mix is omitted if the rate search finds no rate for
+    /// it.
     ///
     /// # Errors
-    /// When the load cannot be made, or servers stay silent. Its node may be left behind then.
+    /// If the load cannot be generated, or a server does not respond. The test znodes may then be left behind.
     pub fn run(&self, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<Outcome>, LoadError> {
         run_with_sockets(self.drive(progress)).map_err(LoadError::Runtime)?
     }
@@ -106,7 +109,7 @@ impl Load {
         Ok(outcomes)
     }
 
-    /// Tries rates until the highest is found that holds; gives what was seen at it.
+    /// Searches for the highest rate that meets the p99 target, and returns the results at that rate.
     async fn search(
         &self,
         fleet: &Rc<Fleet>,
@@ -151,10 +154,10 @@ impl Load {
     }
 }
 
-/// CPU time of this thread.
+/// Returns the CPU time of the current thread.
 ///
 /// # Panics
-/// Never: the kernel's nanoseconds are below a second.
+/// Never, because the kernel's nanosecond field is below one second.
 pub fn thread_cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).expect("below a second"))

@@ -1,6 +1,6 @@
-//! The log of histograms that HdrHistogram's own tools read: one line per operation and second.
+//! Writes an interval log for HdrHistogram's tools, with one line per operation and second.
 //!
-//! Invariant  a thread of its own packs and writes them: neither costs the load's executor a moment.
+//! A separate thread compresses and writes the histograms, so that the load's executor is not delayed.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -14,19 +14,20 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
-/// Its column with the greatest value is in ms, as those of other writers are.
+/// The log's maximum-value column is in ms, as in other HdrHistogram writers.
 const NS_PER_MS: f64 = 1e6;
 
-/// Entries that may wait for the disk: some 180 KB each. One that finds no place makes the log an error in the end.
+/// The maximum number of entries queued for the writer, at about 180 KB each. If one is dropped, `finish` returns an
+/// error.
 const WAITING_MAX: usize = 512;
 
-/// What comes next in the log.
+/// An entry to write to the log.
 enum Entry {
     Comment(String),
     Interval { tag: &'static str, begin: Instant, len: Duration, latencies: Histogram<u64> },
 }
 
-/// See the head of the file.
+/// An HdrHistogram interval log that is being written.
 #[derive(Debug)]
 pub struct HdrLog {
     sender: SyncSender<Entry>,
@@ -35,42 +36,42 @@ pub struct HdrLog {
 }
 
 impl HdrLog {
-    /// Begins a file, over one that is there.
+    /// Creates the log file, replacing an existing one.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<HdrLog> {
         let (file, (sender, receiver)) = (File::create(path)?, sync_channel(WAITING_MAX));
         let thread = thread::Builder::new().name("hdr log".to_owned()).spawn(move || write(file, &receiver))?;
         Ok(HdrLog { sender, has_gap: AtomicBool::new(false), thread })
     }
 
-    /// Says what the next intervals are of.
+    /// Adds a comment that describes the following intervals.
     pub fn comment(&self, text: String) {
         self.put(Entry::Comment(text));
     }
 
-    /// Adds what was seen of an operation from `begin` on, in ns.
+    /// Adds an operation's latencies, in ns, for the interval that starts at `begin`.
     pub fn add(&self, tag: &'static str, begin: Instant, len: Duration, latencies: &Histogram<u64>) {
         self.put(Entry::Interval { tag, begin, len, latencies: latencies.clone() });
     }
 
     fn put(&self, entry: Entry) {
-        // A writer that has failed says so in the end.
+        // If the writer has failed, `finish` reports its error.
         if let Err(TrySendError::Full(_)) = self.sender.try_send(entry) {
             self.has_gap.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Ends the file.
+    /// Flushes and closes the log.
     ///
     /// # Errors
-    /// When it could not be written, or the disk was too slow for all of it.
+    /// If writing failed, or entries were dropped because the disk was too slow.
     pub fn finish(self) -> io::Result<()> {
         drop(self.sender);
-        self.thread.join().expect("it does not panic")?;
+        self.thread.join().expect("the writer thread does not panic")?;
         if self.has_gap.into_inner() {
-            Err(io::Error::other("the disk was too slow, and seconds are missing"))
+            Err(io::Error::other("the disk was too slow, so some intervals are missing from the log"))
         } else {
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! The host on which the generator runs, and the floor that it puts under every figure.
+//! Describes the generator's host, and measures its baseline latencies, which no server on it can beat.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,34 +9,36 @@ use tuning::probe::{self, SYNC_BYTES, Times};
 
 use crate::workload::Operation;
 
-/// p50 and p99, us.
+/// The p50 and p99 of a baseline latency, in µs.
 pub type Floor = [f64; 2];
 
-/// See the head of the file.
+/// The hardware of the generator's host and its baseline latencies.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Host {
-    /// Its model.
+    /// The CPU model.
     pub cpu: String,
-    /// Those that this process may use.
+    /// The number of CPUs available to this process.
     pub cpus: usize,
-    /// The release of Linux.
+    /// The Linux release.
     pub kernel: String,
-    /// Of the last minute.
+    /// The one-minute load average.
     pub load_average: String,
-    /// A small message over loopback and back.
+    /// The round trip time of a small message over loopback.
     pub round_trip_us: Floor,
-    /// A small write and its sync; `None` when no disk was looked at.
+    /// The time for a small write and its sync. `None` if no disk was measured.
     pub sync_us: Option<Floor>,
-    /// From one of either to the next, us, as in the load: what has rested is slower. 0 is back to back.
+    /// The pause between probes, in µs, or 0 for none. It matches the benchmark's rate, because idle hardware responds
+    /// more slowly.
     #[serde(default)]
     pub rest_us: u64,
 }
 
 impl Host {
-    /// Looks at this one, and at the disk below `directory`, for a load with so much time between two operations.
+    /// Measures this host, and the disk of `directory` if given. `rest` is the benchmark's average time between
+    /// operations.
     ///
     /// # Errors
-    /// The kernel's.
+    /// If a system call fails.
     pub fn read(directory: Option<&Path>, rest: Duration) -> io::Result<Host> {
         let info = fs::read_to_string("/proc/cpuinfo")?;
         let cpu = info.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("unknown");
@@ -51,8 +53,8 @@ impl Host {
         })
     }
 
-    /// What an operation of this name takes at least, from a server alone on this host. `None` when that is more than one
-    /// request, or nobody has looked at the disk.
+    /// Returns the lowest possible latency of the named operation for a standalone server on this host. Returns `None`
+    /// if the operation needs several requests, or needs a disk that was not measured.
     pub fn floor_us(&self, operation: &str) -> Option<Floor> {
         let operation = Operation::ALL.into_iter().find(|one| one.name() == operation)?;
         let [p50, p99] = self.round_trip_us;
@@ -63,15 +65,15 @@ impl Host {
     }
 }
 
-/// As it is told.
+/// Converts probe times to µs, rounded to one decimal.
 pub fn floor(times: Times) -> Floor {
     [times.p50, times.p99].map(|time| (time.as_secs_f64() * 1e7).round() / 10.0)
 }
 
-/// Of the last minute.
+/// Returns the one-minute load average.
 ///
 /// # Errors
-/// The kernel's.
+/// If `/proc/loadavg` cannot be read.
 pub fn load_average() -> io::Result<String> {
     let text = fs::read_to_string("/proc/loadavg")?;
     Ok(text.split(' ').next().unwrap_or_default().to_owned())
@@ -87,7 +89,7 @@ impl fmt::Display for Host {
         write!(f, "loopback round trip: p50 {p50:.0} us, p99 {p99:.0} us")?;
         match sync_us {
             Some([p50, p99]) => {
-                write!(f, "; {SYNC_BYTES} B written over + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us")
+                write!(f, "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us")
             }
             None => Ok(()),
         }

@@ -1,9 +1,11 @@
-//! The load generator: asks any server that speaks ZooKeeper's protocol, and says how long the answers took.
+//! The load generator. It sends requests to any server that speaks ZooKeeper's protocol, and measures their latency.
 //!
-//! Flow       `workload` (what is asked, and when; pure) -> `generator` (phases) -> `fleet` (sessions on one executor, with
-//!            `recipe` for what takes several requests) -> `count` -> `outcome` -> `report` (table, JSON) -> `page` (HTML).
-//! Invariant  latency counts from the moment at which an operation was meant to begin, so that a server that stands still
-//!            cannot hide the requests that it kept from being sent.
+//! `workload` decides what to send and when, without I/O. `generator` runs the phases of a benchmark. `session_pool`
+//! runs the sessions on one executor, and `recipe` adds the operations that need several requests. `count` records the
+//! results, `outcome` summarizes them, `report` formats them as a table or JSON, and `page` as HTML.
+//!
+//! Invariant: latency is measured from the time at which an operation was scheduled to start. A stalled server
+//! therefore cannot hide the requests that it delayed (coordinated omission).
 
 pub mod chart;
 pub mod count;

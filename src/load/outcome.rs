@@ -1,4 +1,4 @@
-//! What a load has seen, and whether the generator itself was the limit.
+//! The results of a measurement, and whether the generator itself was the bottleneck.
 
 use std::time::{Duration, Instant};
 
@@ -6,94 +6,98 @@ use crate::count::{Count, Gap, Tally, histogram};
 use crate::fault::Step;
 use crate::workload::{Mix, Operation, Pace};
 
-/// From this share of a CPU on the figures are the generator's.
+/// Above this share of one CPU, the results may reflect the generator's limit instead of the server's.
 const SHARE_MAX: f64 = 0.85;
 
-/// What a session went through.
+/// The availability of one session during a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionHealth {
-    /// Without success.
+    /// The session's longest time without a success.
     pub gap: Gap,
-    /// How often it lost its connection.
+    /// How many times the session lost its connection.
     pub losses: u32,
-    /// How often it had expired when it came back.
+    /// How many times the session had expired when it reconnected.
     pub expiries: u32,
 }
 
 impl SessionHealth {
-    /// Nothing yet.
+    /// Starts tracking at `now`.
     pub fn since(now: Instant) -> SessionHealth {
         SessionHealth { gap: Gap::since(now), losses: 0, expiries: 0 }
     }
 
-    /// Something has succeeded, or the time is over.
+    /// Records a success, or the end of the measurement.
     #[must_use]
     pub fn on_success(mut self, now: Instant) -> SessionHealth {
         self.gap.end(now);
         self
     }
 
-    /// It has a connection again.
+    /// Records a reconnect.
     #[must_use]
     pub fn on_return(self, has_expired: bool) -> SessionHealth {
         SessionHealth { losses: self.losses + 1, expiries: self.expiries + u32::from(has_expired), ..self }
     }
 }
 
-/// See the head of the file.
+/// The results of measuring one mix.
 pub struct Outcome {
-    /// What was asked.
+    /// The mix of operations.
     pub mix: Mix,
-    /// When.
+    /// The pacing of the requests.
     pub pace: Pace,
-    /// What was seen.
+    /// The recorded results.
     pub count: Count,
     /// The generator's share of one CPU.
     pub generator_share: f64,
-    /// What was done to the servers.
+    /// The faults that were injected.
     pub steps: Vec<Step>,
-    /// Of each session that asked.
+    /// The availability of each active session.
     pub sessions: Vec<SessionHealth>,
 }
 
 impl Outcome {
-    /// What became of a kind of operation.
+    /// Returns the results for one kind of operation.
     pub fn of(&self, operation: Operation) -> &Tally {
         &self.count.tallies[operation as usize]
     }
 
-    /// From the first request that counts to the last answer.
+    /// Returns the time from the start of the measurement to the last reply.
     pub fn elapsed(&self) -> Duration {
         self.count.seconds.last().map_or(Duration::ZERO, |second| second.until)
     }
 
-    /// Answers of all kinds.
+    /// Returns the total number of replies.
     pub fn answered(&self) -> u64 {
         self.count.tallies.iter().map(|tally| tally.latencies.len()).sum()
     }
 
-    /// What so large a part of all answers took at most.
+    /// Returns a latency quantile over all operations.
     pub fn quantile(&self, quantile: f64) -> Duration {
         let mut all = histogram();
         self.count.tallies.iter().for_each(|tally| all.add(&tally.latencies).expect("they have the same bounds"));
         Duration::from_nanos(all.value_at_quantile(quantile))
     }
 
-    /// Why these figures are the generator's and not the server's, if they are.
+    /// Returns a warning if the generator, rather than the server, may have limited the results.
     pub fn doubt(&self) -> Option<String> {
         if self.generator_share > SHARE_MAX {
             let percent = self.generator_share * 100.0;
-            return Some(format!("the generator took {percent:.0} % of its CPU: the server may be faster than this"));
+            return Some(format!(
+                "the generator used {percent:.0} % of its CPU: the server may be faster than these results"
+            ));
         }
         let answered = || self.count.tallies.iter().filter(|tally| !tally.latencies.is_empty());
         let late = |(part, quantile): (&str, f64)| {
             let lag = self.count.lag.value_at_quantile(quantile);
             let fastest = answered().map(|tally| tally.latencies.value_at_quantile(quantile)).min()?;
-            let text =
-                format!("{part} of the requests was sent {} us late or later, which is in their latency", lag / 1_000);
+            let text = format!(
+                "{part} of the requests were sent at least {} us late, which is included in their latency",
+                lag / 1_000
+            );
             (lag > fastest / 4).then_some(text)
         };
-        [("half", 0.5), ("a hundredth", 0.99)].into_iter().find_map(late)
+        [("half", 0.5), ("1 %", 0.99)].into_iter().find_map(late)
     }
 }
 
@@ -102,7 +106,7 @@ pub(super) mod tests {
     use super::*;
     use crate::count::record;
 
-    /// One set.
+    /// Returns the results of a single set operation.
     pub(in super::super) fn outcome(share: f64, latency_us: u64, lag_us: u64) -> Outcome {
         let begin = Instant::now();
         let at = |us| begin + Duration::from_micros(us);

@@ -1,4 +1,5 @@
-//! Results as one page that needs nothing else: figures, percentile curves and timelines, several runs side by side.
+//! Renders results as a self-contained HTML page, with tables, percentile curves and timelines for several runs side by
+//! side.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
@@ -12,7 +13,7 @@ const STYLE: &str = "body{font:15px/1.45 system-ui,sans-serif;margin:2em auto;ma
     .charts{display:flex;flex-wrap:wrap;gap:1em}.doubt{background:#fff2cc;padding:.4em .8em}\
     dt{font-weight:600}dd{margin:0 0 .6em 0}code{background:#f4f4f4;padding:0 .2em}svg{max-width:100%;height:auto}";
 
-/// The page of one run or more, by name.
+/// Renders the page for one or more named runs.
 pub fn page(runs: &[(&str, &Report)]) -> String {
     let all = Comparison(runs);
     let page = html! {
@@ -39,7 +40,7 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
     page.into_string()
 }
 
-/// Everything about one mix.
+/// Renders the section for one mix.
 fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
     let operations = unique(seen.iter().flat_map(|(_, one)| one.operations.keys().map(String::as_str)));
     html! {
@@ -77,7 +78,7 @@ fn row(operation: &str, name: &str, pace: &str, figures: &Figures) -> Markup {
     }
 }
 
-/// Latency against the part of answers that took no longer, each nine as wide as the one before.
+/// Draws latency by percentile. Each additional nine on the x axis has the same width.
 fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     let line = |figures: &Figures| -> Vec<(f64, f64)> {
         let inner = figures.curve_ns.iter().filter(|(quantile, ns)| *quantile < 1.0 && *ns > 0);
@@ -106,9 +107,9 @@ mod tests {
         let (one, other) = (report(2_000), report(5_000));
         let page = page(&[("<one>", &one), ("other", &other)]);
         assert_eq!(page.matches("<h2>").count(), 1, "one mix: {page}");
-        assert!(page.contains("<td>set</td><td title=\"0/s at even distances\">&lt;one&gt;</td>"), "{page}");
+        assert!(page.contains("<td>set</td><td title=\"0/s at fixed intervals\">&lt;one&gt;</td>"), "{page}");
         assert_eq!(page.matches("<svg").count(), 3, "{page}");
         assert!(!page.contains("<one>") && !page.contains("<CPU>"), "{page}");
-        assert!(!page.contains("http://www.w3.org/1999/xlink") && !page.contains("src="), "it needs nothing else");
+        assert!(!page.contains("http://www.w3.org/1999/xlink") && !page.contains("src="), "the page is self-contained");
     }
 }

@@ -1,4 +1,4 @@
-//! What a load is to do, and why it may come to nothing.
+//! The configuration of a benchmark, and its errors.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,57 +14,57 @@ use crate::hdr::HdrLog;
 use crate::session::Lost;
 use crate::workload::{Keys, Lengths, Mix, Pace};
 
-/// For connecting, and for any answer.
+/// The timeout for connecting and for each reply.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// What to do.
+/// The configuration of a benchmark.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// Over which sessions are spread.
+    /// The servers over which the sessions are spread.
     pub servers: Vec<SocketAddr>,
-    /// How TLS is spoken with them, if it is.
+    /// The TLS configuration, or `None` for plaintext.
     pub tls: Option<Arc<ClientConfig>>,
-    /// Sessions that ask.
+    /// The number of sessions that send requests.
     pub sessions: usize,
-    /// Sessions that do not, but for watching what `Operation::Notify` changes.
+    /// The number of idle sessions. They only watch the znode that `Operation::Notify` changes.
     pub idle: usize,
-    /// What sessions ask for as their timeout.
+    /// The requested session timeout.
     pub session_timeout: Duration,
-    /// What is asked; each is measured by itself.
+    /// The mixes of operations. Each is measured separately.
     pub mixes: Vec<Mix>,
-    /// When.
+    /// The pacing of the requests.
     pub pace: Pace,
-    /// Nodes that are chosen from.
+    /// The number of znodes to operate on.
     pub nodes: u32,
-    /// How.
+    /// The distribution of requests over those znodes.
     pub keys: Keys,
-    /// Of every value.
+    /// The distribution of value lengths.
     pub values: Lengths,
-    /// Before each mix counts.
+    /// The warm-up time before each measurement.
     pub warm_up: Duration,
-    /// For how long requests of each mix count.
+    /// The measurement time for each mix.
     pub time: Duration,
-    /// Looks for the highest rate at which 99 of 100 answers take so long at most, beginning with that of `pace`. Each rate
-    /// takes `time`.
+    /// If set, searches for the highest rate whose p99 latency is at most this. The search starts at the rate of
+    /// `pace`, and measures each rate for `time`.
     pub p99_max: Option<Duration>,
-    /// What is done to the servers while requests count.
+    /// The faults to inject during a measurement.
     pub faults: Vec<Fault>,
-    /// HdrHistogram's log, which its maker finishes.
+    /// The HdrHistogram log. The caller that created it must finish it.
     pub log: Option<Arc<HdrLog>>,
-    /// Leaves its nodes when it ends.
+    /// Whether to keep the test znodes afterwards.
     pub keep: bool,
-    /// Of everything random. Names the load's own node, too.
+    /// The seed for all randomness. It also names the benchmark's parent znode.
     pub seed: u64,
-    /// Set by others to end the load early. What has been seen is given, and nodes are removed.
+    /// Set this to end the benchmark early. The results so far are returned, and the znodes are deleted.
     pub stop: Arc<AtomicBool>,
 }
 
 impl Load {
-    /// Of these servers, with 16 sessions that together get three times and set once on average, 1,000 times a second, 100
-    /// bytes of 1,000 nodes: for 10 s, after 2 s that do not count.
+    /// Returns the default benchmark for these servers. It has 16 sessions, which send 1,000 requests per second in
+    /// total, with three gets for each set, to 1,000 znodes of 100 bytes. It measures for 10 s after a 2 s warm-up.
     ///
     /// # Panics
-    /// When there is no server.
+    /// If `servers` is empty.
     pub fn of(servers: Vec<SocketAddr>) -> Load {
         assert!(!servers.is_empty(), "a load needs a server");
         Load {
@@ -89,34 +89,34 @@ impl Load {
         }
     }
 
-    /// The node under which everything happens.
+    /// Returns the parent znode of everything that the benchmark creates.
     pub fn parent(&self) -> String {
         format!("/ringkeeper-bench-{:016x}", self.seed)
     }
 }
 
-/// Why there is no result.
+/// Why a benchmark failed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// No session.
+    /// A session could not be opened.
     Session {
-        /// Where.
+        /// The server's address.
         server: SocketAddr,
-        /// The kernel's reason, or what made no sense.
+        /// The I/O or protocol error.
         source: io::Error,
     },
-    /// A connection was lost while nodes were made or removed.
+    /// A connection was lost while the test znodes were being created or deleted.
     Lost,
-    /// A server answers with an error code while nodes are made or removed.
+    /// A server returned this error code while the test znodes were being created or deleted.
     Refused(i32),
-    /// A server is silent.
+    /// A server did not respond in time.
     Silent,
-    /// More requests are on their way to a server than a session takes.
+    /// A session has reached its limit of outstanding requests.
     Behind,
-    /// The kernel gives no ring.
+    /// The io_uring runtime could not be started.
     Runtime(RuntimeError),
-    /// The kernel gives no thread for the faults.
+    /// A thread for a fault command could not be started.
     Thread(io::Error),
 }
 
@@ -124,14 +124,16 @@ impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LoadError::Session { server, source } => write!(f, "{server}: {source}"),
-            LoadError::Lost => f.write_str("the connection was lost while nodes were made or removed"),
-            LoadError::Refused(code) => write!(f, "a server answers with error {code} while nodes are made or removed"),
-            LoadError::Silent => write!(f, "no answer within {} s", SILENCE_MAX.as_secs()),
-            LoadError::Behind => {
-                f.write_str("a server is too far behind; ask for less at a time, or for smaller values")
+            LoadError::Lost => f.write_str("the connection was lost while creating or deleting the test znodes"),
+            LoadError::Refused(code) => {
+                write!(f, "a server returned error code {code} while the test znodes were being created or deleted")
             }
+            LoadError::Silent => write!(f, "no response within {} s", SILENCE_MAX.as_secs()),
+            LoadError::Behind => f.write_str(
+                "a server cannot keep up; reduce the rate, the number of outstanding requests or the value size",
+            ),
             LoadError::Runtime(error) => write!(f, "the io_uring runtime did not start: {error}"),
-            LoadError::Thread(error) => write!(f, "no thread for the faults: {error}"),
+            LoadError::Thread(error) => write!(f, "cannot start a thread for a fault command: {error}"),
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Operations of several requests: a whole session, a lock, an event that many wait for.
+//! Benchmark operations that need several requests: a whole session, a lock, and a notification to many watchers.
 //!
-//! Invariant  an operation counts when it has done what it is for: the lock is held, the last one has been told. What has to
-//!            be tidied up behind that is not in its latency, and is done before it ends.
+//! Invariant: an operation's latency ends when it has achieved its purpose, such as holding the lock or notifying the
+//! last watcher. Its cleanup is not part of the latency, but finishes before the operation ends.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -15,21 +15,21 @@ use crate::session::{Lost, Session, record};
 use crate::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get, set};
 use crate::workload::{Operation, Task};
 
-/// Digits that a server puts behind the name of a sequential node.
+/// The number of digits that the server appends to the name of a sequential znode.
 const SEQUENCE_DIGITS: usize = 10;
 
 impl Fleet {
-    /// Where locks are queued for.
+    /// Returns the parent znode of the lock queue.
     pub(super) fn locks(&self) -> String {
         format!("{}/locks", self.parent)
     }
 
-    /// The node whose changes `Operation::Notify` tells.
+    /// Returns the znode that `Operation::Notify` changes.
     pub(super) fn watched(&self) -> String {
         format!("{}/watched", self.parent)
     }
 
-    /// Carries out what is no single request, and counts it.
+    /// Runs an operation that needs several requests, and records it.
     pub(super) async fn carry_out(self: &Rc<Fleet>, at: usize, task: Task, due: Instant) -> Result<(), Lost> {
         let number = self.begun.replace(self.begun.get().wrapping_add(1));
         match task.operation {
@@ -43,7 +43,7 @@ impl Fleet {
                 let own = format!("{}/{number:08x}-", self.locks());
                 let locked = self.lock(&self.clients[at].session, &own, due).await;
                 if locked.is_err() {
-                    // Whoever stands behind it would wait for as long as its session lives.
+                    // Remove our znode. Otherwise the next waiter would block until this session ends.
                     while self.leave_queue(&self.clients[at].session, &own).await.is_err() {}
                 }
                 locked
@@ -52,13 +52,14 @@ impl Fleet {
         }
     }
 
-    /// ZooKeeper's recipe: a place in the queue, and a watch on the one before, so that a release wakes one.
+    /// Takes and releases a lock with ZooKeeper's recipe. Each contender joins a queue and watches its predecessor, so
+    /// that a release wakes only one.
     async fn lock(&self, session: &Session, own: &str, due: Instant) -> Result<(), Lost> {
         let answer = session.ask(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL)).await?;
         let place = record::<CreateResponse<'_>>(&answer)?.path.into_owned();
         while let Some(before) = self.before(session, &place).await? {
             let told = session.watch(&before);
-            // getData leaves no watch on a node that has gone meanwhile, so nobody would tell.
+            // getData sets no watch on a znode that is already deleted, so no event would arrive.
             if session.ask(&get(before.clone(), true)).await?.code != 0 {
                 session.tell(&before);
             }
@@ -68,7 +69,7 @@ impl Fleet {
         session.ask(&delete(place)).await.map(drop)
     }
 
-    /// Who is next before a place in the queue.
+    /// Returns the predecessor of `place` in the lock queue.
     async fn before(&self, session: &Session, place: &str) -> Result<Option<String>, Lost> {
         let answer = session.ask(&children(&self.locks())).await?;
         let sequence = |name: &str| name[name.len().saturating_sub(SEQUENCE_DIGITS)..].to_owned();
@@ -77,7 +78,7 @@ impl Fleet {
         Ok(before.map(|name| format!("{}/{name}", self.locks())))
     }
 
-    /// Removes a place whose name is known but for its number.
+    /// Deletes our lock znode, which is known only by its prefix.
     async fn leave_queue(&self, session: &Session, own: &str) -> Result<(), Lost> {
         let answer = session.ask(&children(&self.locks())).await?;
         for name in &record::<GetChildrenResponse<'_>>(&answer)?.children {
@@ -89,13 +90,13 @@ impl Fleet {
         Ok(())
     }
 
-    /// Changes the watched node and waits until all who watch it have been told. One change at a time: who comes while they
-    /// begin to watch again waits, and that counts.
+    /// Changes the watched znode and waits until all watchers are notified. Changes run one at a time, and the time
+    /// spent waiting for the watches to be set again is part of the next one's latency.
     async fn notify(&self, session: &Session, task: Task, due: Instant) -> Result<(), Lost> {
         let _turn = self.audience_turn.acquire_permit(1).await.map_err(|_| Lost)?;
         let mut audience = self.audience.take();
         if audience.is_empty() {
-            // Somebody was lost the last time.
+            // The previous operation lost a connection, so the watches must be set again.
             audience = self.gather().await?;
         }
         let answer = session.ask(&set(self.watched(), self.value(task))).await?;
@@ -107,7 +108,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Lets the audience watch.
+    /// Sets the watch on each watcher session.
     async fn gather(&self) -> Result<Vec<LocalReceiver<()>>, Lost> {
         let watched = self.watched();
         let (told, asked): (Vec<_>, Vec<_>) = self
@@ -126,10 +127,10 @@ impl Fleet {
         Ok(told)
     }
 
-    /// Lets everybody watch who will be told.
+    /// Sets the initial watches for `Operation::Notify`.
     ///
     /// # Errors
-    /// When a connection is lost, or a server stays silent.
+    /// If a connection is lost, or a server does not respond.
     pub async fn gather_audience(&self) -> Result<(), LoadError> {
         self.audience.replace(in_time(self.gather()).await?);
         Ok(())

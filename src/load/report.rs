@@ -1,4 +1,4 @@
-//! Results as text and as a file: plain figures, from which the table, the JSON and the page are made.
+//! Benchmark results as plain data, from which the table, the JSON file and the HTML page are made.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,59 +12,59 @@ use crate::host::{Floor, Host};
 use crate::outcome::{Outcome, SessionHealth};
 use crate::workload::Operation;
 
-/// Quantiles that are told.
+/// The quantiles that are reported.
 pub const QUANTILES: [(&str, f64); 6] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999), ("max", 1.0)];
-/// Points of a percentile curve for each halving of what is left to 100 %.
+/// The number of points on a percentile curve for each halving of the distance to 100 %.
 const POINTS_PER_HALVING: u32 = 3;
 
-/// The shortest part of a second that is told by itself.
+/// The shortest partial second that is reported in the timeline.
 const MOMENT_MIN: Duration = Duration::from_millis(500);
 
-/// A whole run.
+/// The results of a whole run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// What was run.
+    /// The command line.
     pub command: String,
-    /// Where.
+    /// The generator's host.
     pub host: Host,
-    /// One for each mix.
+    /// One measurement for each mix.
     pub measurements: Vec<Measurement>,
 }
 
-/// What was seen of a mix.
+/// The results of one mix.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Measurement {
-    /// What was asked.
+    /// The mix of operations.
     pub mix: String,
-    /// When.
+    /// The pacing of the requests.
     pub pace: String,
-    /// From the first request that counts to the last answer.
+    /// The time from the start of the measurement to the last reply.
     pub elapsed_s: f64,
-    /// By name.
+    /// The results of each operation, by name.
     pub operations: BTreeMap<String, Figures>,
-    /// One after the other.
+    /// The timeline, with one entry per second.
     pub seconds: Vec<Moment>,
-    /// Who asked.
+    /// The load on the generator itself.
     pub generator: Generator,
-    /// `None` when nothing was done to the servers and no connection was lost.
+    /// Faults and their effects. `None` if no fault was injected and no connection was lost.
     pub trouble: Option<Trouble>,
 }
 
-/// What became of one kind of operation.
+/// The results for one kind of operation.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Figures {
-    /// Refusals among them.
+    /// The number of replies, including errors.
     pub answers: u64,
-    /// Answers.
+    /// Replies per second.
     pub per_second: f64,
-    /// Answers with an error code.
+    /// The number of replies with an error code.
     pub refused: u64,
-    /// Without an answer.
+    /// The number of operations whose connection was lost before the reply.
     pub lost: u64,
-    /// By the names of quantiles.
+    /// Latencies, by quantile name.
     pub latency_ns: BTreeMap<String, u64>,
-    /// Parts of all answers, and what they took at most.
+    /// The percentile curve, as pairs of quantile and latency.
     pub curve_ns: Vec<(f64, u64)>,
 }
 
@@ -75,51 +75,51 @@ impl Figures {
     }
 }
 
-/// A second, all operations together.
+/// One second of the timeline, for all operations together.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Moment {
-    /// Its end, from the first request that counts.
+    /// The end of this second, relative to the start of the measurement.
     pub until_s: f64,
-    /// Answers.
+    /// Replies per second.
     pub per_second: f64,
-    /// Refused or lost.
+    /// The number of operations that failed or were lost.
     pub errors: u64,
-    /// What half of the answers took at most.
+    /// The median latency.
     pub p50_ns: u64,
-    /// What 99 of 100 took at most.
+    /// The 99th percentile latency.
     pub p99_ns: u64,
 }
 
-/// Whether the figures are the server's.
+/// The load on the generator, which shows whether it limited the results.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Generator {
-    /// Of one CPU.
+    /// The generator's share of one CPU.
     pub cpu_share: f64,
-    /// How much later than meant requests were sent.
+    /// How late requests were sent, by quantile name.
     pub lag_ns: BTreeMap<String, u64>,
-    /// Why they are not.
+    /// A warning if the generator may have limited the results.
     pub doubt: Option<String>,
 }
 
-/// What went wrong, by itself or because it was asked for.
+/// The injected faults and the outages during a measurement.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Trouble {
-    /// What was done.
+    /// The fault commands that were run.
     pub steps: Vec<Step>,
-    /// The longest time in which no session had success.
+    /// The longest time in which no session had a success.
     pub gap_s: f64,
-    /// Each session that asked.
+    /// The outages of each active session.
     pub sessions: Vec<SessionTrouble>,
 }
 
-/// What a session went through.
+/// The outages of one session.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct SessionTrouble {
-    /// Its longest time without success.
+    /// The session's longest time without a success.
     pub gap_s: f64,
-    /// How often it lost its connection.
+    /// How many times the session lost its connection.
     pub losses: u32,
-    /// How often it had expired when it came back.
+    /// How many times the session had expired when it reconnected.
     pub expiries: u32,
 }
 
@@ -156,7 +156,7 @@ impl From<&Outcome> for Measurement {
             };
             (operation.name().to_owned(), figures)
         };
-        // What is left in the end is too short to be a rate, unless there is nothing else.
+        // A short final interval would give a misleading rate, so drop it unless it is the only one.
         let seconds = outcome.count.seconds.iter().enumerate();
         let whole = seconds.filter(|(at, second)| *at == 0 || second.len >= MOMENT_MIN);
         let moments = whole.map(|(_, second)| Moment {
@@ -197,21 +197,21 @@ impl Trouble {
         })
     }
 
-    /// The median and the longest of the sessions' times without success, s.
+    /// Returns the median and the maximum of the sessions' longest times without a success, in seconds.
     pub fn session_gaps(&self) -> (f64, f64) {
         let mut gaps: Vec<f64> = self.sessions.iter().map(|session| session.gap_s).collect();
         gaps.sort_by(f64::total_cmp);
         (gaps.get(gaps.len() / 2).copied().unwrap_or_default(), gaps.last().copied().unwrap_or_default())
     }
 
-    /// Connections that were lost, and sessions that had expired.
+    /// Returns the numbers of lost connections and of expired sessions.
     pub fn losses(&self) -> (u32, u32) {
         let sum = |count: fn(&SessionTrouble) -> u32| self.sessions.iter().map(count).sum();
         (sum(|session| session.losses), sum(|session| session.expiries))
     }
 }
 
-/// From ns.
+/// Converts ns to ms.
 #[expect(clippy::cast_precision_loss, reason = "times stay far below 2^52")]
 pub fn millis(ns: u64) -> f64 {
     ns as f64 / 1e6
@@ -224,7 +224,11 @@ impl fmt::Display for Report {
             writeln!(f, "\n")?;
         }
         writeln!(f, "{}", self.host)?;
-        write!(f, "x p50 and x p99 are multiples of these: of the sum for writes, of the round trip for reads")
+        write!(
+            f,
+            "x p50 and x p99 are multiples of this baseline: the round trip for reads, and round trip plus sync for \
+             writes"
+        )
     }
 }
 
@@ -244,11 +248,11 @@ impl Measurement {
 struct Row<'f> {
     name: String,
     figures: &'f Figures,
-    /// What the host needs for one, p50 and p99.
+    /// The host's baseline p50 and p99 for this operation.
     floor_us: Option<Floor>,
 }
 
-/// A row for each.
+/// Writes a table with one line per row.
 fn write_table<'f>(f: &mut fmt::Formatter<'_>, rows: impl Iterator<Item = Row<'f>>) -> fmt::Result {
     let rows: Vec<_> = rows.collect();
     let width = rows.iter().map(|row| row.name.chars().count()).max().unwrap_or_default();
@@ -268,23 +272,23 @@ fn write_table<'f>(f: &mut fmt::Formatter<'_>, rows: impl Iterator<Item = Row<'f
     writeln!(f)
 }
 
-/// Runs by name, side by side.
+/// A side-by-side comparison of named runs.
 pub struct Comparison<'r>(pub &'r [(&'r str, &'r Report)]);
 
 impl<'r> Comparison<'r> {
-    /// What was asked in any of them.
+    /// Returns the mixes that occur in any run.
     pub fn mixes(&self) -> Vec<&'r str> {
         unique(self.0.iter().flat_map(|(_, run)| &run.measurements).map(|one| one.mix.as_str()))
     }
 
-    /// What was seen of a mix, by the names of the runs.
+    /// Returns the measurements of one mix, each with the name of its run.
     pub fn of(&self, mix: &str) -> Vec<(&'r str, &'r Measurement)> {
         let seen = self.0.iter().flat_map(|(name, run)| run.measurements.iter().map(move |one| (*name, one)));
         seen.filter(|(_, one)| one.mix == mix).collect()
     }
 }
 
-/// Without repetitions.
+/// Removes duplicates and keeps the order.
 pub fn unique<T: Ord + Copy>(all: impl Iterator<Item = T>) -> Vec<T> {
     let mut seen = BTreeSet::new();
     all.filter(|one| seen.insert(*one)).collect()
@@ -324,8 +328,8 @@ impl fmt::Display for Trouble {
         let ((median, longest), (losses, expiries)) = (self.session_gaps(), self.losses());
         write!(
             f,
-            "longest time without success: {:.3} s for all, {median:.3} s for half of the sessions, {longest:.3} s for one; \
-             {losses} connections lost, {expiries} sessions expired",
+            "longest time without a success: {:.3} s overall, {median:.3} s for the median session, \
+                 {longest:.3} s for the worst session; {losses} connections lost, {expiries} sessions expired",
             self.gap_s
         )
     }
@@ -354,7 +358,7 @@ pub(super) mod tests {
     fn the_table_has_what_was_asked_and_nothing_else() {
         let text = report(2_000).to_string();
         assert!(text.contains("\nset          1          0        0      0    2.0"), "{text}");
-        assert!(!text.contains("get") && !text.contains("without success"), "{text}");
+        assert!(!text.contains("get") && !text.contains("without a success"), "{text}");
     }
 
     #[test]
@@ -380,6 +384,6 @@ pub(super) mod tests {
         outcome.sessions = vec![outcome.sessions[0].on_return(true)];
         let text = Report { measurements: vec![Measurement::from(&outcome)], ..report(2_000) }.to_string();
         assert!(text.contains("1 connections lost, 1 sessions expired"), "{text}");
-        assert!(text.contains("1.998 s for one"), "{text}");
+        assert!(text.contains("1.998 s for the worst session"), "{text}");
     }
 }

@@ -1,11 +1,11 @@
-//! The highest rate that holds, found by trying. Pure.
+//! Searches for the highest rate that meets a latency target. It performs no I/O.
 
-/// Where a search ends: what fails is at most so much more than what holds.
+/// The search ends when the failing rate is within this factor of the passing rate.
 const CLOSE_ENOUGH: f64 = 1.05;
-/// The lowest and the highest rate that are tried, 1/s.
+/// The lowest and highest rates that are tried, per second.
 const RATES: (f64, f64) = (1.0, 1e7);
 
-/// A rate is doubled or halved until the truth lies between two, then it is in the middle of them.
+/// A search that doubles or halves the rate until it has a passing and a failing one, and then bisects between them.
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
     trying: f64,
@@ -14,18 +14,18 @@ pub struct Search {
 }
 
 impl Search {
-    /// Begins with this rate.
+    /// Starts the search at `rate`.
     pub fn from(rate: f64) -> Search {
         Search { trying: rate, holds: None, fails: None }
     }
 
-    /// What to try next; `None` when the search is over.
+    /// Returns the next rate to try, or `None` if the search has finished.
     pub fn rate(&self) -> Option<f64> {
         let is_close = self.holds.zip(self.fails).is_some_and(|(holds, fails)| fails <= holds * CLOSE_ENOUGH);
         (!is_close && (RATES.0..=RATES.1).contains(&self.trying)).then_some(self.trying)
     }
 
-    /// What came of it.
+    /// Records whether the last rate met the target.
     pub fn on_tried(&mut self, holds: bool) {
         *(if holds { &mut self.holds } else { &mut self.fails }) = Some(self.trying);
         self.trying = match (self.holds, self.fails) {

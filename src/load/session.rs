@@ -1,7 +1,10 @@
-//! One session of a load, on a connection of this executor: drives the client's [`Core`] as `client::sockets` does elsewhere.
+//! One benchmark session. It drives the client's [`Core`] on this executor, as `client::sockets` does on ordinary
+//! sockets.
 //!
-//! Flow       `push` (a frame from a template) or `post` (any request) -> `flush` -> `step`: what has come, or the next connection.
-//! Invariant  answers come in the order of requests. A request of the load is copied once, into the connection's buffer.
+//! `push` queues a frame from a template, and `post` queues any request. `flush` sends them. `step` handles the
+//! replies, or reconnects.
+//!
+//! Invariant: replies arrive in request order. A benchmark request is copied only once, into the connection's buffer.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -30,29 +33,29 @@ use rustls::ClientConfig;
 use crate::template::Template;
 use crate::workload::Task;
 
-/// Longest answer that is taken, bytes: the names of some ten million nodes.
+/// The maximum length of a reply, in bytes. It is enough to list about ten million children.
 const ANSWER_LEN_MAX: usize = 256 << 20;
-/// Requests without their answer, and unsent bytes, from which on a session takes no more: a server that does not keep up
-/// must not cost the generator's host its memory.
+/// A session accepts no more requests once it has this many outstanding, or this many unsent bytes. A slow server must
+/// not exhaust the generator's memory.
 const OUTSTANDING_MAX: usize = 1 << 18;
 const UNSENT_BYTES_MAX: usize = 64 << 20;
-/// After every server has been tried in vain: short, as the time without success is measured.
+/// The backoff after an attempt on every server has failed. It is short, because downtime is being measured.
 const REST_MS: i64 = 10;
-/// Everybody's time counts from here.
+/// The origin of all sessions' clocks.
 static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// The servers of a load, and how sessions are had from them.
+/// The servers of a benchmark, and the settings for connecting to them.
 #[derive(Debug)]
 pub struct Servers {
-    /// Where.
+    /// The servers' addresses.
     pub addresses: Vec<SocketAddr>,
-    /// What sessions ask for as their timeout. Servers grant what they allow.
+    /// The requested session timeout. The server clamps it to its allowed range.
     pub timeout: Duration,
-    /// Of all connections.
+    /// The buffer pool of all connections.
     pub pool: Rc<Pool>,
-    /// How TLS is spoken, if it is.
+    /// The TLS configuration, or `None` for plaintext.
     pub tls: Option<Arc<ClientConfig>>,
-    /// Of TLS.
+    /// Runs the TLS handshakes.
     pub handshakes: Handshakes,
 }
 
@@ -62,7 +65,7 @@ impl Servers {
         if let Some(settings) = self.tls.clone() {
             let session =
                 TlsSession::client(settings, secure::name(&address.ip().to_string())?).map_err(io::Error::other)?;
-            // A handshake needs some KiB, which a session is not to have for good.
+            // Box the handshake future, so that its few KiB are not a permanent part of each session.
             Box::pin(self.handshakes.secure(&connection, session, ReceiveBuffer::new(&self.pool))).await?;
         }
         Ok(connection)
@@ -73,69 +76,69 @@ fn millis(now: Instant) -> Millis {
     Millis::new(i64::try_from(now.saturating_duration_since(*BEGINNING).as_millis()).unwrap_or(i64::MAX))
 }
 
-/// A request of the load that is without its answer.
+/// A benchmark request that has no reply yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Sent {
-    /// When it was meant to be sent.
+    /// When the request was scheduled to be sent.
     pub due: Instant,
-    /// What it is.
+    /// The operation and its arguments.
     pub task: Task,
 }
 
-/// Its connection was lost before there was an answer.
+/// The error for a request whose connection was lost before the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lost;
 
-/// An answer to whoever waits for it.
+/// The reply to a request that a caller awaits.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// 0 is success.
+    /// The error code, or 0 for success.
     pub code: i32,
-    /// The record behind the header.
+    /// The encoded body of the reply, after the header.
     pub record: Vec<u8>,
 }
 
-/// Who gets an answer.
+/// The recipient of a reply.
 enum Waiting {
-    /// The load's figures.
+    /// The benchmark's statistics.
     Load(Sent),
-    /// Somebody.
+    /// A caller that awaits the reply.
     Somebody(LocalSender<Answer>),
 }
 
-/// What else a step has brought.
+/// The connection change that a step produced, if any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum News {
-    /// Nothing.
+    /// No change.
     None,
-    /// A server serves it again. Whether that is a new session because the old one has expired.
+    /// The session is connected again. The flag is true if the old session had expired and this is a new one.
     Back(bool),
 }
 
-/// See the head of the file.
+/// One session of a benchmark, with its connection.
 pub struct Session {
     servers: Rc<Servers>,
     core: RefCell<Core>,
-    /// `None` while it is on its way to a server.
+    /// `None` while disconnected.
     connection: RefCell<Option<Rc<Connection>>>,
-    /// The server that is to be connected to.
+    /// The server to connect to next.
     wanted: RefCell<Option<Address>>,
-    /// What was asked meanwhile.
+    /// The bytes queued while disconnected.
     unsent_bytes: Cell<usize>,
     outstanding: RefCell<VecDeque<(Ticket, Waiting)>>,
-    /// By path.
+    /// The callers that wait for a watch event, by path.
     watchers: RefCell<HashMap<String, Vec<LocalSender<()>>>>,
-    /// Room for a frame, and for what a step leads to.
+    /// Reusable buffers for a frame and for the actions of a step.
     frame: RefCell<Vec<u8>>,
     actions: RefCell<Vec<Action>>,
     has_expired: Cell<bool>,
 }
 
 impl Session {
-    /// Connects to the `at`-th server and gets a session.
+    /// Connects to the server with index `at`, modulo their number, and opens a session.
     ///
     /// # Errors
-    /// When there is no server, or it gives none, within `limit`.
+    /// If the server is unreachable or does not establish a session within `limit`.
     pub async fn open(servers: Rc<Servers>, at: usize, limit: Duration) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
         let address = |server: &SocketAddr| Address { host: server.ip().to_string().into(), port: server.port() };
         let addresses: Vec<Address> = servers.addresses.iter().map(address).collect();
@@ -161,7 +164,7 @@ impl Session {
         session.on_time(Instant::now());
         let connected = async {
             let mut problem = None;
-            // The first one that it is to have, or none: loads are spread evenly.
+            // Do not fall back to another server, so that the sessions stay evenly spread.
             while session.wanted.borrow().is_some() || session.connection.borrow().is_some() {
                 match session.step(&mut inbox, |_, _, _| {}).await {
                     Ok(News::Back(_)) => return Ok(()),
@@ -172,7 +175,7 @@ impl Session {
                     break;
                 }
             }
-            Err(problem.unwrap_or_else(|| io::Error::other("no session was granted")))
+            Err(problem.unwrap_or_else(|| io::Error::other("the server did not establish a session")))
         };
         future::or(connected, async {
             sleep(limit).await;
@@ -182,10 +185,10 @@ impl Session {
         Ok((session, inbox))
     }
 
-    /// Does one thing by a new session, and ends it. Gives the answer's error code.
+    /// Opens a session, sends one request and closes the session. Returns the reply's error code.
     ///
     /// # Errors
-    /// When it cannot be had within `limit`, or the connection is lost.
+    /// If the session cannot be opened within `limit`, or the connection is lost.
     pub async fn visit(servers: &Rc<Servers>, at: usize, request: &Request<'_>, limit: Duration) -> io::Result<i32> {
         let (session, mut inbox) = Session::open(Rc::clone(servers), at, limit).await?;
         let heard = async {
@@ -202,12 +205,12 @@ impl Session {
         future::or(asked, heard).await
     }
 
-    /// Requests without their answer.
+    /// Returns the number of outstanding requests.
     pub fn outstanding(&self) -> usize {
         self.outstanding.borrow().len()
     }
 
-    /// When the oldest of them was due, if it is the load's.
+    /// Returns the scheduled time of the oldest outstanding request, if it is a benchmark request.
     pub fn waits_since(&self) -> Option<Instant> {
         match self.outstanding.borrow().front() {
             Some((_, Waiting::Load(sent))) => Some(sent.due),
@@ -215,19 +218,19 @@ impl Session {
         }
     }
 
-    /// Whether it takes no more for now.
+    /// Returns whether the session cannot accept another request now.
     pub fn is_full(&self) -> bool {
         let pending = self.connection.borrow().as_ref().map_or(0, |connection| connection.pending_bytes());
         !self.core.borrow().has_room() || pending + self.unsent_bytes.get() >= UNSENT_BYTES_MAX
     }
 
-    /// How long a server keeps it without a word.
+    /// Returns the session timeout.
     pub fn timeout(&self) -> Duration {
         let timeout_ms = self.core.borrow().timeout_ms();
         timeout_ms.map_or(self.servers.timeout, |timeout_ms| Duration::from_millis(timeout_ms.unsigned_abs()))
     }
 
-    /// Puts a request of the load behind the others. It leaves with the next [`flush`](Session::flush).
+    /// Queues a benchmark request. It is sent by the next [`flush`](Session::flush).
     pub fn push(&self, template: &Template, value: &[u8], sent: Sent) {
         let frame = &mut *self.frame.borrow_mut();
         frame.clear();
@@ -240,7 +243,7 @@ impl Session {
         self.outstanding.borrow_mut().push_back((ticket, Waiting::Load(sent)));
     }
 
-    /// Puts any request behind the others, and gives what waits for its answer.
+    /// Queues any request, and returns a future for its reply.
     pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<Answer, Lost>> + use<> {
         let (sender, receiver) = new_bounded(1);
         let mut actions = Vec::new();
@@ -250,24 +253,25 @@ impl Session {
         async move { receiver.recv().await.ok_or(Lost) }
     }
 
-    /// Asks for anything and waits for the answer.
+    /// Sends a request and waits for the reply.
     ///
     /// # Errors
-    /// When the connection is lost meanwhile.
+    /// If the connection is lost first.
     pub async fn ask(&self, request: &Request<'_>) -> Result<Answer, Lost> {
         let answer = self.post(request);
         self.flush();
         answer.await
     }
 
-    /// Hears of the next event at a path; of none when the connection is lost. To be called before a watch is asked for.
+    /// Returns a receiver for the next event on `path`. It is closed without an event if the connection is lost. Call
+    /// this before sending the request that sets the watch.
     pub fn watch(&self, path: &str) -> LocalReceiver<()> {
         let (sender, receiver) = new_bounded(1);
         self.watchers.borrow_mut().entry(path.to_owned()).or_default().push(sender);
         receiver
     }
 
-    /// It is so late: keeps the session alive, and gives up a silent server.
+    /// Runs the timers, which send pings and disconnect from a silent server.
     pub fn on_time(&self, now: Instant) {
         let mut actions = Vec::new();
         self.core.borrow_mut().on_time(millis(now), &mut actions);
@@ -277,10 +281,10 @@ impl Session {
         }
     }
 
-    /// Sends what waits. What the socket does not take leaves as soon as it does.
+    /// Sends the queued data. Whatever the socket does not accept now is sent in the background.
     pub fn flush(&self) {
         let Some(connection) = self.connection.borrow().clone() else { return };
-        // A connection that is broken tells its reader, too.
+        // The reader also sees a broken connection, so errors are ignored here.
         if let Ok(Flushed::Remainder) = connection.try_flush() {
             glommio::spawn_local(async move {
                 let _ = connection.flush().await;
@@ -289,11 +293,13 @@ impl Session {
         }
     }
 
-    /// Waits until something has come, or connects to the next server. The load's requests that have ended go to `ended`, with
-    /// the server's error code and the moment at which it was there; without one they are lost.
+    /// Waits for data and handles it, or connects to the next server.
+    ///
+    /// `ended` is called for each completed benchmark request, with the error code and the time of the reply. The code
+    /// is `None` if the request was lost.
     ///
     /// # Errors
-    /// Why a connection is lost, or was not to be had. The next step is towards another.
+    /// If the connection is lost or cannot be established. The next step then tries another server.
     pub async fn step(
         &self,
         inbox: &mut ReceiveBuffer,
@@ -304,20 +310,20 @@ impl Session {
         let received = connection.receive(inbox).await;
         let is_ours = |ours: &Rc<Connection>| Rc::ptr_eq(ours, &connection);
         if !self.connection.borrow().as_ref().is_some_and(is_ours) {
-            // It was given up meanwhile.
+            // The connection was abandoned while we waited.
             return Ok(News::None);
         }
         let (now, mut actions) = (Instant::now(), self.actions.take());
         let problem = match received {
             Ok(0) => Some(io::Error::other(
-                "the server hangs up instead of answering; has it as many connections from here as it takes \
-                 (maxClientCnxns)?",
+                "the server closed the connection without replying; it may have reached its connection limit \
+                     for this address (maxClientCnxns)",
             )),
             Ok(_) => None,
             Err(error) => Some(error),
         };
         if problem.is_some() {
-            // Also one that had not granted the session yet, of which nobody hears.
+            // Close it here, because the core emits no action for a connection that has not completed its handshake.
             self.hang_up();
             self.core.borrow_mut().on_closed(millis(now), &mut actions);
         }
@@ -333,7 +339,7 @@ impl Session {
         problem.map_or(Ok(news), Err)
     }
 
-    /// To the server that is wanted, or waits until one is.
+    /// Connects to the server that the core has chosen, or waits until it chooses one.
     async fn connect(
         &self,
         inbox: &mut ReceiveBuffer,
@@ -392,7 +398,7 @@ impl Session {
                 }
                 Action::Become(State::Suspended) => self.hang_up(),
                 Action::Become(State::Lost) => self.has_expired.set(true),
-                // Loads want servers that take writes.
+                // A benchmark never accepts a read-only server, so there is nothing to probe.
                 Action::Become(State::Refused | State::Closed) | Action::Look(_) => {}
             }
         }
@@ -403,7 +409,7 @@ impl Session {
         if let Some(connection) = self.connection.take() {
             connection.close();
         }
-        // Whoever waits for an event hears that there is none.
+        // Dropping the senders wakes all watchers without an event.
         self.watchers.take();
     }
 
@@ -414,8 +420,9 @@ impl Session {
         now: Instant,
         ended: &mut dyn FnMut(Sent, Option<i32>, Instant),
     ) {
-        let (first, waiting) = self.outstanding.borrow_mut().pop_front().expect("whoever asks waits");
-        assert!(first == ticket, "answers come in the order of requests");
+        let (first, waiting) =
+            self.outstanding.borrow_mut().pop_front().expect("every reply has an outstanding request");
+        assert!(first == ticket, "replies arrive in request order");
         let code = match &outcome {
             Ok(_) => Some(0),
             Err(Failure::Code(code)) => Some(*code),
@@ -425,24 +432,24 @@ impl Session {
             (Waiting::Load(sent), code) => ended(sent, code, now),
             (Waiting::Somebody(sender), Some(code)) => {
                 let record = outcome.map(|reply| reply.record).unwrap_or_default();
-                // Who has gone does not want it.
+                // The send fails if the caller no longer waits.
                 let _ = sender.try_send(Answer { code, record });
             }
-            // He hears that the other end is gone.
+            // Dropping the sender reports the loss to the caller.
             (Waiting::Somebody(_), None) => {}
         }
     }
 
-    /// Something has happened at a path: whoever watches it hears of it, once.
+    /// Notifies and removes all watchers of `path`.
     pub fn tell(&self, path: &str) {
         for sender in self.watchers.borrow_mut().remove(path).into_iter().flatten() {
             let _ = sender.try_send(());
         }
     }
 
-    /// Ends the session; nothing is waited for.
+    /// Closes the session without waiting for the reply.
     pub async fn close(&self) {
-        // Without it the server ends the session after its timeout.
+        // Otherwise the server would keep the session until its timeout.
         drop(self.post(&Request::CloseSession));
         let connection = self.connection.borrow().clone();
         if let Some(connection) = connection {
@@ -451,7 +458,7 @@ impl Session {
     }
 }
 
-/// An answer's record. One that makes no sense is as good as none.
+/// Decodes the body of a reply. An error reply or an invalid body is treated as lost.
 pub(super) fn record<'a, T: Record<'a>>(answer: &'a Answer) -> Result<T, Lost> {
     if answer.code == 0 { decode(&answer.record).map_err(|_| Lost) } else { Err(Lost) }
 }

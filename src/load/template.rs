@@ -1,6 +1,8 @@
-//! Requests encoded once: the generator copies a frame and puts its numbers and value in, so that it is never the limit.
+//! Request templates. Each request is encoded once, and the generator only copies it and fills in the variable parts,
+//! so that encoding is never the bottleneck.
 //!
-//! Flow       `Template` per operation -> `append` with node and value -> the session gives it its number.
+//! There is one `Template` per operation. `append` fills in the znode number and the value, and the session then sets
+//! the xid.
 
 use std::borrow::Cow;
 
@@ -13,18 +15,18 @@ use proto::record::{
 
 use crate::workload::Operation;
 
-/// Hexadecimal digits of a node's number in its path.
+/// The number of hexadecimal digits of a znode's number in its path.
 const DIGITS: usize = 8;
-/// Stands for a value while a template is made: nothing else in a frame looks like it.
+/// A placeholder for the value while a template is built. It cannot occur elsewhere in a frame.
 const VALUE_MARK: [u8; 16] = *b"\0the value here\0";
-/// Flags of create, which may be added.
+/// The create flag for an ephemeral znode. Flags can be combined.
 pub const EPHEMERAL: i32 = 1;
-/// As `EPHEMERAL`.
+/// The create flag for a sequential znode.
 pub const SEQUENTIAL: i32 = 2;
-/// Any version of a node.
+/// The version that matches any znode.
 const ANY_VERSION: i32 = -1;
 
-/// Path of a numbered node below `parent`.
+/// Returns the path of a numbered znode below `parent`.
 pub fn node_path(parent: &str, number: u32) -> String {
     format!("{parent}/n{number:0DIGITS$x}")
 }
@@ -32,20 +34,21 @@ pub fn node_path(parent: &str, number: u32) -> String {
 /// A piece of a frame.
 #[derive(Clone, Debug)]
 enum Piece {
-    /// The same in every frame.
+    /// Bytes that are the same in every frame.
     Fixed(Box<[u8]>),
-    /// The digits of the node's number.
+    /// The digits of the znode's number.
     Number,
-    /// A value with its length.
+    /// The value, with its length prefix.
     Value,
 }
 
-/// A request's frame, complete but for its xid and, where it has them, the node's number and the value.
+/// A request frame that lacks only its xid and, where applicable, the znode number and the value.
 #[derive(Clone, Debug)]
 pub struct Template(Vec<Piece>);
 
 impl Template {
-    /// Of an operation that is one request, about a node below `parent`. `None` for the others.
+    /// Returns the template for an operation on a znode below `parent`, or `None` if the operation needs several
+    /// requests.
     pub fn of(operation: Operation, parent: &str) -> Option<Template> {
         let path = node_path(parent, 0);
         Some(Template::new(&match operation {
@@ -70,7 +73,7 @@ impl Template {
     fn new(request: &Request<'_>) -> Template {
         let number = node_path("", 0);
         let value = [&len(VALUE_MARK.len()), VALUE_MARK.as_slice()].concat();
-        // What stands for a piece, and how much of it is the same in every frame.
+        // Each placeholder, with the length of its fixed prefix and the piece that replaces the rest.
         let marks = [(number.as_bytes(), number.len() - DIGITS, Piece::Number), (&value, 0, Piece::Value)];
         let frame = framed(0, request);
         let (mut pieces, mut rest) = (Vec::new(), frame.as_slice());
@@ -85,7 +88,7 @@ impl Template {
         Template(pieces)
     }
 
-    /// Appends the frame to a buffer. Its number is for whoever sends it.
+    /// Appends the frame to `out`. The sender must still set its xid.
     pub fn append(&self, out: &mut Vec<u8>, number: u32, value: &[u8]) {
         let start = out.len();
         for piece in &self.0 {
@@ -110,27 +113,27 @@ fn len(bytes: usize) -> [u8; HEADER_LEN] {
     u32::try_from(bytes).expect("a load's values and frames are short").to_be_bytes()
 }
 
-/// getData.
+/// Builds a getData request.
 pub fn get(path: String, watch: bool) -> Request<'static> {
     Request::GetData(GetDataRequest { path: path.into(), watch })
 }
 
-/// setData, whatever the node's version.
+/// Builds a setData request for any version.
 pub fn set(path: String, data: &[u8]) -> Request<'_> {
     Request::SetData(SetDataRequest { path: Some(path.into()), data: Some(data), version: ANY_VERSION })
 }
 
-/// create, open to everybody.
+/// Builds a create request with the open ACL.
 pub fn create(path: String, data: &[u8], flags: i32) -> Request<'_> {
     Request::Create(CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(vec![Acl::open()]), flags })
 }
 
-/// delete, whatever the node's version.
+/// Builds a delete request for any version.
 pub fn delete(path: String) -> Request<'static> {
     Request::Delete(DeleteRequest { path: Some(path.into()), version: ANY_VERSION })
 }
 
-/// All names below a path.
+/// Builds a getChildren request.
 pub fn children(path: &str) -> Request<'static> {
     Request::GetChildren(GetChildrenRequest { path: path.to_owned().into(), watch: false })
 }

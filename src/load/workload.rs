@@ -1,4 +1,4 @@
-//! What is asked, of which node, with how much data, and when. Pure: the same seed asks the same.
+//! Chooses each request's operation, znode, value length and time. The same seed gives the same sequence.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -12,44 +12,44 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::{Exp1, Zipf};
 
-/// Longest value, bytes: what a ZooKeeper takes unless `jute.maxbuffer` was raised, less a request's other fields.
+/// The maximum value length, in bytes: ZooKeeper's default `jute.maxbuffer`, minus room for the request's other fields.
 const VALUE_LEN_MAX: u32 = 1_000_000;
-/// Exponent of `zipf` alone, which is that of the usual benchmarks of key-value stores.
+/// The default exponent for `zipf`, as in common key-value store benchmarks.
 const ZIPF_EXPONENT: f64 = 0.99;
-/// Beyond it practically everything is asked of one node.
+/// The maximum exponent. Above it, almost all requests would go to one znode.
 const ZIPF_EXPONENT_MAX: f64 = 5.0;
 
-/// What a session is asked to do.
+/// An operation that a benchmark session can perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// getData of a node.
+    /// getData on a znode.
     Get,
-    /// setData of a node.
+    /// setData on a znode.
     Set,
-    /// exists of a node.
+    /// exists on a znode.
     Exists,
-    /// getChildren of the node above all others.
+    /// getChildren on the parent of all test znodes.
     Children,
-    /// create of a new node.
+    /// Creates a persistent znode.
     Create,
-    /// create of a new ephemeral node.
+    /// Creates an ephemeral znode.
     Ephemeral,
-    /// create of a new sequential node.
+    /// Creates a sequential znode.
     Sequential,
-    /// delete of the oldest node that `Create` or `Ephemeral` made; while there is none, it is a `Create`.
+    /// Deletes the oldest znode that `Create` or `Ephemeral` made. If there is none, a `Create` runs instead.
     Delete,
-    /// A transaction that checks a node and sets it.
+    /// A multi that checks a znode and sets its data.
     Multi,
-    /// A new session that creates an ephemeral node and ends.
+    /// Opens a session, creates an ephemeral znode and closes the session.
     Session,
-    /// Taking a lock that all sessions want, by the recipe with ephemeral sequential nodes.
+    /// Takes a lock that all sessions contend for, using ephemeral sequential znodes.
     Lock,
-    /// setData of a node that others watch, until the last of them has been told.
+    /// setData on a watched znode. It completes when the last watcher is notified.
     Notify,
 }
 
 impl Operation {
-    /// Every one, in the order of its number.
+    /// All operations, in order of discriminant.
     pub const ALL: [Operation; 12] = [
         Operation::Get,
         Operation::Set,
@@ -65,7 +65,7 @@ impl Operation {
         Operation::Notify,
     ];
 
-    /// As mixes and reports write it.
+    /// Returns the name used in mixes and reports.
     pub fn name(self) -> &'static str {
         match self {
             Operation::Get => "get",
@@ -83,7 +83,7 @@ impl Operation {
         }
     }
 
-    /// Whether its answer waits for a disk. `None` for what takes several requests.
+    /// Returns whether the reply waits for a disk sync, or `None` if the operation needs several requests.
     pub fn waits_for_disk(self) -> Option<bool> {
         match self {
             Operation::Get | Operation::Exists | Operation::Children => Some(false),
@@ -98,7 +98,7 @@ impl Operation {
     }
 }
 
-/// Text that says nothing about a load.
+/// The error for an invalid workload specification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WorkloadError {
     found: String,
@@ -113,7 +113,8 @@ impl fmt::Display for WorkloadError {
 
 impl std::error::Error for WorkloadError {}
 
-/// Reads `this=3,that=1`, where `=1` may be left out. `None` when a part is wrong, or nothing has a share.
+/// Parses weighted items such as `this=3,that=1`, where `=1` may be omitted. Returns `None` if an item is invalid or
+/// all weights are zero.
 fn shares<T>(text: &str, part: impl Fn(&str) -> Option<T>) -> Option<Vec<(T, u32)>> {
     let share = |text: &str| {
         let (name, share) = text.split_once('=').unwrap_or((text, "1"));
@@ -123,12 +124,12 @@ fn shares<T>(text: &str, part: impl Fn(&str) -> Option<T>) -> Option<Vec<(T, u32
     shares.iter().any(|(_, share)| *share > 0).then_some(shares)
 }
 
-/// Operations with their shares, as `get=3,set=1`.
+/// Operations with their weights, written as `get=3,set=1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mix(Vec<(Operation, u32)>);
 
 impl Mix {
-    /// Whether it may ask for an operation.
+    /// Returns whether the mix includes `operation`.
     pub fn has(&self, operation: Operation) -> bool {
         self.0.iter().any(|(one, _)| *one == operation)
     }
@@ -141,8 +142,8 @@ impl FromStr for Mix {
         let operation = |name: &str| Operation::ALL.into_iter().find(|operation| operation.name() == name);
         shares(text, operation).map(Mix).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
-            expected: "shares of get, set, exists, children, create, ephemeral, sequential, delete, multi, session, \
-                       lock and notify, as in get=3,set=1",
+            expected: "weighted operations, as in get=3,set=1; the operations are get, set, exists, children, create, \
+                 ephemeral, sequential, delete, multi, session, lock and notify",
         })
     }
 }
@@ -159,7 +160,7 @@ impl fmt::Display for Mix {
     }
 }
 
-/// Mixes that are measured one after the other, as `set;get=1,set=1;get`.
+/// Mixes that are measured in sequence, written as `set;get=1,set=1;get`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mixes(pub Vec<Mix>);
 
@@ -171,14 +172,14 @@ impl FromStr for Mixes {
     }
 }
 
-/// Lengths of values with their shares, as `100`, `10..1000` or `100=9,10000..20000=1`.
+/// Value lengths with their weights, written as `100`, `10..1000` or `100=9,10000..20000=1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lengths(Vec<(RangeInclusive<u32>, u32)>);
 
 impl Lengths {
-    /// The longest, bytes.
+    /// Returns the maximum length, in bytes.
     pub fn max(&self) -> u32 {
-        self.0.iter().map(|(range, _)| *range.end()).max().expect("there is one")
+        self.0.iter().map(|(range, _)| *range.end()).max().expect("there is at least one range")
     }
 }
 
@@ -193,17 +194,17 @@ impl FromStr for Lengths {
         };
         shares(text, range).map(Lengths).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
-            expected: "bytes up to 1000000, as in 100, in 10..1000 or, with shares, in 100=9,10000=1",
+            expected: "a length of up to 1000000 bytes (100), a range (10..1000) or a weighted list (100=9,10000=1)",
         })
     }
 }
 
-/// Which nodes are asked for more often than others.
+/// The distribution of requests over the znodes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Keys {
-    /// None.
+    /// All znodes are equally likely.
     Uniform,
-    /// The n-th as often as the first divided by n to the power of this.
+    /// A Zipf distribution with this exponent s: the n-th znode is chosen 1/n^s as often as the first.
     Zipf(f64),
 }
 
@@ -228,21 +229,22 @@ impl FromStr for Keys {
 /// When requests are sent.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Pace {
-    /// Open loop: so many per second over all sessions, at random moments (a Poisson process), whatever the server does.
+    /// Open loop: this many requests per second over all sessions, at random intervals (a Poisson process), regardless
+    /// of the replies.
     Random(f64),
-    /// Open loop: the same, at even distances.
+    /// Open loop: this many requests per second, at fixed intervals.
     Even(f64),
-    /// Closed loop: every session keeps so many on their way, and sends the next when one is answered.
+    /// Closed loop: each session keeps this many requests in flight, and sends the next when one completes.
     Outstanding(usize),
 }
 
 impl Pace {
-    /// The same kind of open loop at another rate.
+    /// Returns the same kind of open loop at another rate.
     pub fn at(self, rate: f64) -> Pace {
         if matches!(self, Pace::Even(_)) { Pace::Even(rate) } else { Pace::Random(rate) }
     }
 
-    /// From one operation to the next, on average. None in a closed loop.
+    /// Returns the average time between operations, or zero for a closed loop.
     pub fn rest(self) -> Duration {
         match self {
             Pace::Random(rate) | Pace::Even(rate) => Duration::from_secs_f64(1.0 / rate),
@@ -254,25 +256,25 @@ impl Pace {
 impl fmt::Display for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Pace::Random(rate) => write!(f, "{rate:.0}/s at random moments"),
-            Pace::Even(rate) => write!(f, "{rate:.0}/s at even distances"),
+            Pace::Random(rate) => write!(f, "{rate:.0}/s at random intervals"),
+            Pace::Even(rate) => write!(f, "{rate:.0}/s at fixed intervals"),
             Pace::Outstanding(count) => write!(f, "{count} outstanding on each session"),
         }
     }
 }
 
-/// What to do next.
+/// One operation with its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Task {
-    /// What.
+    /// The operation.
     pub operation: Operation,
-    /// Of which node.
+    /// The number of the znode.
     pub node: u32,
-    /// With so much data, bytes.
+    /// The length of the value, in bytes.
     pub value_len: u32,
 }
 
-/// Chooses.
+/// Generates a random sequence of tasks.
 #[derive(Clone, Debug)]
 pub struct Draw {
     random: SmallRng,
@@ -280,20 +282,23 @@ pub struct Draw {
     lengths: (Vec<RangeInclusive<u32>>, WeightedIndex<u32>),
     popularity: Option<Zipf<f64>>,
     nodes: u32,
-    /// The number of the next new node.
+    /// The number of the next znode to create.
     next_new: u32,
-    /// New nodes that are there, the oldest first.
+    /// The created znodes that still exist, oldest first.
     new: VecDeque<u32>,
 }
 
-/// Splits what has shares from them.
+/// Splits weighted items into the items and their distribution.
 fn weighted<T: Clone>(shares: &[(T, u32)]) -> (Vec<T>, WeightedIndex<u32>) {
     let weights = WeightedIndex::new(shares.iter().map(|(_, share)| *share));
-    (shares.iter().map(|(one, _)| one.clone()).collect(), weights.expect("something has a share, all below 2^16"))
+    (
+        shares.iter().map(|(one, _)| one.clone()).collect(),
+        weights.expect("at least one weight is positive, and all are below 2^16"),
+    )
 }
 
 impl Draw {
-    /// From `nodes` nodes that exist.
+    /// Creates a generator over `nodes` existing znodes.
     pub fn new(mix: &Mix, lengths: &Lengths, keys: Keys, nodes: u32, seed: u64) -> Draw {
         assert!(nodes > 0, "there must be a node to choose");
         let zipf = |exponent| Zipf::new(f64::from(nodes), exponent).expect("the exponent was checked");
@@ -308,12 +313,12 @@ impl Draw {
         }
     }
 
-    /// From now on this is asked.
+    /// Switches to another mix of operations.
     pub fn change(&mut self, mix: &Mix) {
         self.operations = weighted(&mix.0);
     }
 
-    /// The next thing to do.
+    /// Returns the next task.
     pub fn task(&mut self) -> Task {
         let (operations, shares) = &self.operations;
         let operation = operations[shares.sample(&mut self.random)];
@@ -337,7 +342,7 @@ impl Draw {
         Task { operation, node: self.next_new - 1, value_len: self.value_len() }
     }
 
-    /// A new node is there.
+    /// Records that a znode was created, so that it can be deleted later.
     pub fn on_created(&mut self, node: u32) {
         self.new.push_back(node);
     }
@@ -354,14 +359,14 @@ impl Draw {
         }
     }
 
-    /// How long the next value is, bytes.
+    /// Returns the length of the next value, in bytes.
     pub fn value_len(&mut self) -> u32 {
         let (ranges, shares) = &self.lengths;
         let range = if ranges.len() == 1 { &ranges[0] } else { &ranges[shares.sample(&mut self.random)] };
         if range.start() == range.end() { *range.start() } else { self.random.random_range(range.clone()) }
     }
 
-    /// Time between two requests of an open loop; `None` in a closed one.
+    /// Returns the time until the next request of an open loop, or `None` for a closed loop.
     pub fn gap(&mut self, pace: Pace) -> Option<Duration> {
         let gap = match pace {
             Pace::Random(rate) => <Exp1 as Distribution<f64>>::sample(&Exp1, &mut self.random) / rate,
@@ -412,11 +417,14 @@ mod tests {
             time += draw.gap(Pace::Random(1_000.0)).unwrap();
         }
         assert!((74_000..76_000).contains(&gets), "{gets}");
-        assert!((2_400_000..2_600_000).contains(&bytes), "a quarter of them with 100 on average: {bytes}");
+        assert!(
+            (2_400_000..2_600_000).contains(&bytes),
+            "a quarter of the requests write 100 bytes on average: {bytes}"
+        );
         assert!((99.0..101.0).contains(&time.as_secs_f64()), "{time:?}");
     }
 
-    /// With the exponent 1 the first of 100 has 1 of 5.187 shares, the tenth a tenth of that.
+    /// With exponent 1 and 100 znodes, the first gets 1/5.187 of the requests, and the tenth a tenth of that.
     #[test]
     fn popular_nodes_are_asked_for_as_often_as_the_law_says() {
         let mut draw = draw("get", "zipf=1", "0");
@@ -429,7 +437,7 @@ mod tests {
     fn only_what_is_there_is_deleted() {
         let mut draw = draw("delete", "uniform", "5");
         assert_eq!(draw.task(), Task { operation: Operation::Create, node: 100, value_len: 5 });
-        assert_eq!(draw.task().operation, Operation::Create, "the first is not there yet");
+        assert_eq!(draw.task().operation, Operation::Create, "the first create has not completed yet");
         draw.on_created(100);
         assert_eq!(draw.task(), Task { operation: Operation::Delete, node: 100, value_len: 0 });
         assert_eq!(draw.task().operation, Operation::Create);

@@ -1,8 +1,11 @@
-//! Barriers: one that somebody opens for all, and one that a group passes together.
+//! Barriers: a single barrier that one client opens for all, and a double barrier that a group enters and leaves
+//! together.
 //!
-//! A single barrier is closed while its node is there. A double one has a node for each member; the member that completes the
-//! group makes `ready`, and the last to leave takes it away with its own node, so that the next group does not find it. One that is
-//! left of a group that has died counts for nothing.
+//! A single barrier is closed while its znode exists.
+//!
+//! A double barrier has one znode per participant. The participant that completes the group creates `ready`. The last
+//! one to leave deletes it together with its own znode, so that the next group does not see it. A `ready` left behind
+//! by a crashed group is ignored.
 
 use client::core::Failure;
 use client::error::ClientError;
@@ -14,34 +17,34 @@ use tree::code::Code;
 
 use crate::ephemerals::{Ephemerals, uuid};
 
-/// The node of a double barrier that lets everybody in.
+/// The znode that lets all participants enter a double barrier.
 const READY: &str = "ready";
 
 /// Closes a barrier.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
     client.ensure(path, Life::Persistent).await.inspect(|()| client.note_created(path))
 }
 
-/// Opens it for everybody who waits.
+/// Opens a barrier, which releases all waiters.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn open(client: &Client, path: &str) -> Result<(), ClientError> {
     client.remove(path).await
 }
 
-/// Waits until it is open, or until `give_up`: then it is `None`.
+/// Waits until the barrier is open. Returns `None` if the deadline `give_up` passes first.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn wait(client: &Client, path: &str, give_up: Option<Millis>) -> Result<Option<()>, ClientError> {
     gone(client, path, give_up).await
 }
 
-/// Waits until there is no such node.
+/// Waits until the znode does not exist. Returns `None` if the deadline passes first.
 pub(super) async fn gone(client: &Client, path: &str, give_up: Option<Millis>) -> Result<Option<()>, ClientError> {
     loop {
         let happened = client.happened();
@@ -54,7 +57,7 @@ pub(super) async fn gone(client: &Client, path: &str, give_up: Option<Millis>) -
     }
 }
 
-/// A barrier that a group passes together, twice: when all have come, and when all are done.
+/// A barrier at which a group waits twice: until all participants have arrived, and until all have finished.
 pub struct DoubleBarrier {
     client: Client,
     path: String,
@@ -63,7 +66,7 @@ pub struct DoubleBarrier {
 }
 
 impl DoubleBarrier {
-    /// For a group of so many.
+    /// Creates a handle for a barrier with `members` participants.
     pub fn new(client: &Client, path: &str, members: u32, owner: &str) -> DoubleBarrier {
         DoubleBarrier { client: client.clone(), path: path.to_owned(), members, owner: owner.to_owned() }
     }
@@ -72,11 +75,11 @@ impl DoubleBarrier {
         format!("{}/{READY}", self.path)
     }
 
-    /// Waits until all have come, or until `give_up`: then it is `None`, and we have not come. One who comes when the others are in
-    /// is let in, too.
+    /// Waits until all participants have arrived. If the deadline `give_up` passes first, withdraws and returns `None`.
+    /// A participant that arrives while the others are inside is admitted too.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn enter(&self, give_up: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let (client, ready) = (&self.client, self.ready());
         let events = client.events();
@@ -86,7 +89,8 @@ impl DoubleBarrier {
             let Some(place) = Ephemerals::announce(client, &path, self.owner.as_bytes()).await? else { continue };
             while client.session() == Some(place.session()) {
                 let happened = client.happened();
-                // Somebody who is in may have left, and taken it away, before we look.
+                // Check the events too, because a participant may have entered, left and deleted `ready` before we read
+                // it.
                 let is_told = std::iter::from_fn(|| events.take())
                     .any(|event| event.change == Change::Created && *event.path == *ready);
                 let opened = client.stat(&ready, true).await?;
@@ -97,7 +101,7 @@ impl DoubleBarrier {
                     if self.is_occupied(opened.czxid).await? {
                         return Ok(Some(place));
                     }
-                    // All who were let in have died.
+                    // All participants that this `ready` admitted have crashed.
                     client.remove(&ready).await?;
                     continue;
                 }
@@ -117,7 +121,7 @@ impl DoubleBarrier {
         }
     }
 
-    /// Whether somebody is there who has come before this transaction.
+    /// Returns whether a participant is present that arrived before the transaction `czxid`.
     async fn is_occupied(&self, czxid: i64) -> Result<bool, ClientError> {
         for name in self.client.children(&self.path, false).await?.unwrap_or_default() {
             let member = self.client.stat(&format!("{}/{name}", self.path), false).await?;
@@ -128,13 +132,13 @@ impl DoubleBarrier {
         Ok(false)
     }
 
-    /// Waits until all are done.
+    /// Leaves the barrier, and waits until all participants have left.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn leave(&self, place: &Ephemerals) -> Result<(), ClientError> {
         let client = &self.client;
-        // Whoever comes later is of the next group, and waits for us.
+        // Fix the group at the first read. Later arrivals belong to the next group and wait for us.
         let mut group: Option<Vec<String>> = None;
         loop {
             let mut names = client.children(&self.path, false).await?.unwrap_or_default();
@@ -145,13 +149,13 @@ impl DoubleBarrier {
             let other = match (own, &names[..]) {
                 (_, []) => return Ok(()),
                 (Some(_), [_]) => {
-                    // Where kazoo was first to leave it is not there any more.
+                    // The multi fails if a kazoo client left first and already deleted `ready`.
                     if client.commit(vec![delete(place.paths()[0].as_str()), delete(self.ready())]).await.is_err() {
                         place.remove().await;
                     }
                     return Ok(());
                 }
-                // The lowest stays until all others are gone.
+                // The lowest participant stays until all others are gone.
                 (Some(0), [.., highest]) => highest,
                 (Some(_), [lowest, ..]) => {
                     place.remove().await;

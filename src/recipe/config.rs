@@ -1,7 +1,9 @@
-//! A tree of settings: the node `db/url` below its root is the setting `db.url`.
+//! Application settings stored as a tree: the znode `db/url` below the root is the setting `db.url`.
 //!
-//! Invariant  what is read was there together, at one moment; what is set is set together. So nobody sees half of a change.
-//! Layouts    Spring Cloud's, whose inner nodes count if they have data, and Archaius', whose names have the dots in them.
+//! Invariant: a read returns a consistent snapshot and a write is atomic, so a reader never sees half of a change.
+//!
+//! Two layouts are understood: Spring Cloud's, where an inner znode is a setting if it has data, and Archaius's, where
+//! znode names contain the dots.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +15,18 @@ use tree::code::Code;
 
 use crate::view::{Depth, View};
 
-/// Settings by their keys.
+/// Setting values by key.
 pub type Settings = BTreeMap<String, String>;
 
-/// Everything below `root`, as it was at one moment. Where nothing is, nothing is set.
+/// Reads a consistent snapshot of all settings below `root`. If `root` does not exist, the result is empty.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn read(client: &Client, root: &str, watch: bool) -> Result<Settings, ClientError> {
     client.sync(root).await?;
     let mut view = View::look(client, root, Depth::All, watch).await?;
     loop {
-        // If nothing differs between two looks, then all of it was there when the first had ended.
+        // If two reads are identical, the tree was in that state when the first one ended.
         let again = View::look(client, root, Depth::All, watch).await?;
         if again.changes(&view).is_empty() {
             return Ok(settings(&again));
@@ -44,10 +46,10 @@ fn has_children(view: &View, path: &str) -> bool {
     view.0.range(first.clone()..).next().is_some_and(|(next, _)| next.starts_with(&first))
 }
 
-/// Sets some and takes others out, all together.
+/// Atomically sets the `wanted` settings and removes the `unwanted` ones.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn write(
     client: &Client,
     root: &str,
@@ -79,7 +81,7 @@ pub async fn write(
         let empty: Vec<String> = unwanted.iter().map(|key| path(key)).collect();
         for path in &empty {
             let below = &path[root.len() + 1..];
-            // What has settings below it stays, without a value of its own.
+            // A znode with settings below it is kept, and only its value is cleared.
             match (is_there(below), has_children(&view, below)) {
                 (true, true) => ops.push(set(path, &[], -1)),
                 (true, false) => ops.push(delete(path.as_str())),
@@ -94,11 +96,11 @@ pub async fn write(
             Err(CommitError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
                 client.ensure(root, Life::Persistent).await?;
             }
-            // Somebody has made or deleted one of them since we looked.
+            // Another client created or deleted one of the znodes since we read them.
             Err(CommitError::Refused { code, .. })
                 if [Code::NodeExists, Code::NotEmpty].map(Code::to_i32).contains(&code) => {}
             Err(CommitError::Refused { code, .. }) => return Err(ClientError::refused(code, root)),
-            // Done twice, it is the same.
+            // The write is idempotent, so it is safe to retry.
             Err(CommitError::Unknown | CommitError::SessionLost) => drop(client.connected().await?),
         }
     }

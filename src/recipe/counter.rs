@@ -1,7 +1,9 @@
-//! A number that many change, as Curator and kazoo keep it.
+//! A shared counter, compatible with Curator and kazoo.
 //!
-//! Flow       read it with its version -> write it for that version, exactly once -> again if somebody was faster.
-//! Invariant  what would not fit is refused and changes nothing: nobody's number begins again from the other end.
+//! An update reads the value and its version, and then writes the new value exactly once, conditional on that version.
+//! It retries if another client wrote first.
+//!
+//! Invariant: an update that would overflow is rejected and changes nothing. The counter never wraps around.
 
 use std::fmt;
 
@@ -12,10 +14,10 @@ use tree::code::Code;
 
 use crate::once::{Once, OnceError};
 
-/// How the number stands in the node.
+/// How the number is encoded in the znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Eight bytes, the highest first: Curator's DistributedAtomicLong.
+    /// Eight bytes, big-endian: Curator's DistributedAtomicLong.
     Long,
     /// Four bytes: Curator's SharedCount and DistributedAtomicInteger, and kazoo's `Counter(support_curator=True)`.
     Int,
@@ -23,26 +25,26 @@ pub enum Form {
     Text,
 }
 
-/// Why data is not taken for a number.
+/// Why data could not be decoded as a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormError {
-    /// It may be text or bytes.
+    /// The data is valid both as text and as binary.
     Ambiguous,
-    /// It is neither.
+    /// The data is neither a text nor a binary integer.
     None,
 }
 
 impl fmt::Display for FormError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            FormError::Ambiguous => "this may be a number as text, or as bytes: say --form",
-            FormError::None => "this is no whole number: neither text, nor 4 or 8 bytes",
+            FormError::Ambiguous => "the value is valid both as text and as binary; choose one with --form",
+            FormError::None => "the value is not an integer in text, 4-byte or 8-byte form",
         })
     }
 }
 
 impl Form {
-    /// What data means, and in which form it is; in this one if it is given.
+    /// Decodes a number, and returns it with its encoding. If `form` is given, only that encoding is tried.
     ///
     /// # Errors
     /// See [`FormError`].
@@ -60,7 +62,7 @@ impl Form {
         }
     }
 
-    /// The number in this form; `None` if it does not fit.
+    /// Encodes a number, or returns `None` if it does not fit.
     pub fn write(self, value: i64) -> Option<Vec<u8>> {
         Some(match self {
             Form::Long => value.to_be_bytes().to_vec(),
@@ -70,7 +72,7 @@ impl Form {
     }
 }
 
-/// See the head of the file.
+/// A handle to a shared counter.
 pub struct Counter {
     client: Client,
     path: String,
@@ -79,12 +81,12 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// The counter of a node. `form` is for nodes of which it is not clear.
+    /// Creates a handle for the counter at `path`. `form` selects the encoding if the data is ambiguous.
     pub fn new(client: &Client, path: &str, form: Option<Form>) -> Counter {
         Counter { client: client.clone(), path: path.to_owned(), form, once: Once::new(client, path) }
     }
 
-    /// The number, and the node's version; 0 and `None` where there is no node.
+    /// Returns the value, its encoding and the znode's version. A missing znode has the value 0 and no version.
     async fn read(&self) -> Result<(i64, Form, Option<i32>), ClientError> {
         let Some(node) = self.client.get(&self.path, false).await? else {
             return Ok((0, self.form.unwrap_or(Form::Long), None));
@@ -97,25 +99,25 @@ impl Counter {
         Ok((value, form, Some(node.stat.version)))
     }
 
-    /// The number, as it was a moment ago.
+    /// Returns the current value.
     ///
     /// # Errors
-    /// When the server refuses, or the node holds something else.
+    /// If the server rejects a request, or the znode does not hold a number.
     pub async fn get(&self) -> Result<i64, ClientError> {
         self.client.sync(&self.path).await?;
         self.read().await.map(|(value, ..)| value)
     }
 
-    /// Changes the number, and gives the new one. `change` says `None` where there is none.
+    /// Applies `change` to the value and returns the new value. `change` returns `None` on overflow.
     ///
     /// # Errors
-    /// When the server refuses, the new number does not fit, or nobody can say any more whether it was done.
+    /// If the server rejects a request, the new value does not fit, or the outcome can no longer be determined.
     pub async fn change(&mut self, change: impl Fn(i64) -> Option<i64>) -> Result<i64, ClientError> {
         loop {
             let (value, form, version) = self.read().await?;
             let next = change(value).and_then(|next| Some((next, form.write(next)?)));
             let (next, data) = next.ok_or_else(|| {
-                ClientError::nonsense(&self.path, format!("the number is {value}, and the next one does not fit"))
+                ClientError::nonsense(&self.path, format!("the counter is {value}, and the update would overflow"))
             })?;
             let op = match version {
                 Some(version) => set(&self.path, &data, version),
@@ -126,7 +128,7 @@ impl Counter {
                 Err(OnceError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
                     self.client.ensure(parent(&self.path), Life::Persistent).await?;
                 }
-                // Somebody was faster.
+                // Another client updated the counter first.
                 Err(OnceError::Refused { op: 0, code })
                     if [Code::BadVersion, Code::NodeExists].map(Code::to_i32).contains(&code) => {}
                 Err(error) => return Err(error.about(&self.path)),

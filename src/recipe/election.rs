@@ -1,6 +1,6 @@
-//! Who leads, and who would be next, whatever library they stand for election with.
+//! Lists the leader and the other candidates of an election, regardless of which library they use.
 //!
-//! Standing for election is a [`Lock`](super::lock::Lock) of the kind [`Mode::Leader`](super::lock::Mode::Leader).
+//! To run for election, acquire a [`Lock`](super::lock::Lock) with [`Mode::Leader`](super::lock::Mode::Leader).
 
 use client::error::ClientError;
 use client::handle::Client;
@@ -8,10 +8,10 @@ use client::handle::Client;
 use crate::lock::Contender;
 use crate::view::{Depth, View};
 
-/// What candidates say of themselves, first the leader.
+/// Returns each candidate's data in queue order, starting with the leader.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn candidates(client: &Client, path: &str) -> Result<Vec<String>, ClientError> {
     Ok(in_order(&View::look(client, path, Depth::One, false).await?))
 }
@@ -20,7 +20,7 @@ fn in_order(view: &View) -> Vec<String> {
     let all = view.0.iter();
     let mut contenders: Vec<_> = all.filter_map(|(name, node)| Some((Contender::of(name)?.number, node))).collect();
     contenders.sort_unstable_by_key(|(number, _)| *number);
-    // Ours have several nodes, made by one transaction.
+    // A Ringkeeper candidate has several znodes, created in one transaction. List it only once.
     let mut seen = Vec::new();
     contenders.retain(|(_, node)| {
         !seen.contains(&node.stat.czxid) && {

@@ -1,9 +1,10 @@
-//! Nodes that live by our session: made exactly once, looked after, and taken back.
+//! Ephemeral znodes that a recipe creates exactly once, tracks and deletes.
 //!
-//! Flow       [`queue`](Ephemerals::queue), [`announce`](Ephemerals::announce) or [`claim`](Ephemerals::claim) -> what they mean for a recipe -> [`Ephemerals::remove`], or the end
-//!            of the session.
-//! Invariant  a create whose answer was lost is looked for, on a server that knows of everything that was answered, before another
-//!            is tried: nothing of ours stays behind, and nobody waits for himself.
+//! They are created by [`queue`](Ephemerals::queue), [`announce`](Ephemerals::announce) or
+//! [`claim`](Ephemerals::claim), and deleted by [`Ephemerals::remove`] or when the session ends.
+//!
+//! Invariant: if the reply to a create is lost, the client syncs and checks whether the znode exists before it retries.
+//! It therefore never leaks a znode or waits for one of its own.
 
 use client::core::Failure;
 use client::error::ClientError;
@@ -13,27 +14,27 @@ use futures_lite::future;
 use proto::record::Stat;
 use tree::code::Code;
 
-/// Digits behind the name of a sequential node.
+/// The number of digits appended to the name of a sequential znode.
 pub const DIGITS: usize = 10;
 
-/// See the head of the file.
+/// Ephemeral znodes that this client created in one transaction.
 #[derive(Clone)]
 pub struct Ephemerals {
     client: Client,
-    /// Of one parent, in the order in which it counted them.
+    /// The paths, all under one parent, in order of sequence number.
     paths: Vec<String>,
-    /// The transaction that made them.
+    /// The zxid of the transaction that created them.
     czxid: i64,
     session: i64,
 }
 
-/// The number behind a sequential node's name.
+/// Returns the sequence number at the end of a sequential znode's name.
 pub fn number(name: &str) -> Option<i64> {
     let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// What stands before a name so that whoever made it finds it again.
+/// A random name prefix, by which the creator can find its znode after a lost reply.
 struct Id([u64; 2]);
 
 impl Id {
@@ -41,7 +42,8 @@ impl Id {
         Id([client.random(), client.random()])
     }
 
-    /// As Curator has it, or as kazoo has it. Where kazoo's names begin with a letter they sort behind Curator's numbers.
+    /// Returns the name prefix in Curator's or kazoo's format. The kazoo form starts with a letter, so that it sorts
+    /// after Curator's sequence numbers.
     fn before(&self, ending: &str) -> String {
         match ending.starts_with('-') {
             true => format!("_c_{}{ending}", uuid(self.0)),
@@ -50,7 +52,7 @@ impl Id {
     }
 }
 
-/// As text, of version 4.
+/// Formats 128 random bits as a version 4 UUID.
 pub fn uuid([high, low]: [u64; 2]) -> String {
     let (high, low) = (high & !0xf000 | 0x4000, low & !(0b11 << 62) | 0b10 << 62);
     let (a, b, c, d, e) = (high >> 32, high >> 16 & 0xffff, high & 0xffff, low >> 48, low & 0xffff_ffff_ffff);
@@ -58,11 +60,11 @@ pub fn uuid([high, low]: [u64; 2]) -> String {
 }
 
 impl Ephemerals {
-    /// Makes sequential nodes below `dir`, one for each ending and all in one transaction, with an id before each ending. `None`
-    /// when the session has ended meanwhile: what it may have made ends with it.
+    /// Creates one sequential znode below `dir` for each ending, in a single transaction. Each name starts with a
+    /// random id. Returns `None` if the session ends first, which also deletes any znodes that were created.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn queue(
         client: &Client,
         dir: &str,
@@ -92,7 +94,8 @@ impl Ephemerals {
                     {
                         return Ok(Some(Ephemerals { czxid: stat.czxid, ..found }));
                     }
-                    // Somebody has deleted the others.
+                    // Either nothing was created, or another client deleted some of the znodes. Remove the rest and
+                    // retry.
                     found.remove().await;
                 }
             }
@@ -100,15 +103,16 @@ impl Ephemerals {
         Ok(None)
     }
 
-    /// Makes the node `path`, in the place of one that another session may have there. `None` as for [`queue`](Ephemerals::queue).
+    /// Creates the znode `path`, replacing one that belongs to another session. Returns `None` if the session ends
+    /// first.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn announce(client: &Client, path: &str, data: &[u8]) -> Result<Option<Ephemerals>, ClientError> {
         let session = client.connected().await?;
         let mut before: Option<Stat> = None;
         while client.connected().await? == session {
-            // Whoever watches learns that it is another.
+            // Delete the old znode, so that watchers see that it was replaced.
             let old = before.take().map(|_| delete(path));
             let ops = old.into_iter().chain([client.create_op(path, data, Life::Ephemeral)]);
             match client.commit(ops.collect()).await {
@@ -135,13 +139,13 @@ impl Ephemerals {
         Ok(None)
     }
 
-    /// Makes the node `path` if nobody has it: else, or when the session has ended meanwhile, it is `None`.
+    /// Creates the znode `path` unless it exists. Returns `None` if it exists, or if the session ends first.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn claim(client: &Client, path: &str, owner: &str) -> Result<Option<Ephemerals>, ClientError> {
         let session = client.connected().await?;
-        // By this we know our own.
+        // The UUID identifies our znode after a lost reply.
         let data = format!("{owner} {}", uuid([client.random(), client.random()]));
         let of = |czxid| Ephemerals { client: client.clone(), paths: vec![path.to_owned()], czxid, session };
         while client.connected().await? == session {
@@ -166,22 +170,22 @@ impl Ephemerals {
         Ok(None)
     }
 
-    /// The nodes.
+    /// Returns the paths of the znodes.
     pub fn paths(&self) -> &[String] {
         &self.paths
     }
 
-    /// The name of the first.
+    /// Returns the name of the first znode.
     pub fn name(&self) -> &str {
         self.paths[0].rsplit_once('/').map_or("", |(_, name)| name)
     }
 
-    /// The session by which they live.
+    /// Returns the id of the session that owns the znodes.
     pub fn session(&self) -> i64 {
         self.session
     }
 
-    /// Greater than that of all that were made before: a fencing token.
+    /// Returns a fencing token, which is greater than that of all znodes created earlier.
     pub fn token(&self) -> i64 {
         self.czxid
     }
@@ -205,7 +209,7 @@ impl Ephemerals {
         future::or(session_ends, async { Some(work.await) }).await
     }
 
-    /// Deletes them, if they are still there: they go with their session.
+    /// Deletes the znodes, unless they have already been deleted with their session.
     pub async fn remove(&self) {
         if self.paths.is_empty() {
             return;
@@ -213,7 +217,7 @@ impl Ephemerals {
         let removed = async {
             if self.client.commit(self.paths.iter().map(|path| delete(path.as_str())).collect()).await.is_err() {
                 for path in &self.paths {
-                    // Refused, it stays until the session ends.
+                    // If the delete is rejected, the znode stays until the session ends.
                     let _ = self.client.remove(path).await;
                 }
             }
@@ -223,7 +227,7 @@ impl Ephemerals {
     }
 }
 
-/// Nodes below `dir` whose paths begin so, in the order of their numbers.
+/// Returns the znodes below `dir` whose paths start with one of the prefixes, in order of sequence number.
 async fn find(client: &Client, dir: &str, prefixes: &[String]) -> Result<Vec<String>, ClientError> {
     client.sync(dir).await?;
     let children = client.children(dir, false).await?.unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Who is there: a node for each member, as long as it lives.
+//! Group membership: each member has an ephemeral znode for as long as it is alive.
 //!
-//! Layouts    a member's name is its node's, as Curator's GroupMember has it, or stands in the data as kazoo's Party wants it. Whoever
-//!            lists a group understands all of them.
+//! A member's name is either the znode's name, as in Curator's GroupMember, or its data, as in kazoo's Party. Listing a
+//! group recognizes all layouts.
 
 use std::convert::Infallible;
 
@@ -13,12 +13,12 @@ use crate::barrier::gone;
 use crate::ephemerals::{Ephemerals, uuid};
 use crate::view::{Depth, View};
 
-/// Behind the id in the names of kazoo's Party.
+/// The suffix after the id in the znode names of kazoo's Party.
 const PARTY: &str = "__party__";
-/// Digits of kazoo's ids.
+/// The number of hexadecimal digits in a kazoo id.
 const ID_LEN: usize = 32;
 
-/// Whose names a member has.
+/// The library whose znode layout a member uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
     /// Curator's GroupMember.
@@ -27,17 +27,17 @@ pub enum Layout {
     Kazoo,
 }
 
-/// A member.
+/// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// As it calls itself.
+    /// The name that the member chose.
     pub name: String,
-    /// What it tells of itself.
+    /// The member's payload.
     pub data: Vec<u8>,
 }
 
 impl Member {
-    /// Of a child of the group's node.
+    /// Decodes a child of the group's znode.
     pub fn of(node: &str, znode: &Znode) -> Member {
         let is_id = |id: &str| id.len() == ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let data = || znode.data.clone();
@@ -52,22 +52,22 @@ impl Member {
     }
 }
 
-/// Everybody in the group, by name.
+/// Returns all members of the group, sorted by name.
 pub fn members(view: &View) -> Vec<Member> {
     let mut members: Vec<Member> = view.0.iter().map(|(node, znode)| Member::of(node, znode)).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members
 }
 
-/// Who is in the group of a node.
+/// Reads the znodes of the group at `path`.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn look(client: &Client, path: &str, watch: bool) -> Result<View, ClientError> {
     View::look(client, path, Depth::One, watch).await
 }
 
-/// Where a member's node is, and what it holds.
+/// Returns the path and the data of a member's znode.
 pub fn place(client: &Client, group: &str, member: &Member, layout: Layout) -> (String, Vec<u8>) {
     match layout {
         Layout::Curator => (format!("{group}/{}", member.name), member.data.clone()),
@@ -78,14 +78,14 @@ pub fn place(client: &Client, group: &str, member: &Member, layout: Layout) -> (
     }
 }
 
-/// Keeps a node there as long as the future lives: it is made again when it is deleted, or when its session ends. Says each time
-/// when it is there.
+/// Keeps an ephemeral znode in place for as long as the future is polled. The znode is created again if it is deleted
+/// or its session ends. `on_there` is called after each creation.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 ///
 /// # Cancel safety
-/// Dropped, it leaves the node until the session ends.
+/// If the future is dropped, the znode remains until the session ends.
 pub async fn stay(
     client: &Client,
     path: &str,

@@ -1,70 +1,70 @@
-//! Instances of services, in the JSON of Curator's x-discovery. Serversets and nerve's nodes are read, too.
+//! Service instances, in the JSON format of Curator's x-discovery. The serverset and nerve formats can also be read.
 //!
-//! Invariant  what cannot be read hides nothing else: it is one instance less. Payloads are passed on as they are; no class of a
-//!            Java program is needed for them.
+//! Invariant: an unreadable instance is skipped and does not affect the others. Payloads are passed through unchanged,
+//! so no Java class is needed to read them.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
-/// Greatest weight: each unit has its place in memory.
+/// The maximum weight. It is limited because each unit of weight uses memory.
 pub const WEIGHT_MAX: u32 = 1000;
 
-/// An instance. The names and their order are Curator's.
+/// A service instance. The field names and their order are Curator's.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Instance {
-    /// Of the service.
+    /// The name of the service.
     #[serde(default)]
     pub name: String,
-    /// Of this one, unique in its service.
+    /// The instance id, unique within the service.
     #[serde(default)]
     pub id: String,
-    /// Where it is.
+    /// The host name or IP address.
     #[serde(default)]
     pub address: Option<String>,
-    /// Its port.
+    /// The plaintext port.
     #[serde(default, deserialize_with = "port")]
     pub port: Option<u16>,
-    /// Its port for TLS.
+    /// The TLS port.
     #[serde(default, deserialize_with = "port")]
     pub ssl_port: Option<u16>,
-    /// Anything.
+    /// Arbitrary application data.
     #[serde(default)]
     pub payload: Value,
-    /// When it was registered, ms since 1970.
+    /// The registration time, in ms since the Unix epoch.
     #[serde(default, rename = "registrationTimeUTC")]
     pub registration_time: i64,
-    /// How long it is registered.
+    /// The lifetime of the registration, such as `DYNAMIC`.
     #[serde(default = "dynamic")]
     pub service_type: String,
-    /// How its address is written as a URI.
+    /// The template for the instance's URI.
     #[serde(default)]
     pub uri_spec: Option<UriSpec>,
-    /// Whether it wants to be used. Curator writes it only where a program asks for that.
+    /// Whether the instance accepts traffic. Curator writes this field only if the application asks for it.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub enabled: bool,
 }
 
-/// A template of a URI.
+/// A URI template.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct UriSpec {
-    /// One behind the other.
+    /// The parts, in order.
     #[serde(default)]
     pub parts: Vec<Part>,
 }
 
-/// Text, or the name of a field.
+/// A part of a URI template: literal text or a variable.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Part {
-    /// It.
+    /// The text, or the name of the variable.
     pub value: String,
-    /// Which of both.
+    /// Whether `value` names a variable.
     pub variable: bool,
 }
 
-/// A node of a serverset, or of nerve.
+/// The data of a serverset or nerve znode.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Member {
@@ -92,7 +92,7 @@ fn yes() -> bool {
     true
 }
 
-/// Curator takes a number in quotes, too.
+/// Deserializes a port. Like Curator, it also accepts a number in quotes.
 fn port<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
     let value = Value::deserialize(from)?;
     let number = match &value {
@@ -100,11 +100,11 @@ fn port<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
         Value::String(text) => text.trim().parse().ok(),
         number => number.as_u64().and_then(|number| u16::try_from(number).ok()),
     };
-    number.map(Some).ok_or_else(|| serde::de::Error::custom(format!("{value} is no port")))
+    number.map(Some).ok_or_else(|| serde::de::Error::custom(format!("{value} is not a valid port")))
 }
 
 impl Instance {
-    /// Of a service, with nothing else known.
+    /// Creates an instance with only a service name and an id.
     pub fn new(name: &str, id: &str) -> Instance {
         Instance {
             name: name.to_owned(),
@@ -120,14 +120,14 @@ impl Instance {
         }
     }
 
-    /// What the node `id` of a service says.
+    /// Decodes the data of the service's znode named `id`.
     ///
     /// # Errors
-    /// When that is nothing known.
+    /// If the data is not in a known format.
     pub fn read(id: &str, data: &[u8]) -> Result<Instance, String> {
         let member = serde_json::from_slice::<Member>(data).ok();
         let endpoint = member.and_then(|member| {
-            // Whoever is on the way up or down is no choice.
+            // An instance that is starting or stopping must not get traffic.
             let is_alive = member.status.as_deref().is_none_or(|status| status == "ALIVE");
             Some((member.service_endpoint.or(member.nerve)?, is_alive))
         });
@@ -137,16 +137,16 @@ impl Instance {
             return Ok(Instance { address, port, payload, enabled, ..Instance::new("", id) });
         }
         let instance: Instance = serde_json::from_slice(data).map_err(|error| error.to_string())?;
-        // The path decides where it is found.
+        // The znode's name overrides the id in the data.
         Ok(Instance { id: id.to_owned(), ..instance })
     }
 
-    /// As Curator writes it.
+    /// Encodes the instance as Curator does.
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("texts and numbers can be written")
+        serde_json::to_vec(self).expect("strings and numbers always serialize")
     }
 
-    /// Host and port; `None` when it has no address.
+    /// Returns the host and port, or `None` if the instance has no address.
     pub fn address(&self) -> Option<String> {
         let address = self.address.as_deref().filter(|address| !address.is_empty())?;
         let host = if address.contains(':') { Cow::Owned(format!("[{address}]")) } else { Cow::Borrowed(address) };
@@ -156,13 +156,13 @@ impl Instance {
         })
     }
 
-    /// What it can take, compared with others: `weight` in its payload, which nerve has, too.
+    /// Returns the instance's relative capacity: the payload's `weight`, as in nerve. The default is 1.
     pub fn weight(&self) -> u32 {
         let weight = self.payload.get("weight").and_then(Value::as_u64);
         weight.map_or(1, |weight| u32::try_from(weight).unwrap_or(u32::MAX).min(WEIGHT_MAX))
     }
 
-    /// Its address as a URI: as it says, or scheme, address and port.
+    /// Returns the instance's URI, from its template or else from its scheme, address and port.
     pub fn uri(&self) -> Option<String> {
         let Some(spec) = &self.uri_spec else {
             return Some(format!("{}://{}", self.scheme(), self.address()?));
@@ -194,7 +194,7 @@ impl Instance {
 }
 
 impl UriSpec {
-    /// From text like `{scheme}://{address}:{port}`.
+    /// Parses a template such as `{scheme}://{address}:{port}`.
     pub fn parse(text: &str) -> UriSpec {
         let mut parts = Vec::new();
         let mut rest = text;
@@ -212,13 +212,13 @@ impl UriSpec {
     }
 }
 
-/// Takes `bytes` as what a node of a service holds.
+/// Fuzz target: decodes `bytes` as the data of an instance znode.
 ///
 /// # Panics
-/// When an instance that was read cannot be read again, which is a bug.
+/// If a decoded instance does not survive encoding and decoding again, which is a bug.
 pub fn fuzz_instance(bytes: &[u8]) {
     if let Ok(instance) = Instance::read("id", bytes) {
-        let again = Instance::read("id", &instance.to_json()).expect("what was written is read");
+        let again = Instance::read("id", &instance.to_json()).expect("an encoded instance can be decoded");
         assert_eq!(again.address(), instance.address());
     }
 }
@@ -227,7 +227,7 @@ pub fn fuzz_instance(bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// As Curator 5.4 has written it.
+    /// Captured from Curator 5.4.
     const CURATOR: &str = concat!(
         r#"{"name":"plain","id":"i-1","address":"10.0.0.1","port":8080,"sslPort":null,"payload":"hello","#,
         r#""registrationTimeUTC":1797559450074,"serviceType":"DYNAMIC","uriSpec":{"parts":["#,

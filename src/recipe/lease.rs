@@ -1,10 +1,12 @@
-//! Renews the lease under which ephemeral nodes are held, and reports when they are at risk.
+//! Renews the lease under which ephemeral znodes are held, and reports when they are at risk.
 //!
-//! Flow       a probe at a fixed rate, without waiting for answers: a `sync`, or a transaction that only checks the nodes when the
-//!            lease is getting short.
-//! Invariant  a holder acts only until [`Ephemerals::held_until`]. `client/core/lease.rs` explains why both requests are needed.
+//! Probes are sent at a fixed rate, without waiting for replies. A probe is a `sync`, or, when the lease is getting
+//! short, a transaction that only checks the znodes. `client/core/lease.rs` explains why both requests are needed.
 //!
-//! With a session timeout T and a round trip r, the lease that is left stays above the smaller of 0.52 T - r and 0.6 T - 3 r.
+//! Invariant: a holder acts only until [`Ephemerals::held_until`].
+//!
+//! With a session timeout T and a round trip r, the remaining lease stays above the smaller of 0.52 T - r and 0.6 T - 3
+//! r.
 
 use std::pin::pin;
 
@@ -20,9 +22,11 @@ use crate::ephemerals::Ephemerals;
 
 /// Probes per session timeout.
 const PROBES: i64 = 32;
-/// With less than this part of the timeout left of the lease, a probe is a transaction. That is about every fourth one.
+/// When the remaining lease is below this percentage of the timeout, a probe is a transaction. That is about every
+/// fourth probe.
 const RENEW_BELOW_PERCENT: i64 = 55;
-/// Work starts with at least this part of the timeout left, so that the first probes arrive in time.
+/// Work starts only when the remaining lease is above this percentage of the timeout, so that the first probes arrive
+/// in time.
 const START_ABOVE_PERCENT: i64 = 42;
 
 impl Ephemerals {
@@ -95,7 +99,7 @@ impl Ephemerals {
         Ok(true)
     }
 
-    /// Waits for the next probe's turn, and sends it.
+    /// Waits for one probe interval, and then sends a probe.
     async fn probe(&self) {
         let client = self.client();
         client.sleep_until(client.now().plus(self.timeout_ms() / PROBES + 1)).await;
@@ -110,7 +114,7 @@ impl Ephemerals {
     async fn check(&self) -> Result<bool, ClientError> {
         let (client, paths) = (self.client(), self.paths());
         loop {
-            // A refusal, by an overloaded server for example, only leaves the lease as it is.
+            // If the sync is rejected, by an overloaded server for example, the lease is merely not extended.
             let _ = client.sync(&paths[0]).await;
             match client.commit(self.checks()).await {
                 Err(CommitError::Unknown | CommitError::SessionLost) => drop(client.connected().await?),

@@ -1,7 +1,8 @@
-//! What people build on znodes, with the layouts of Curator and kazoo, so that all work together.
+//! Coordination recipes built on znodes. They use the layouts of Curator and kazoo, so that they interoperate with
+//! both.
 //!
-//! Everything here is code that waits, on a [`Client`](crate::client::handle::Client): it looks at the tree, and again when anything
-//! has happened. `ephemerals` are the nodes by which a process takes part in something.
+//! Every recipe is async code on a [`Client`](crate::client::handle::Client). It reads the tree, and reads it again
+//! after each event or state change. `ephemerals` manages the znodes through which a process takes part in a recipe.
 
 pub mod barrier;
 pub mod config;

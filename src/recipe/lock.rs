@@ -1,10 +1,15 @@
-//! A lock between processes that may use Curator, kazoo, or this: each waits for all the others that came before.
+//! A distributed lock that interoperates with Curator and kazoo. Each contender waits for all earlier ones.
 //!
-//! Flow       a node for each library, all in one multi -> wait while somebody is before -> [`Ephemerals`], with a fencing token.
-//! Invariant  who comes first is told by the last ten digits of the names, which the parent counts.
-//! Knot       Curator sorts kazoo's names as text, and some of them before its own nodes. Then each may wait for the next, in a
-//!            circle that only one of ours can open: it looks for that now and then, and queues again.
-//! Absent     taking a lock twice, and making a reader a writer.
+//! A contender creates one znode per library layout in a single multi, and waits until it is first in the queue. It
+//! then gets [`Ephemerals`] with a fencing token.
+//!
+//! Invariant: the order is given by the sequence number in the last ten digits of each name.
+//!
+//! Curator sorts kazoo's names as text, which puts some of them before its own znodes. The contenders can then deadlock
+//! in a cycle that only a Ringkeeper contender can break. It checks for this periodically, and rejoins the queue at the
+//! end.
+//!
+//! The lock is not reentrant, and a shared lock cannot be upgraded.
 
 use client::error::ClientError;
 use client::handle::Client;
@@ -12,22 +17,22 @@ use ids::Millis;
 
 use crate::ephemerals::{DIGITS, Ephemerals, number};
 
-/// Between two looks for a knot, ms.
+/// The interval between deadlock checks, in ms.
 const KNOT_PAUSE_MS: i64 = 10_000;
 
-/// Who may hold it at the same time.
+/// The mode of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Nobody else.
+    /// Excludes all other holders.
     Exclusive,
-    /// Others that share it.
+    /// Allows other shared holders.
     Shared,
-    /// Nobody else, and those who stand for election by Curator's LeaderLatch take part.
+    /// Exclusive, and also competes with the candidates of Curator's LeaderLatch.
     Leader,
 }
 
 impl Mode {
-    /// What stands before the digits: for Curator's recipes, and for kazoo's.
+    /// Returns the name suffixes that precede the sequence number, for Curator's and kazoo's recipes.
     fn endings(self) -> &'static [&'static str] {
         match self {
             Mode::Exclusive => &["-lock-", "-__WRIT__", "__lock__"],
@@ -37,36 +42,36 @@ impl Mode {
     }
 }
 
-/// See the head of the file.
+/// A handle to a distributed lock.
 pub struct Lock {
     client: Client,
-    /// The parent of everybody's nodes.
+    /// The parent of all contenders' znodes.
     dir: String,
     mode: Mode,
-    /// Who this is, for whoever looks at the nodes.
+    /// The data of our znodes, which identifies this contender to other clients.
     owner: Vec<u8>,
 }
 
-/// How waiting has ended.
+/// The result of waiting in the queue.
 enum Turn {
     Ours,
-    /// It took too long.
+    /// The deadline has passed.
     Over,
-    /// We are not in the queue any more, or have to leave it for a moment.
+    /// We are no longer in the queue, or had to leave it to break a deadlock.
     Lost,
 }
 
-/// Of a child of the lock's node.
+/// A child of the lock's znode that competes for the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Contender<'n> {
-    /// Its place: lower ones come first.
+    /// The sequence number. Lower numbers come first.
     pub number: i64,
-    /// The child.
+    /// The name of the znode.
     pub name: &'n str,
 }
 
 impl<'n> Contender<'n> {
-    /// `None` for what takes no part.
+    /// Parses a child's name. Returns `None` if the child is not a contender.
     pub fn of(name: &'n str) -> Option<Contender<'n>> {
         let number = number(name)?;
         let ending = &name[..name.len() - DIGITS];
@@ -80,19 +85,20 @@ impl<'n> Contender<'n> {
 }
 
 impl Lock {
-    /// A lock whose contenders are children of `dir`.
+    /// Creates a handle for the lock whose contenders are the children of `dir`.
     pub fn new(client: &Client, dir: &str, mode: Mode, owner: &str) -> Lock {
         Lock { client: client.clone(), dir: dir.to_owned(), mode, owner: owner.as_bytes().to_vec() }
     }
 
-    /// Waits until nobody is before, or until `give_up`: then it is `None`. Whoever is first has it at once, however late it is.
-    /// Use it only while [`Ephemerals::in_danger`] is pending, which renews the lease.
+    /// Acquires the lock. Returns `None` if the deadline `give_up` passes first, but a free lock is acquired even after
+    /// the deadline. Use the lock only while [`Ephemerals::in_danger`] is pending, because that future renews the
+    /// lease.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     ///
     /// # Cancel safety
-    /// Dropped, it may leave nodes that hold up others until the session ends: end it.
+    /// If the future is dropped, its znodes may block other contenders until the session ends. Close the session.
     pub async fn acquire(&self, give_up: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         self.client.prepare_lease();
         loop {
@@ -107,7 +113,7 @@ impl Lock {
         }
     }
 
-    /// Waits while somebody is before us.
+    /// Waits until no earlier contender blocks us.
     async fn wait_turn(&self, place: &Ephemerals, give_up: Option<Millis>) -> Result<Turn, ClientError> {
         let client = &self.client;
         let turn = loop {
@@ -134,18 +140,18 @@ impl Lock {
     }
 }
 
-/// The last of those whom somebody has to wait for.
+/// Returns the last contender that `own` has to wait for.
 fn blocker<'c>(children: &'c [String], own: &str, mode: Mode) -> Option<&'c str> {
-    let own = Contender::of(own).expect("a sequential node");
+    let own = Contender::of(own).expect("our znode is sequential");
     let contenders = children.iter().filter_map(|name| Contender::of(name));
     let before = contenders.filter(|other| other.number < own.number);
     let before = before.filter(|other| mode != Mode::Shared || !other.is_reader());
     before.max().map(|before| before.name)
 }
 
-/// Whether a Curator waiter before us waits for a node that kazoo has made behind us.
+/// Returns whether an earlier Curator contender waits for a kazoo znode that is later than ours, which is a deadlock.
 fn is_knotted(children: &[String], own: &str) -> bool {
-    let own = Contender::of(own).expect("a sequential node");
+    let own = Contender::of(own).expect("our znode is sequential");
     let contenders: Vec<Contender<'_>> = children.iter().filter_map(|name| Contender::of(name)).collect();
     let is_curators = |one: &&Contender<'_>| one.name.starts_with("_c_") && one.number < own.number;
     contenders.iter().filter(is_curators).any(|waiter| {
@@ -189,6 +195,6 @@ mod tests {
         assert!(is_knotted(&names(&[waiter, own, early]), own));
         assert!(!is_knotted(&names(&[waiter, own, late]), own));
         let before_us = "00000000000000000000000000000000__lock__0000000003";
-        assert!(!is_knotted(&names(&[waiter, own, before_us]), own), "who has queued again is out of it");
+        assert!(!is_knotted(&names(&[waiter, own, before_us]), own), "rejoining the queue breaks the cycle");
     }
 }

@@ -1,8 +1,11 @@
-//! Writes that are done exactly once, though the answer may be lost.
+//! Writes that are applied exactly once, even if the reply is lost.
 //!
-//! Flow       the operations and the creation of a marker, in one transaction;  no answer -> is the marker there?
-//! Invariant  there is at most one marker: the next transaction takes it away, and so does the end of the session.
-//! Limit      if the session ends before the marker is found, nobody can say whether it was done.
+//! The operations and the creation of an ephemeral marker znode form one transaction. If the reply is lost, the marker
+//! shows whether the transaction was applied.
+//!
+//! Invariant: there is at most one marker. The next transaction or the end of the session deletes it.
+//!
+//! If the session ends before the marker is found, the outcome is unknown.
 
 use client::error::ClientError;
 use client::handle::Client;
@@ -11,26 +14,26 @@ use proto::record::MultiOp;
 
 use crate::ephemerals::uuid;
 
-/// See the head of the file.
+/// Applies transactions exactly once.
 pub struct Once {
     client: Client,
-    /// Where markers are. It must be there when something is done.
+    /// The parent of the markers. It must exist before a commit.
     dir: String,
-    /// The last marker, and its session.
+    /// The last marker, and the session that owns it.
     marker: Option<(String, i64)>,
 }
 
-/// Why nothing was done.
+/// Why an exactly-once write failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnceError {
-    /// The server refuses an operation.
+    /// The server rejected an operation.
     Refused {
-        /// Which; past the last for the marker.
+        /// The index of the operation. One past the last operation means the marker.
         op: usize,
-        /// Why.
+        /// The ZooKeeper error code.
         code: i32,
     },
-    /// Anything else.
+    /// Any other error.
     Client(ClientError),
 }
 
@@ -41,7 +44,7 @@ impl From<ClientError> for OnceError {
 }
 
 impl OnceError {
-    /// For those who know no way out.
+    /// Converts this into a [`ClientError`] about `path`, for callers that cannot recover.
     pub fn about(self, path: &str) -> ClientError {
         match self {
             OnceError::Refused { code, .. } => ClientError::refused(code, path),
@@ -51,12 +54,13 @@ impl OnceError {
 }
 
 impl Once {
-    /// With markers below `dir`.
+    /// Creates a writer that keeps its markers below `dir`.
     pub fn new(client: &Client, dir: &str) -> Once {
         Once { client: client.clone(), dir: dir.to_owned(), marker: None }
     }
 
-    /// Does all of it, once. Says what has come of each, unless the answer was lost.
+    /// Applies the operations atomically and exactly once. Returns their results, or `None` if they were applied but
+    /// the reply was lost.
     ///
     /// # Errors
     /// See [`OnceError`].
@@ -74,7 +78,7 @@ impl Once {
                     done.truncate(ops.len());
                     return Ok(Some(done));
                 }
-                // Somebody has deleted the old one.
+                // Another client deleted the old marker, so retry without deleting it.
                 Err(CommitError::Refused { op, .. }) if op > ops.len() => {}
                 Err(CommitError::Refused { op, code }) => {
                     self.marker = last;

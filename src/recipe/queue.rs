@@ -1,9 +1,10 @@
-//! A queue of items with priorities, in the layout of kazoo's LockingQueue.
+//! A priority queue, in the layout of kazoo's LockingQueue.
 //!
-//! Flow       `push` -> an entry;  `take` -> an ephemeral node of the same name says who has it -> [`Item::done`] deletes both, or
-//!            [`Item::put_back`] the latter only.
-//! Invariant  an item is there until somebody says that it is done. One whose taker dies comes back with the end of his session, so
-//!            that it is worked on at least once, and by one at a time.
+//! `push` creates an entry. `take` claims it with an ephemeral znode of the same name. [`Item::done`] deletes both
+//! znodes, and [`Item::put_back`] deletes only the claim.
+//!
+//! Invariant: an item stays in the queue until it is marked as done. If its consumer crashes, the item becomes
+//! available when that session ends. Each item is therefore processed at least once, and by one consumer at a time.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -17,55 +18,56 @@ use tree::code::Code;
 use crate::ephemerals::{Ephemerals, number};
 use crate::once::{Once, OnceError};
 
-/// The priority of most items. Lower ones come first.
+/// The default priority. Lower values come first.
 pub const PRIORITY: u16 = 100;
-/// The last priority that there is.
+/// The highest priority value, which is taken last.
 pub const PRIORITY_MAX: u16 = 999;
-/// Items over which nothing is put into a queue: with some 40,000 names a list of them comes near to what clients with ZooKeeper's
-/// default `jute.maxbuffer` take, and then nobody can take any.
+/// The maximum number of items in a queue. At about 40,000 items, the list of names would approach the default
+/// `jute.maxbuffer` of ZooKeeper clients, and no consumer could take any.
 pub const ITEMS_MAX: i32 = 30_000;
-/// A producer that has looked how many items wait may fill such a part of the room before it looks again: together, so many
-/// producers keep to [`ITEMS_MAX`], and near to it everybody looks each time.
+/// After it checks the queue's length, a producer may fill the free space divided by this before it checks again. This
+/// many producers together then stay within [`ITEMS_MAX`]. Near the limit, every push checks.
 const PRODUCERS: usize = 256;
-/// How long an item that is more urgent may wait for those that a taker knows of, ms: a list of a long queue takes time.
+/// How long a consumer may keep using its cached list after a change, in ms. A more urgent item can be delayed by this
+/// much, which avoids listing a long queue for every item.
 const URGENT_MS: i64 = 100;
-/// Before a priority in an entry's name.
+/// The prefix before the priority in an entry's name.
 const ENTRY: &str = "entry-";
 
-/// See the head of the file.
+/// A handle to a distributed priority queue.
 pub struct Queue {
     client: Client,
     path: String,
     once: Once,
     owner: String,
-    /// Entries that were there when we looked last, in the order in which they are taken.
+    /// The free entries from the last listing, in the order in which they are taken.
     known: VecDeque<String>,
-    /// What had happened by then, and when that was.
+    /// The client's change counter and the time of the last listing.
     looked: (u64, Millis),
-    /// Items that may be put into the queue before we look how many wait.
+    /// How many more items may be pushed before the queue's length is checked again.
     until_look: usize,
 }
 
-/// An entry, for whoever looks at a queue.
+/// An entry in a queue listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// Lower ones come first.
+    /// The priority. Lower values come first.
     pub priority: u16,
-    /// Of one priority, lower ones come first.
+    /// The sequence number. Within one priority, lower numbers come first.
     pub number: i64,
-    /// Its node.
+    /// The name of the znode.
     pub name: String,
-    /// Somebody has it.
+    /// Whether a consumer has claimed the entry.
     pub is_taken: bool,
 }
 
-/// An item that is ours.
+/// An item that this client has claimed.
 pub struct Item {
     client: Client,
     entry: String,
-    /// What was put into the queue.
+    /// The item's data.
     pub data: Vec<u8>,
-    /// The node that says so.
+    /// The ephemeral znode that holds the claim.
     pub taken: Ephemerals,
 }
 
@@ -76,7 +78,7 @@ fn entry(name: &str, is_taken: bool) -> Entry {
 }
 
 impl Queue {
-    /// The queue of a node.
+    /// Creates a handle for the queue at `path`.
     pub fn new(client: &Client, path: &str, owner: &str) -> Queue {
         Queue {
             client: client.clone(),
@@ -97,17 +99,17 @@ impl Queue {
         format!("{}/taken", self.path)
     }
 
-    /// Puts all items into the queue, or none; each once.
+    /// Pushes the items atomically and exactly once.
     ///
     /// # Errors
-    /// When the queue is full, the server refuses, or nobody can say any more whether it was done.
+    /// If the queue is full, the server rejects a request, or the outcome can no longer be determined.
     pub async fn push(&mut self, items: &[&[u8]], priority: u16) -> Result<(), ClientError> {
         let entries = self.entries();
         self.until_look = self.until_look.saturating_sub(items.len());
         if self.until_look == 0 {
             let waiting = self.client.stat(&entries, false).await?.unwrap_or_default().num_children;
             if waiting as usize + items.len() > ITEMS_MAX as usize {
-                let problem = format!("the queue is full: it has {waiting} items, and {ITEMS_MAX} may wait");
+                let problem = format!("the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}");
                 return Err(ClientError::nonsense(&self.path, problem));
             }
             self.until_look = (ITEMS_MAX - waiting) as usize / PRODUCERS;
@@ -129,10 +131,10 @@ impl Queue {
         self.client.ensure(&self.taken(), Life::Persistent).await
     }
 
-    /// All items, in the order in which they are taken.
+    /// Lists all entries, in the order in which they are taken.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn list(&self, watch: bool) -> Result<Vec<Entry>, ClientError> {
         let (taken, entries) = (self.taken(), self.entries());
         let (taken, names) =
@@ -144,10 +146,10 @@ impl Queue {
         Ok(entries)
     }
 
-    /// Waits for an item, or until `give_up`: then it is `None`.
+    /// Waits for an item and claims it. Returns `None` if the deadline `give_up` passes first.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn take(&mut self, give_up: Option<Millis>) -> Result<Option<Item>, ClientError> {
         self.client.prepare_lease();
         loop {
@@ -164,7 +166,7 @@ impl Queue {
                 }
             }
             if self.client.stat(&self.entries(), false).await?.is_none() {
-                // What is missing cannot be watched.
+                // A child watch cannot be set on a missing znode.
                 self.ensure().await?;
             } else if !self.client.happened_until(self.looked.0, give_up).await {
                 return Ok(None);
@@ -172,7 +174,7 @@ impl Queue {
         }
     }
 
-    /// `None` if somebody was faster.
+    /// Tries to claim an entry. Returns `None` if another consumer was first.
     async fn try_take(&self, name: &str) -> Result<Option<Item>, ClientError> {
         let (entry, path) = (format!("{}/{name}", self.entries()), format!("{}/{name}", self.taken()));
         let Some(taken) = Ephemerals::claim(&self.client, &path, &self.owner).await? else { return Ok(None) };
@@ -182,7 +184,7 @@ impl Queue {
                 Ok(is_ours.then(|| Item { client: self.client.clone(), entry, data: node.data, taken }))
             }
             None => {
-                // It was done between our look and our word.
+                // Another consumer finished the item between our listing and our claim.
                 taken.remove().await;
                 Ok(None)
             }
@@ -191,10 +193,11 @@ impl Queue {
 }
 
 impl Item {
-    /// Takes it out of the queue. False if it was ours no longer, and somebody else works on it.
+    /// Removes the item from the queue. Returns false if the claim was lost, so that another consumer may be processing
+    /// it.
     ///
     /// # Errors
-    /// When the server refuses, or nobody can say any more whether it was done.
+    /// If the server rejects a request, or the outcome can no longer be determined.
     pub async fn done(self) -> Result<bool, ClientError> {
         let (taken, mut is_certain) = (&self.taken.paths()[0], true);
         while self.client.session() == Some(self.taken.session()) {
@@ -207,7 +210,8 @@ impl Item {
                     is_certain = false;
                     self.client.sync(taken).await?;
                     let is_gone = self.client.stat(taken, false).await?.is_none();
-                    // Ours as long as the session lives: if it is gone, then with the entry.
+                    // The claim lasts as long as the session. If it is gone, our multi deleted it together with the
+                    // entry.
                     if self.client.session() == Some(self.taken.session()) {
                         if is_gone {
                             return Ok(true);
@@ -220,9 +224,9 @@ impl Item {
         if is_certain { Ok(false) } else { Err(ClientError::Unknown) }
     }
 
-    /// Gives it to the next who wants one.
+    /// Releases the claim, so that another consumer can take the item.
     pub async fn put_back(self) {
-        // If our claim was deleted, the node may be the claim of the next taker.
+        // If our claim was deleted, the znode may now be the next consumer's claim.
         if self.taken.during_session(self.taken.exist(false)).await != Some(Ok(false)) {
             self.taken.remove().await;
         }

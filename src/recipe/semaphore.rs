@@ -1,10 +1,12 @@
-//! A bounded number of leases for one thing.
+//! A distributed semaphore: a limited number of leases on one resource.
 //!
-//! Flow       the lock, by which one at a time asks for a lease -> a lease as soon as there are fewer than allowed -> the lock
-//!            to the next.
-//! Invariant  only who has the lock adds a lease, so that nobody counts too few.
-//! Layouts    Curator's (InterProcessSemaphoreV2) and kazoo's (Semaphore) know nothing of each other: all who share a semaphore
-//!            use one of them, and the same number.
+//! A client first takes an internal lock. It then waits until a lease is free, creates its lease znode and releases the
+//! lock.
+//!
+//! Invariant: only the holder of the lock adds a lease, so the count cannot be exceeded.
+//!
+//! Curator's InterProcessSemaphoreV2 and kazoo's Semaphore have incompatible layouts. All users of a semaphore must use
+//! the same layout and the same number of leases.
 
 use client::core::Failure;
 use client::error::ClientError;
@@ -16,22 +18,22 @@ use tree::code::Code;
 use crate::ephemerals::Ephemerals;
 use crate::lock::{Lock, Mode};
 
-/// Whose nodes it has.
+/// The library whose znode layout the semaphore uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// Curator's.
+    /// Curator's InterProcessSemaphoreV2.
     Curator,
-    /// kazoo's.
+    /// kazoo's Semaphore.
     Kazoo,
 }
 
-/// How asking for a lease has ended.
+/// The result of waiting for a lease.
 enum Outcome {
     Over(Option<Ephemerals>),
     LockLost,
 }
 
-/// See the head of the file.
+/// A handle to a distributed semaphore.
 pub struct Semaphore {
     client: Client,
     path: String,
@@ -41,18 +43,18 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// With so many leases below `path`.
+    /// Creates a handle for a semaphore with `leases` leases below `path`.
     pub fn new(client: &Client, path: &str, leases: u32, layout: Layout, owner: &str) -> Semaphore {
         Semaphore { client: client.clone(), path: path.to_owned(), leases, layout, owner: owner.to_owned() }
     }
 
-    /// Waits for a lease, or until `give_up`: then it is `None`. The lease is held as long as the node is there.
+    /// Acquires a lease, which is held while its znode exists. Returns `None` if the deadline `give_up` passes first.
     ///
     /// # Errors
-    /// When the server refuses, or others use another number of leases.
+    /// If the server rejects a request, or the semaphore has a different number of leases.
     ///
     /// # Cancel safety
-    /// As for [`Lock::acquire`].
+    /// The same as [`Lock::acquire`].
     pub async fn acquire(&self, give_up: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let (lock, leases, ending) = match self.layout {
             Layout::Curator => (format!("{}/locks", self.path), format!("{}/leases", self.path), "-lease-"),
@@ -74,7 +76,7 @@ impl Semaphore {
         }
     }
 
-    /// While we have the lock.
+    /// Waits for a free lease and takes it. The caller must hold the lock.
     async fn lease(
         &self,
         held: &Ephemerals,
@@ -101,7 +103,7 @@ impl Semaphore {
         Ok(Outcome::LockLost)
     }
 
-    /// kazoo keeps the number of leases in the node.
+    /// Stores or verifies the number of leases, which kazoo keeps in the semaphore's znode.
     async fn agree(&self) -> Result<(), ClientError> {
         let wanted = self.leases.to_string();
         loop {
@@ -109,7 +111,10 @@ impl Semaphore {
                 Some(node) if node.data == wanted.as_bytes() => return Ok(()),
                 Some(node) if !node.data.is_empty() => {
                     let found = String::from_utf8_lossy(&node.data);
-                    return Err(ClientError::nonsense(&self.path, format!("has {found} leases, not {wanted}")));
+                    return Err(ClientError::nonsense(
+                        &self.path,
+                        format!("the semaphore has {found} leases, not {wanted}"),
+                    ));
                 }
                 Some(node) => match self.client.set(&self.path, wanted.as_bytes(), node.stat.version).await {
                     Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {

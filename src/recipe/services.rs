@@ -1,4 +1,4 @@
-//! Services and their instances, in the tree of Curator's x-discovery: `<base>/<service>/<instance>`.
+//! Service discovery, in the layout of Curator's x-discovery: `<base>/<service>/<instance>`.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,21 @@ use client::handle::Client;
 use crate::instance::Instance;
 use crate::view::{Depth, View};
 
-/// What is known of one place in the tree.
+/// The children of a service or of a base path.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Known {
-    /// The instances, by the names of their nodes.
+    /// The instances, by znode name.
     pub instances: BTreeMap<String, Instance>,
-    /// Nodes that are none, and why.
+    /// The znodes that could not be decoded, each with the reason.
     pub unreadable: BTreeMap<String, String>,
-    /// Nodes without data: services, where the place is their base.
+    /// The znodes without data. Below a base path, these are the services.
     pub services: Vec<String>,
 }
 
-/// Looks at the children of a service, or of a base.
+/// Lists the children of a service or of a base path.
 ///
 /// # Errors
-/// When the server refuses.
+/// If the server rejects a request.
 pub async fn look(client: &Client, path: &str, watch: bool) -> Result<Known, ClientError> {
     Ok(Known::of(&View::look(client, path, Depth::One, watch).await?))
 }
@@ -34,7 +34,7 @@ impl Known {
             match Instance::read(name, &node.data) {
                 _ if node.data.is_empty() => known.services.push(name.clone()),
                 Ok(instance) => drop(known.instances.insert(name.clone(), instance)),
-                // The weights of a serverset.
+                // These znodes hold a serverset's weights, not instances.
                 Err(_) if name.starts_with("vector_") => {}
                 Err(problem) => drop(known.unreadable.insert(name.clone(), problem)),
             }
@@ -42,7 +42,7 @@ impl Known {
         known
     }
 
-    /// Addresses and weights of those that want to be used.
+    /// Returns the addresses and weights of the enabled instances.
     pub fn backends(&self) -> Vec<(String, u32)> {
         let able = self.instances.values().filter(|instance| instance.enabled);
         able.filter_map(|instance| Some((instance.address()?, instance.weight()))).collect()

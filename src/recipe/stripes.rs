@@ -1,7 +1,7 @@
 //! Striped locks: many keys share a fixed number of locks, so that unrelated work rarely waits.
 //!
-//! Invariant  everybody agrees on the number of locks, which the parent's data says: with another number a key would be another
-//!            lock. The number changes only when the parent is deleted.
+//! Invariant: all clients use the same number of locks, which is stored in the parent's data. With a different number,
+//! a key would map to a different lock. The number can change only if the parent is deleted.
 
 use client::core::Failure;
 use client::error::ClientError;
@@ -9,13 +9,13 @@ use client::handle::Client;
 use client::znodes::{Life, parent};
 use tree::code::Code;
 
-/// Most locks of one parent.
+/// The maximum number of locks under one parent.
 pub const STRIPES_MAX: i64 = 100_000;
 
-/// The node of a key's lock, one of `count` below `root`.
+/// Returns the path of the lock for `key`, which is one of `count` locks below `root`.
 ///
 /// # Errors
-/// When others use another number of locks, or the server refuses.
+/// If `root` has a different number of locks, or the server rejects a request.
 pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Result<String, ClientError> {
     let wanted = count.to_string();
     loop {
@@ -26,7 +26,8 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
             Some(node) => {
                 let found = String::from_utf8_lossy(&node.data);
                 let problem = format!(
-                    "has {found:?} stripes, not {wanted}: say that number, or delete the node when nobody uses it"
+                    "has {found:?} stripes, not {wanted}; use that number, or delete the znode while it is not \
+                         in use"
                 );
                 return Err(ClientError::nonsense(root, problem));
             }
@@ -37,7 +38,7 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
                 Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                     return Err(ClientError::refused(code, root));
                 }
-                // Whoever made it, it says what they want.
+                // The znode may exist now, so read it again to check its number.
                 _ => {}
             },
         }

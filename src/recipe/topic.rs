@@ -1,9 +1,13 @@
-//! Messages that everybody reads who wants to, in order, now or later.
+//! A publish/subscribe topic: an ordered log of messages that any client can read, now or later.
 //!
-//! Flow       `publish` -> a node with the next number;  a reader asks for one number after the other, and waits for the next one.
-//! Offset     a message's number. The parent counts it, so that it never begins again: `messages` is never deleted.
-//! Invariant  a reader that has a name goes on behind what it has confirmed, whoever reads by that name, and one at a time.
-//! Absent     lists of all names: a topic may hold more than any list.
+//! `publish` creates a sequential znode, whose sequence number is the message's offset. The parent `messages` is never
+//! deleted, so offsets never restart.
+//!
+//! Invariant: a named subscription resumes after its last confirmed message, whichever client uses it, and only one
+//! client uses it at a time.
+//!
+//! A reader requests one offset after another. It never lists the children, because a topic may have more than fit in
+//! one reply.
 
 use std::mem;
 use std::ops::RangeInclusive;
@@ -20,21 +24,21 @@ use crate::ephemerals::{DIGITS, Ephemerals, number};
 use crate::lock::{Lock, Mode};
 use crate::once::{Once, OnceError};
 
-/// Messages that are kept where nobody says how many.
+/// The default number of messages to retain.
 pub const KEPT: u32 = 10_000;
-/// Messages of one publisher between two looks for old ones.
+/// A publisher applies the retention policy once per this many messages.
 const LOOK_EVERY: u32 = 64;
-/// Old messages that one transaction deletes.
+/// The maximum number of old messages deleted in one transaction.
 const FORGOTTEN_AT_ONCE: usize = 256;
-/// Before a message's number.
+/// The prefix before the offset in a message's name.
 const MESSAGE: &str = "msg-";
 
-/// What is kept of a topic.
+/// The retention policy of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// So many messages.
+    /// The maximum number of messages.
     pub count: u32,
-    /// Those that are not older, ms.
+    /// The maximum age of a message, in ms.
     pub age_ms: Option<i64>,
 }
 
@@ -47,15 +51,15 @@ impl Default for Retention {
 /// A message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Its number.
+    /// The message's offset.
     pub offset: i64,
-    /// What was published.
+    /// The payload.
     pub data: Vec<u8>,
-    /// When, by the leader's clock, ms since 1970.
+    /// The publish time on the leader's clock, in ms since the Unix epoch.
     pub time_ms: i64,
 }
 
-/// See the head of the file.
+/// A handle to a topic.
 pub struct Topic {
     client: Client,
     path: String,
@@ -64,20 +68,20 @@ pub struct Topic {
     published: u32,
 }
 
-/// Numbers that were given, with those of deleted messages: a node tells how many children it has had, mixed with how many it
-/// has.
+/// Returns the next offset, which is the number of messages ever published. `cversion` is creates plus deletes, and
+/// `num_children` is creates minus deletes.
 fn given(messages: &Stat) -> i64 {
     (i64::from(messages.cversion) + i64::from(messages.num_children)) / 2
 }
 
-/// Numbers of messages that are there, where nobody has deleted any but the oldest.
+/// Returns the offsets of the retained messages, assuming that only the oldest were deleted.
 fn present(messages: &Stat) -> RangeInclusive<i64> {
     let given = given(messages);
     given - i64::from(messages.num_children)..=given - 1
 }
 
 impl Topic {
-    /// The topic of a node. Those who publish say what is kept.
+    /// Creates a handle for the topic at `path`. `retention` applies only when this handle publishes.
     pub fn new(client: &Client, path: &str, retention: Retention) -> Topic {
         let once = Once::new(client, path);
         Topic { client: client.clone(), path: path.to_owned(), retention, once, published: 0 }
@@ -91,16 +95,16 @@ impl Topic {
         format!("{}/{MESSAGE}{offset:0width$}", self.messages(), width = DIGITS)
     }
 
-    /// Publishes a message, once, and gives its number; `None` if the answer was lost.
+    /// Publishes a message exactly once. Returns its offset, or `None` if it was published but the reply was lost.
     ///
     /// # Errors
-    /// When the server refuses, or nobody can say any more whether it was done.
+    /// If the server rejects a request, or the outcome can no longer be determined.
     pub async fn publish(&mut self, data: &[u8]) -> Result<Option<i64>, ClientError> {
         let path = format!("{}/{MESSAGE}", self.messages());
         let offset = loop {
             match self.once.commit(&[self.client.create_op(path.as_str(), data, Life::PersistentSequential)]).await {
                 Ok(Some(done)) => {
-                    let [Done::Created(path)] = &done[..] else { unreachable!("it was a create") };
+                    let [Done::Created(path)] = &done[..] else { unreachable!("the only operation was a create") };
                     break number(path);
                 }
                 Ok(None) => break None,
@@ -117,7 +121,7 @@ impl Topic {
         Ok(offset)
     }
 
-    /// Deletes what need not be kept, oldest first. Others may do the same at the same time.
+    /// Deletes the messages outside the retention policy, oldest first. Other publishers may do the same concurrently.
     async fn forget_old(&self, last: Option<i64>) -> Result<(), ClientError> {
         let Some(messages) = self.client.stat(&self.messages(), false).await? else { return Ok(()) };
         let now_ms = match last {
@@ -151,28 +155,28 @@ impl Topic {
         {
             return Ok(());
         }
-        // Somebody has deleted one of them.
+        // Another client already deleted one of them, so delete them one by one.
         for path in messages {
             self.client.remove(path).await?;
         }
         Ok(())
     }
 
-    /// The number of the oldest message, and the one that the next will have.
+    /// Returns the offset of the oldest message and the offset of the next one to be published.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn range(&self) -> Result<(i64, i64), ClientError> {
         self.client.ensure(&self.messages(), Life::Persistent).await?;
         let messages = self.client.stat(&self.messages(), false).await?.unwrap_or_default();
         Ok((*present(&messages).start(), given(&messages)))
     }
 
-    /// Waits for the message with this number, or for the first behind it if it is not kept any more; or until `give_up`, then it is
-    /// `None`.
+    /// Waits for the message at `offset`. If that message was deleted, returns the next retained one. Returns `None` if
+    /// the deadline `give_up` passes first.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn read(&self, offset: i64, give_up: Option<Millis>) -> Result<Option<Message>, ClientError> {
         let mut offset = offset;
         loop {
@@ -192,10 +196,11 @@ impl Topic {
         }
     }
 
-    /// Reads by a name, which remembers how far it has come. Waits while somebody else does, or until `give_up`: then it is `None`.
+    /// Opens a named subscription, which stores its position. Waits while another client has it open, and returns
+    /// `None` if the deadline `give_up` passes first.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn subscribe(&self, name: &str, give_up: Option<Millis>) -> Result<Option<Subscription>, ClientError> {
         let path = format!("{}/readers/{name}", self.path);
         let Some(held) = Lock::new(&self.client, &path, Mode::Exclusive, name).acquire(give_up).await? else {
@@ -206,28 +211,30 @@ impl Topic {
         let text = String::from_utf8_lossy(&data);
         let next = match text.trim() {
             "" => None,
-            text => Some(text.parse().map_err(|_| ClientError::nonsense(&path, format!("{text:?} is no offset")))?),
+            text => Some(
+                text.parse().map_err(|_| ClientError::nonsense(&path, format!("{text:?} is not a valid offset")))?,
+            ),
         };
         Ok(Some(Subscription { client: self.client.clone(), path, held, next, version }))
     }
 }
 
-/// A name's place in a topic, while it is ours.
+/// A named subscription that this client holds.
 pub struct Subscription {
     client: Client,
     path: String,
-    /// Nobody else reads by this name meanwhile.
+    /// The lock that keeps other clients from using this subscription.
     pub held: Ephemerals,
-    /// The number of the next message; `None` for a new name.
+    /// The offset of the next message, or `None` for a new subscription.
     pub next: Option<i64>,
     version: i32,
 }
 
 impl Subscription {
-    /// Remembers that everything before `next` was read.
+    /// Records that all messages before `next` have been processed.
     ///
     /// # Errors
-    /// When the server refuses, or the name is read by somebody else by now.
+    /// If the server rejects a request, or another client has taken over the subscription.
     pub async fn confirm(&mut self, next: i64) -> Result<(), ClientError> {
         let text = next.to_string();
         loop {
@@ -239,7 +246,7 @@ impl Subscription {
                 Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
                     return Err(ClientError::refused(code, &self.path));
                 }
-                // What made it another version may be ours.
+                // Our own write may have been applied, so check what changed the version.
                 Err(_) => {
                     self.client.sync(&self.path).await?;
                     let node = self.client.get(&self.path, false).await?;
@@ -264,7 +271,7 @@ mod tests {
 
     #[test]
     fn the_parent_knows_which_numbers_are_there() {
-        // Ten were created and four deleted, which makes 14 changes.
+        // Ten creates and four deletes make 14 changes.
         let stat = Stat { cversion: 14, num_children: 6, ..Stat::default() };
         assert_eq!((given(&stat), present(&stat)), (10, 4..=9));
         assert!(present(&Stat::default()).is_empty());

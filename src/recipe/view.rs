@@ -1,7 +1,10 @@
-//! The nodes below one, as they are now, and what has changed since somebody looked.
+//! Reads a subtree, and computes the changes between two reads.
 //!
-//! Flow       [`View::look`] -> show it -> [`Client::happened_since`] -> look again -> [`View::changes`].
-//! Invariant  a node that was deleted and made again has changed, whatever its version: its czxid is another.
+//! To follow a subtree, call [`View::read`], wait with [`Client::wait_for_change`], read again, and compare with
+//! [`View::changes`].
+//!
+//! Invariant: a znode that was deleted and created again counts as changed regardless of its version, because its czxid
+//! differs.
 
 use std::collections::BTreeMap;
 
@@ -10,38 +13,38 @@ use client::handle::Client;
 use client::znodes::{Znode, decoded};
 use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Request};
 
-/// Nodes by their paths below the one that is looked at, without a slash in front.
+/// The znodes of a subtree, by their path relative to its root, without a leading slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View(pub BTreeMap<String, Znode>);
 
-/// What has become of a node.
+/// How a znode differs between two views.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'v> {
-    /// It was not there.
+    /// The znode was created.
     Came(&'v str, &'v Znode),
-    /// Its data is other, or it is another node.
+    /// The znode's data was set, or the znode was replaced.
     Became(&'v str, &'v Znode),
-    /// It was this.
+    /// The znode was deleted. This is its last known state.
     Went(&'v str, &'v Znode),
 }
 
-/// How far down one looks.
+/// How deep to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Children.
+    /// Only the children.
     One,
-    /// Everything.
+    /// All descendants.
     All,
 }
 
 impl View {
-    /// What is below `root` now. If `watch` says so the client hears of everything that changes.
+    /// Reads the znodes below `root`. If `watch` is true, sets watches for any change to them.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// If the server rejects a request.
     pub async fn look(client: &Client, root: &str, depth: Depth, watch: bool) -> Result<View, ClientError> {
         if watch {
-            // What is missing can only be watched so.
+            // Only `exists` can set a watch on a missing znode.
             client.stat(root, true).await?;
         }
         let mut nodes = BTreeMap::new();
@@ -68,7 +71,7 @@ impl View {
             let reads: Vec<Request<'_>> =
                 paths.iter().map(|path| Request::GetData(GetDataRequest { path: path.into(), watch })).collect();
             for ((child, path), reply) in children.iter().zip(&paths).zip(client.read_all(&reads, &paths).await) {
-                // It went while we looked.
+                // The znode was deleted after it was listed.
                 let Some(reply) = reply? else { continue };
                 let response: GetDataResponse<'_> = decoded(&reply.record, path)?;
                 let node = Znode { data: response.data.unwrap_or_default().to_vec(), stat: response.stat };
@@ -79,7 +82,7 @@ impl View {
         Ok(View(nodes))
     }
 
-    /// What is otherwise than `before`.
+    /// Returns the changes since `before`.
     pub fn changes<'v>(&'v self, before: &'v View) -> Vec<Change<'v>> {
         let identity = |node: &Znode| (node.stat.czxid, node.stat.mzxid);
         let now = self.0.iter().filter_map(|(path, node)| match before.0.get(path) {

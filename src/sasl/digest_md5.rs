@@ -1,59 +1,62 @@
-//! DIGEST-MD5 (RFC 2831) with `qop=auth`, as ZooKeeper's servers speak it, from both sides.
+//! Both sides of DIGEST-MD5 (RFC 2831) with `qop=auth`, as ZooKeeper uses it.
 //!
 //! ```text
-//! client  anything                                       server  realm="zk-sasl-md5",nonce="…",charset=utf-8,algorithm=md5-sess
+//! client  any token
+//! server  realm="zk-sasl-md5",nonce="…",charset=utf-8,algorithm=md5-sess
 //! client  username="bob",realm="…",nonce="…",nc=00000001,cnonce="…",digest-uri="…",response=<32 hex>[,authzid="…"]
-//!                                                        server  rspauth=<32 hex>
+//! server  rspauth=<32 hex>
 //! ```
-//! Invariant  who may log in is who knows a password; what the client wants to be (`authzid`) counts in the proof and nowhere else.
+//!
+//! Invariant: a client is authenticated as the user whose password it knows. The requested identity (`authzid`) is part
+//! of the digest, but is otherwise ignored.
 
 use std::collections::BTreeMap;
 
 use md5::{Digest as _, Md5};
 
-/// What is logged in to.
+/// The realm and URI of the service that a client authenticates to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Service {
     realm: &'static str,
     uri: &'static str,
 }
 
-/// A server, for its clients.
+/// The service for clients.
 pub const CLIENTS: Service = Service { realm: "zk-sasl-md5", uri: "zookeeper/zk-sasl-md5" };
-/// A member of an ensemble, for the others.
+/// The service for other members of the ensemble.
 pub const MEMBERS: Service = Service { realm: "zk-quorum-sasl-md5", uri: "zookeeper-quorum/zk-quorum-sasl-md5" };
 
 const COUNT: &str = "00000001";
 const QOP: &str = "auth";
 
-/// One exchange, between its two steps.
+/// The server's state between the challenge and the response.
 #[derive(Clone, Debug)]
 pub struct Exchange {
     service: Service,
     nonce: String,
 }
 
-/// Who has logged in.
+/// The result of a successful authentication.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Known {
     /// The user's name.
     pub user: String,
-    /// The server's own proof, for the client.
+    /// The server's own proof, to be sent to the client.
     pub token: String,
 }
 
 impl Exchange {
-    /// Begins one; nobody may foresee the nonce.
+    /// Starts an exchange. The nonce must be unpredictable.
     pub fn new(service: Service, nonce: String) -> Exchange {
         Exchange { service, nonce }
     }
 
-    /// The server's first token.
+    /// Returns the server's first token.
     pub fn challenge(&self) -> String {
         format!("realm=\"{}\",nonce=\"{}\",charset=utf-8,algorithm=md5-sess", self.service.realm, self.nonce)
     }
 
-    /// Judges the client's answer. `password` says which one a user has.
+    /// Verifies the client's response. `password` looks up a user's password. Returns `None` if authentication fails.
     pub fn judge<'p>(&self, token: &[u8], password: impl Fn(&str) -> Option<&'p str>) -> Option<Known> {
         let answer = Answer::read(std::str::from_utf8(token).ok()?)?;
         let is_right = answer.realm == self.service.realm
@@ -69,7 +72,8 @@ impl Exchange {
     }
 }
 
-/// A client's answer to a challenge, with what the server then says if it knows the password, too. `None` if the challenge is none.
+/// Returns the client's response to a challenge, and the final token that a server with the same password will send.
+/// Returns `None` if the challenge is invalid.
 pub fn answer(
     service: Service,
     challenge: &[u8],
@@ -98,7 +102,7 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"\"\\".contains(&byte)
 }
 
-/// What both sides show each other.
+/// The digests with which each side proves that it knows the password.
 struct Proofs {
     client: String,
     server: String,
@@ -126,12 +130,13 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whoever measures the time learns nothing of the proof.
+/// Compares in constant time, so that timing reveals nothing about the digest.
 fn is_same(one: &str, other: &str) -> bool {
     one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
-/// `user:realm:password`, in Latin-1 where that has all letters: so the standard has it, for old password files.
+/// Encodes `user:realm:password`. Each part uses Latin-1 if it can, as the RFC requires for compatibility with old
+/// password files.
 fn latin(parts: [&str; 3]) -> Vec<u8> {
     let part = |text: &str| match text.chars().map(|letter| u8::try_from(u32::from(letter))).collect::<Result<_, _>>() {
         Ok(latin) => latin,
@@ -140,7 +145,7 @@ fn latin(parts: [&str; 3]) -> Vec<u8> {
     parts.map(part).join(&b':')
 }
 
-/// What a client says, as far as it counts.
+/// The relevant fields of a client's response.
 #[derive(Debug, Default)]
 struct Answer {
     user: String,
@@ -172,7 +177,7 @@ impl Answer {
     }
 }
 
-/// `name=value,name="value"`, none of them twice.
+/// Parses `name=value,name="value"`. A duplicate name is an error.
 fn directives(text: &str) -> Option<BTreeMap<String, String>> {
     let mut seen = BTreeMap::new();
     let mut rest = text.trim_start();
@@ -192,7 +197,7 @@ fn directives(text: &str) -> Option<BTreeMap<String, String>> {
     Some(seen)
 }
 
-/// A value, in quotes or without, and what follows it.
+/// Parses a quoted or unquoted value, and returns it with the remaining text.
 fn value(text: &str) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find(',').unwrap_or(text.len());
@@ -209,7 +214,7 @@ fn value(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// Reads anything as what either side says: nobody gets in without a password.
+/// Fuzz target: treats `bytes` as a token from either side. Authentication must fail without a password.
 pub fn fuzz_digest_md5(bytes: &[u8]) {
     drop(answer(CLIENTS, bytes, "user", "password", "cnonce"));
     let exchange = Exchange::new(CLIENTS, "nonce".to_owned());
@@ -221,7 +226,7 @@ pub fn fuzz_digest_md5(bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// What a Java client 3.9.5 has sent to a Java server, and that one's answer.
+    /// Captured from an exchange between a Java 3.9.5 client and a Java server.
     const NONCE: &str = "42q+4JpVc4d9NIN9UtQZUR4OJxSSjNo7tJW5HihU";
     const ANSWER: &str = "charset=utf-8,username=\"bob\",realm=\"zk-sasl-md5\",nonce=\"NONCE\",nc=00000001,\
         cnonce=\"dFBwk3SUWWxPvqx8IfYnnNLTs5dlJqyvHzIRt/uo\",digest-uri=\"zookeeper/zk-sasl-md5\",maxbuf=65536,\

@@ -1,12 +1,16 @@
-//! GSSAPI (RFC 4752): a client shows a ticket of Kerberos, and both agree to sign nothing afterwards.
+//! GSSAPI (RFC 4752): the client presents a Kerberos ticket, and both sides agree to use no security layer.
 //!
 //! ```text
-//! client  a ticket                                  server  its own proof, if the client wants one
-//! client  nothing                                   server  signed: no layer, 65,536 bytes
-//! client  signed: no layer, whom it wants to be     server  success
+//! client  ticket
+//! server  its own proof, if the client asked for mutual authentication
+//! client  empty token
+//! server  signed offer: no security layer, 65,536 bytes
+//! client  signed choice: no security layer, requested identity
+//! server  success
 //! ```
-//! Whom a client wants to be is not looked at: it is whose ticket it shows. Ours names nobody else, and needs no proof in return: who has
-//! signed the offer could read the ticket.
+//!
+//! The server ignores the requested identity and uses the ticket's principal. Our client requests no other identity. It
+//! also does not ask for mutual authentication, because only a server that could decrypt the ticket can sign the offer.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -14,31 +18,31 @@ use std::path::{Path, PathBuf};
 
 use crate::sys::{Context, Credentials, GssError};
 
-/// No security layer, and what ZooKeeper says of the longest message of one.
+/// The server's offer: no security layer, and the maximum message length that ZooKeeper announces.
 const OFFER: [u8; 4] = [1, 1, 0, 0];
-/// What a host's name is put in place of.
+/// The placeholder for a host name in a principal.
 const HOST: &str = "_HOST";
 /// No security layer.
 const CHOICE: u8 = 1;
 
-/// Who servers are to Kerberos.
+/// The Kerberos service principal of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Service {
-    /// A principal; `_HOST` stands for the host of each.
+    /// The principal. `_HOST` is replaced by each server's host name.
     pub principal: Box<str>,
-    /// The host's own name counts, whatever it was called by.
+    /// Whether to use the host's canonical name instead of the configured one.
     pub is_canonical: bool,
 }
 
 impl Service {
-    /// The one at `host`. Takes long where names are looked up.
+    /// Returns the principal for `host`. This may block on DNS.
     fn at(&self, host: &str) -> String {
         let host = if self.is_canonical { canonical(host) } else { host.to_owned() };
         self.principal.replace(HOST, &host.to_lowercase())
     }
 }
 
-/// A host's own name, by the system's resolver; `host` itself where it has none. Takes long.
+/// Returns a host's canonical name from the system's resolver, or `host` itself if there is none. This blocks on DNS.
 pub fn canonical(host: &str) -> String {
     let addresses = (host, 0).to_socket_addrs().ok();
     let address = addresses.and_then(|addresses| addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6));
@@ -48,38 +52,39 @@ pub fn canonical(host: &str) -> String {
 /// Where a client's tickets come from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Source {
-    /// The KDC, asked with the keys in this file. Tickets stay in memory, and are renewed when half their time is over.
+    /// From the KDC, using the keys in this keytab. Tickets stay in memory, and are renewed halfway through their
+    /// lifetime.
     Keytab(PathBuf),
-    /// Somebody else, who puts them into this file; without one, where the system has them.
+    /// From a credential cache that another program maintains. `None` is the system's default cache.
     Cache(Option<PathBuf>),
 }
 
-/// Who a client is.
+/// A client's Kerberos identity.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// `None`: whose the first key or ticket is.
+    /// The principal. `None` uses that of the first key or ticket.
     pub principal: Option<Box<str>>,
-    /// Where its tickets come from.
+    /// Where the client's tickets come from.
     pub source: Source,
 }
 
-/// A client's exchange, which begins with its ticket.
+/// The client's side of a GSSAPI exchange.
 #[derive(Debug)]
 pub struct Introduction {
     context: Context,
-    /// What to say first.
+    /// The first token to send.
     pub ticket: Vec<u8>,
 }
 
 impl Introduction {
-    /// Gets a ticket for the server at `host`. Takes long where the KDC has to be asked.
+    /// Obtains a ticket for the server at `host`. This blocks if the KDC must be contacted.
     ///
     /// # Errors
-    /// When there is none.
+    /// If no ticket can be obtained.
     pub fn begin(client: &Client, service: &Service, host: &str) -> Result<Introduction, GssError> {
         let server = service.at(host);
         let begun = Introduction::for_server(client, &server);
-        begun.map_err(|error| GssError(format!("there is no ticket for {server}: {error}")))
+        begun.map_err(|error| GssError(format!("cannot obtain a Kerberos ticket for {server}: {error}")))
     }
 
     fn for_server(client: &Client, server: &str) -> Result<Introduction, GssError> {
@@ -97,19 +102,22 @@ impl Introduction {
         Ok(Introduction { context, ticket })
     }
 
-    /// Answers the server's offer.
+    /// Returns the response to the server's offer.
     ///
     /// # Errors
-    /// When it is not the server's, or not to sign nothing.
+    /// If the offer's signature is invalid, or the offer requires a security layer.
     pub fn agree(&self, offer: &[u8]) -> Result<Vec<u8>, GssError> {
         match self.context.unwrap(offer)?.first() {
             Some(offered) if offered & CHOICE != 0 => self.context.wrap(&[CHOICE, 0, 0, 0]),
-            _ => Err(GssError("the server wants messages signed or sealed, which ZooKeeper never does".to_owned())),
+            _ => Err(GssError(
+                "the server requires signed or encrypted messages, which ZooKeeper's protocol does not support"
+                    .to_owned(),
+            )),
         }
     }
 }
 
-/// One client's exchange, as a server has it.
+/// The server's side of a GSSAPI exchange with one client.
 #[derive(Debug, Default)]
 pub struct Exchange {
     context: Context,
@@ -120,38 +128,38 @@ pub struct Exchange {
 enum Stage {
     #[default]
     Ticket,
-    /// The client has our proof.
+    /// The server's proof has been sent.
     Proven,
-    /// It has the offer.
+    /// The offer has been sent.
     Offered,
 }
 
-/// What a token leads to.
+/// The result of one step of the exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// Go on with this.
+    /// Send this token to the client and continue.
     Said(Vec<u8>),
-    /// It is this principal.
+    /// The client is authenticated as this principal.
     Known(String),
 }
 
-/// Whether tickets can be read with a keytab.
+/// Checks that a keytab can be used to verify tickets.
 ///
 /// # Errors
-/// Why not.
+/// If it cannot.
 pub fn check(keytab: &Path) -> Result<(), GssError> {
     Credentials::of_keytab(keytab).map(drop)
 }
 
 impl Exchange {
-    /// Judges what the client says. Takes long: files are read, and names may be looked up.
+    /// Processes the client's next token. This blocks, because it reads files and may use DNS.
     ///
     /// # Errors
-    /// When the client has proven nothing.
+    /// If authentication fails.
     pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<Answer, GssError> {
         match self.stage {
             Stage::Ticket => {
-                // Each time anew: keytabs are replaced.
+                // Read the keytab each time, because it may have been replaced.
                 let (proof, is_complete) = self.context.accept(&Credentials::of_keytab(keytab)?, token)?;
                 match (is_complete, proof.is_empty()) {
                     (true, true) => self.offer(),
@@ -168,7 +176,9 @@ impl Exchange {
                 match (choice.first(), self.context.peer()) {
                     (Some(&CHOICE), Some(peer)) => Ok(Answer::Known(peer.to_owned())),
                     _ => Err(GssError(
-                        "the client wants its messages signed or sealed, which ZooKeeper never does".to_owned(),
+                        "the client requires signed or encrypted messages, which ZooKeeper's protocol does not \
+                             support"
+                            .to_owned(),
                     )),
                 }
             }

@@ -1,12 +1,12 @@
-//! SASL as ZooKeeper's clients use it, without sockets and without a clock.
+//! SASL as ZooKeeper uses it, without sockets or a clock.
 //!
-//! ```text
-//! login_file.rs  Java's login configuration (JAAS): who may log in, and how      digest_md5.rs  the exchange, from both sides
-//! packet.rs      how members of an ensemble wrap it                      gssapi.rs      the exchange with a ticket of Kerberos
-//! principal.rs   who it is that has logged in                            sys            the system's library for tickets
-//! rule.rs        one rule of auth_to_local                               java_regex.rs  Java's regular expressions, for those rules
-//! realm.rs       the default realm in krb5.conf
-//! ```
+//! - `login_file` parses Java's login configuration (JAAS).
+//! - `digest_md5` implements both sides of the DIGEST-MD5 exchange.
+//! - `gssapi` implements both sides of the Kerberos exchange, and `sys` binds the system's GSSAPI library.
+//! - `packet` frames the SASL tokens that members exchange.
+//! - `principal` maps an authenticated principal to a user name.
+//! - `rule` implements one `auth_to_local` rule, and `java_regex` the Java regular expressions in it.
+//! - `realm` finds the default realm in krb5.conf.
 
 pub mod digest_md5;
 pub mod gssapi;

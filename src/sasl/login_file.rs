@@ -1,38 +1,39 @@
-//! Java's login configuration, as operators have it for ZooKeeper.
+//! Parses Java's login configuration (JAAS), as used with ZooKeeper.
 //!
 //! ```text
 //! file     { section }
 //! section  name "{" { class flag { key "=" value } ";" } "}" ";"
 //! flag     required, requisite, sufficient or optional, in any case
 //! ```
-//! Names and values are words, or texts in quotes with `\"`, `\\`, `\n` and octal escapes. In a value, `${property}` stands for a system
-//! property. Comments are `//` and `/* */`.
 //!
-//! Invariant  what Java refuses is refused here, and the line is named.
+//! Names and values are words, or quoted strings with `\"`, `\\`, `\n` and octal escapes. In a value, `${property}`
+//! expands to a system property. Comments are `//` and `/* */`.
+//!
+//! Invariant: a file that Java rejects is also rejected here, and the error names the line.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-/// One way to log in.
+/// One login module of a section.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Entry {
-    /// A Java class.
+    /// The name of the Java class.
     pub class: String,
-    /// What it is told. Of a key that comes twice the last counts.
+    /// The module's options. If a key occurs twice, the last value is used.
     pub options: BTreeMap<String, String>,
 }
 
 /// Sections by name.
 pub type Sections = BTreeMap<String, Vec<Entry>>;
 
-/// Why Java would not take a file.
+/// A syntax error in a login file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoginFileError {
-    /// From 1 on.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong there.
+    /// A description of the error.
     pub problem: String,
 }
 
@@ -46,16 +47,16 @@ impl std::error::Error for LoginFileError {}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Token {
-    /// A word, or a text in quotes.
+    /// A word or a quoted string.
     Text(String),
     /// One of `{ } ; =`.
     Sign(char),
 }
 
-/// Reads a file. `property` says what a JVM's property is.
+/// Parses a login file. `property` looks up a system property.
 ///
 /// # Errors
-/// When Java would not take it.
+/// If Java would reject the file.
 pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Sections, LoginFileError> {
     let mut tokens = Tokens { rest: text.trim_start_matches('\u{feff}'), line: 1, property: &property };
     let mut sections = Sections::new();
@@ -68,7 +69,7 @@ pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Se
         }
         tokens.expect(';')?;
         if sections.insert(name.clone(), entries).is_some() {
-            return Err(tokens.wrong(&format!("the section {name} is there twice")));
+            return Err(tokens.wrong(&format!("the section {name} is defined twice")));
         }
     }
     Ok(sections)
@@ -88,14 +89,14 @@ impl Tokens<'_> {
     fn entry(&mut self, class: String) -> Result<Entry, LoginFileError> {
         match self.next()? {
             Some(Token::Text(flag)) if FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) => {}
-            _ => return Err(self.wrong("expected required, requisite, sufficient or optional behind the class")),
+            _ => return Err(self.wrong("expected required, requisite, sufficient or optional after the class name")),
         }
         let mut options = BTreeMap::new();
         while let Some(key) = self.text_or(';')? {
             self.expect('=')?;
             match self.next()? {
                 Some(Token::Text(value)) => drop(options.insert(key, self.expanded(&value)?)),
-                _ => return Err(self.wrong(&format!("expected a value of {key}; numbers and paths need quotes"))),
+                _ => return Err(self.wrong(&format!("expected a value for {key}; numbers and paths need quotes"))),
             }
         }
         Ok(Entry { class, options })
@@ -116,7 +117,7 @@ impl Tokens<'_> {
         }
     }
 
-    /// A text, or `None` at the sign.
+    /// Returns the next word or string, or `None` if the next token is `sign`.
     fn text_or(&mut self, sign: char) -> Result<Option<String>, LoginFileError> {
         match self.next()? {
             Some(Token::Text(text)) => Ok(Some(text)),
@@ -138,7 +139,7 @@ impl Tokens<'_> {
             if self.rest.starts_with("//") {
                 self.skip(self.rest.find('\n').unwrap_or(self.rest.len()));
             } else if self.rest.starts_with("/*") {
-                let end = self.rest.find("*/").ok_or_else(|| self.wrong("a comment has no end"))?;
+                let end = self.rest.find("*/").ok_or_else(|| self.wrong("unterminated comment"))?;
                 self.skip(end + 2);
             } else if blank == 0 {
                 return Ok(());
@@ -159,7 +160,7 @@ impl Tokens<'_> {
         let is_first = first.is_alphabetic() || "_$*".contains(first);
         let len = self.rest.find(|c: char| !c.is_alphanumeric() && !"_$*-.".contains(c)).unwrap_or(self.rest.len());
         if !is_first {
-            return Err(self.wrong(&format!("{first:?} needs quotes around the text that it is in")));
+            return Err(self.wrong(&format!("unexpected {first:?}; put the text that contains it in quotes")));
         }
         let word = self.rest[..len].to_owned();
         self.skip(len);
@@ -171,7 +172,7 @@ impl Tokens<'_> {
         let mut letters = self.rest.char_indices().skip(1).peekable();
         let end = loop {
             match letters.next() {
-                None | Some((_, '\n' | '\r')) => return Err(self.wrong("a text in quotes has no end")),
+                None | Some((_, '\n' | '\r')) => return Err(self.wrong("unterminated quoted string")),
                 Some((at, '"')) => break at + 1,
                 Some((_, '\\')) => {
                     let Some((_, escaped)) = letters.next() else { continue };
@@ -207,12 +208,12 @@ impl Tokens<'_> {
 /// # Errors
 /// If a property is not set.
 pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    let unset = |name: &str| format!("there is no property {name}: set it with -D{name}=VALUE");
+    let unset = |name: &str| format!("the property {name} is not set; set it with -D{name}=VALUE");
     let (mut out, mut rest) = (String::new(), text);
     while let Some(begin) = rest.find("${") {
         let (before, behind) = rest.split_at(begin);
         out.push_str(before);
-        // What has two brackets is for the class to read.
+        // `${{…}}` is left for the login module to interpret.
         let (len, inner) = match (behind.starts_with("${{"), behind.find('}')) {
             (true, _) => (behind.find("}}").map_or(behind.len(), |end| end + 2), None),
             (false, Some(end)) => (end + 1, Some(&behind[2..end])),
@@ -228,12 +229,12 @@ pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<S
     Ok(out + rest)
 }
 
-/// Reads anything.
+/// Fuzz target: parses arbitrary bytes as a login file.
 pub fn fuzz_login_file(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(sections) = parse(text, |_| None) {
         let len: usize = sections.values().flatten().map(|entry| entry.class.len() + entry.options.len()).sum();
-        assert!(len <= text.len(), "nothing comes from nowhere");
+        assert!(len <= text.len(), "the result is not larger than the input");
     }
 }
 

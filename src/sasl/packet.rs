@@ -1,42 +1,43 @@
-//! The packets in which members of an ensemble log in to each other: `magic i64, status i32, length i32 (-1 for null), token`.
+//! The packet format for SASL between members: `magic i64, status i32, length i32 (-1 for null), token`.
 
-/// What a packet begins with. No other packet of a member does.
+/// The first bytes of a SASL packet. No other packet between members starts with them.
 pub const MAGIC: [u8; 8] = 0x5f24_3501_3501_edcc_u64.to_be_bytes();
-/// Length of what precedes the token.
+/// The length of the header before the token.
 const HEADER_LEN: usize = 16;
-/// A ticket of Active Directory lists a user's groups; no Windows takes a longer one.
+/// The maximum token length. Active Directory tickets list the user's groups, and Windows accepts none longer than
+/// this.
 const TOKEN_LEN_MAX: usize = 64 << 10;
 
-/// How far an exchange has come.
+/// The state of an exchange.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Status {
-    /// Another token is awaited.
+    /// Another token is expected.
     Underway = 0,
-    /// The other side is believed.
+    /// Authentication succeeded.
     Done = 1,
-    /// It is not.
+    /// Authentication failed.
     Failed = -1,
 }
 
-/// What stands at the start of some bytes.
+/// The result of parsing the start of a buffer.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Split<'r> {
-    /// A whole packet.
+    /// A complete packet.
     Whole {
-        /// How far it has come.
+        /// The state of the exchange.
         status: Status,
-        /// What the other side says; null is empty.
+        /// The peer's token. A null token is returned as empty.
         token: &'r [u8],
-        /// How long the packet is.
+        /// The total length of the packet.
         len: usize,
     },
-    /// The beginning of one.
+    /// An incomplete packet.
     Partial,
-    /// Something else.
+    /// Not a valid SASL packet.
     Foreign,
 }
 
-/// Looks for a packet at the start of `received`.
+/// Parses a packet at the start of `received`.
 pub fn split(received: &[u8]) -> Split<'_> {
     let begun = received.len().min(MAGIC.len());
     if received[..begun] != MAGIC[..begun] {
@@ -57,13 +58,13 @@ pub fn split(received: &[u8]) -> Split<'_> {
     received.get(HEADER_LEN..len).map_or(Split::Partial, |token| Split::Whole { status, token, len })
 }
 
-/// A packet.
+/// Encodes a packet.
 pub fn encode(status: Status, token: &[u8]) -> Vec<u8> {
     let len = i32::try_from(token.len()).expect("a token is short");
     [&MAGIC, &(status as i32).to_be_bytes()[..], &len.to_be_bytes(), token].concat()
 }
 
-/// Reads anything.
+/// Fuzz target: parses arbitrary bytes, and checks that a packet survives encoding and parsing again.
 pub fn fuzz_sasl_packet(bytes: &[u8]) {
     if let Split::Whole { status, token, len } = split(bytes) {
         assert!(len <= bytes.len());
@@ -87,7 +88,7 @@ mod tests {
             split(&[&packet[..], b"more"].concat()),
             Split::Whole { status: Status::Underway, token: b"abc", len: 19 }
         );
-        // What a null token looks like, and a notification.
+        // A null token, and then an election notification.
         assert!(matches!(split(&[&packet[..12], &[255; 4]].concat()), Split::Whole { token: b"", len: 16, .. }));
         assert_eq!(split(&[0, 0, 0, 72]), Split::Foreign);
     }

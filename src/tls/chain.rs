@@ -22,11 +22,12 @@ use x509_parser::public_key::PublicKey;
 use crate::signature::is_signed_by;
 use crate::{constraints, name};
 
-/// Intermediate authorities in one path. The same limit as in rustls.
+/// The maximum number of intermediate authorities in one path, as in rustls.
 const INTERMEDIATES_MAX: usize = 6;
 /// Bounds the work that an unauthenticated peer can cause. An ordinary path needs one signature for each certificate.
 const SIGNATURES_MAX: usize = 32;
-/// Characters of a certificate's text in an error. An unauthenticated peer chooses that text, and it is logged.
+/// The maximum number of characters that an error quotes from a certificate. An unauthenticated peer chooses that text,
+/// and it is logged.
 const QUOTED_CHARS_MAX: usize = 200;
 const RSA_MODULUS_LEN_MIN: usize = 2048 / 8;
 
@@ -81,12 +82,12 @@ pub(super) struct Link<'c> {
 
 struct Search<'c> {
     roots: &'c Roots,
-    /// With their comparable subjects.
+    /// The peer's intermediate certificates, each with its comparable subject.
     intermediates: Vec<(String, Link<'c>)>,
     purpose: Purpose,
     now: i64,
     signatures_left: usize,
-    /// From the peer's certificate upwards.
+    /// The path so far, starting at the peer's certificate.
     path: Vec<Link<'c>>,
 }
 

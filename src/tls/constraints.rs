@@ -12,7 +12,7 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 
 use crate::{der, name};
 
-/// Names times subtrees, for one certificate and one authority.
+/// The maximum number of names times subtrees, for one certificate and one authority.
 const COMPARISONS_MAX: usize = 10_000;
 
 /// Whether the constraints of `authority` allow all names in `certificate`.

@@ -1,11 +1,12 @@
-//! DER, as far as we need it without a description of what is in it: a tag, a length, contents.
+//! Minimal DER support, without a schema: tags, lengths and contents.
 
-/// Of the tag of an element that is made of others.
+/// The tag bit of an element that contains other elements.
 const CONSTRUCTED: u8 = 0x20;
-/// A certificate within an answer has eight levels more than the answer.
+/// The maximum nesting depth. A certificate inside an OCSP response adds eight levels to the response's own.
 const DEPTH_MAX: usize = 32;
 
-/// What the first element of `der` has in it, and what stands behind it. `None` if it is cut.
+/// Returns the contents of the first element of `der`, and the bytes after it. Returns `None` if the element is
+/// truncated.
 pub(super) fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = match der {
         [_, len @ ..=0x7f, rest @ ..] => (usize::from(*len), rest),
@@ -18,7 +19,8 @@ pub(super) fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(len)
 }
 
-/// Whether every element is as long as it says, and none lies deeper than [`DEPTH_MAX`]: some parsers make room for what is only claimed.
+/// Returns whether every element has its declared length and none is nested deeper than [`DEPTH_MAX`]. This guards
+/// parsers that allocate the declared length up front.
 pub(super) fn is_whole(der: &[u8]) -> bool {
     fn fits(mut der: &[u8], depth: usize) -> bool {
         while let [tag, ..] = der {
@@ -34,7 +36,7 @@ pub(super) fn is_whole(der: &[u8]) -> bool {
     fits(der, 0)
 }
 
-/// An element of `parts`.
+/// Encodes an element whose contents are the concatenation of `parts`.
 pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let contents = parts.concat();
     let len = contents.len().to_be_bytes();
@@ -68,7 +70,7 @@ mod tests {
     fn what_is_only_claimed_is_seen() {
         let nested = |levels: usize| (0..levels).fold(vec![5, 0], |inner, _| element(0x30, &[&inner]));
         assert!(is_whole(&nested(DEPTH_MAX)) && !is_whole(&nested(DEPTH_MAX + 1)));
-        assert!(is_whole(&[0x30, 4, 4, 2, 4, 9]), "nobody looks into octets");
+        assert!(is_whole(&[0x30, 4, 4, 2, 4, 9]), "the contents of an octet string are not inspected");
         for claimed in [&[0x30, 2, 4, 1][..], &[0x30, 6, 4, 0x84, 2, 0xe9, 0x30, 0x82], &[0x30], &[4, 1]] {
             assert!(!is_whole(claimed), "{claimed:?}");
         }

@@ -1,6 +1,6 @@
-//! When the certificates in use expire, for metrics.
+//! Tracks when the certificates in use expire, for metrics.
 //!
-//! The table belongs to the process, because the threads that load stores and those that report metrics share no other state.
+//! The table is global, because the threads that load stores and those that report metrics share no other state.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -22,7 +22,7 @@ pub struct Certificate {
     pub port: &'static str,
     pub store: &'static str,
     pub subject: String,
-    /// In hexadecimal.
+    /// The serial number, in hexadecimal.
     pub serial: String,
 }
 

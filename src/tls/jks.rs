@@ -1,26 +1,29 @@
-//! JKS: Java's own key stores, from before it took to PKCS #12.
+//! Reads JKS, the key store format that Java used before PKCS #12.
 //!
 //! ```text
-//! feedfeed, version u32 (1, 2), count u32, entries, SHA-1(password, "Mighty Aphrodite", all before)
+//! file         feedfeed, version u32 (1, 2), count u32, entries, SHA-1(password, "Mighty Aphrodite", all earlier bytes)
 //! entry        kind u32 (1 key, 2 certificate), alias, ms i64, then a key and count u32 of certificates, or a certificate
-//! certificate  type (from version 2 on), length u32, DER        text  length u16, UTF-8
+//! certificate  type (from version 2 on), length u32, DER
+//! text         length u16, UTF-8
 //! key          length u32, EncryptedPrivateKeyInfo: salt (20), key xor stream, SHA-1(password, key)
 //! ```
-//! The stream is SHA-1(password, salt), SHA-1(password, that), and so on. Passwords are UTF-16 here.
+//!
+//! The key stream is SHA-1(password, salt), then SHA-1(password, previous block), and so on. Passwords are encoded as
+//! UTF-16.
 
 use sha1::{Digest, Sha1};
 
 use crate::der;
 
-/// First bytes of a store.
+/// The first bytes of a JKS file.
 pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 const HASH_LEN: usize = 20;
 
-/// What a store has, in its order.
+/// The entries of a store, in file order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Keys, in PKCS #8, each with its certificates.
+    /// The PKCS #8 keys, each with its certificate chain.
     pub keys: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
     /// Trusted certificates.
     pub trusted: Vec<Vec<u8>>,
@@ -29,9 +32,9 @@ pub struct Contents {
 /// Why a store cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JksError {
-    /// The end does not fit the password.
+    /// The checksum does not match the password.
     Password,
-    /// It is cut or changed.
+    /// The file is truncated or corrupt.
     Damaged,
 }
 
@@ -72,10 +75,10 @@ fn hash(password: &[u8], parts: &[&[u8]]) -> [u8; HASH_LEN] {
     hash.finalize().into()
 }
 
-/// Reads a store. Its keys have its password, as ZooKeeper wants it.
+/// Reads a store. Its keys must have the same password as the store, as ZooKeeper requires.
 ///
 /// # Errors
-/// When the password is wrong, or the file is no store.
+/// If the password is wrong, or the file is not a JKS store.
 pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let (all, end) = file.split_last_chunk::<HASH_LEN>().ok_or(JksError::Damaged)?;
@@ -106,7 +109,7 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
     Ok(contents)
 }
 
-/// The key within an EncryptedPrivateKeyInfo: algorithm, then an octet string.
+/// Decrypts the key in an EncryptedPrivateKeyInfo, which holds an algorithm followed by an octet string.
 fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
     let sealed = der::split(info).and_then(|(info, _)| der::split(info)).and_then(|(_, sealed)| der::split(sealed));
     let (salt, rest) = sealed.and_then(|(sealed, _)| sealed.split_at_checked(HASH_LEN)).ok_or(JksError::Damaged)?;
@@ -117,11 +120,11 @@ fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
         block.iter_mut().zip(stream).for_each(|(byte, with)| *byte ^= with);
         stream = hash(password, &[&stream]);
     }
-    // A password of its own.
+    // A mismatch means that the key has a different password than the store.
     if hash(password, &[&key]) == *check { Ok(key) } else { Err(JksError::Password) }
 }
 
-/// Reads anything as a store whose end fits, so that what stands before it is looked at.
+/// Fuzz target: reads arbitrary bytes as a store. It appends a valid checksum, so that the entries are parsed too.
 pub fn fuzz_jks(bytes: &[u8]) {
     let _ = read(bytes, "x");
     let password: Vec<u8> = "x".encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -130,6 +133,6 @@ pub fn fuzz_jks(bytes: &[u8]) {
     if let Ok(contents) = read(&[&all[..], &end].concat(), "x") {
         let len = |certificates: &[Vec<u8>]| certificates.iter().map(Vec::len).sum::<usize>();
         let of_keys: usize = contents.keys.iter().map(|(key, chain)| key.len() + len(chain)).sum();
-        assert!(of_keys + len(&contents.trusted) <= bytes.len(), "nothing comes from nowhere");
+        assert!(of_keys + len(&contents.trusted) <= bytes.len(), "the result is not larger than the input");
     }
 }

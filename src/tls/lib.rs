@@ -1,12 +1,13 @@
 //! TLS as ZooKeeper's configuration describes it: stores, names and trust, without sockets.
 //!
-//! ```text
-//! store.rs       reads keys and certificates       pem.rs, jks.rs, der.rs   the file formats
-//! verify.rs      accepts or refuses a peer         chain.rs                 path validation, with constraints.rs
-//! revocation.rs  revocation lists and OCSP         signature.rs             signatures of authorities
-//! settings.rs    builds the settings of rustls     p521.rs                  a key exchange that rustls lacks
-//! name.rs        subjects and host names           expiry.rs                when the certificates in use expire
-//! ```
+//! - `store` reads keys and certificates, in the formats that `pem`, `jks` and `der` parse.
+//! - `verify` accepts or rejects a peer. `chain` validates its certificate path, and `constraints` the name
+//!   constraints.
+//! - `revocation` handles revocation lists and OCSP.
+//! - `signature` verifies the signatures of certificate authorities.
+//! - `settings` builds the rustls configuration. `p521` adds a key exchange that rustls lacks.
+//! - `name` handles subjects and host names.
+//! - `expiry` tracks when the certificates in use expire.
 //!
 //! TLS records and the handshake are in `net` and rustls.
 

@@ -1,7 +1,8 @@
-//! Whom a certificate names, as the `x509` scheme knows him: the text that Java makes of a subject (RFC 2253).
+//! Certificate subjects and host names. The `x509` scheme identifies a client by its subject, formatted as Java does
+//! (RFC 2253).
 //!
-//! Identities and ACLs are compared byte for byte, so each byte is Java's, where it is odd too: the bytes of a string are read as
-//! UTF-8 whatever its type says.
+//! Identities and ACLs are compared byte for byte, so the format matches Java exactly, including its quirks. For
+//! example, every string is read as UTF-8, regardless of its declared type.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -9,7 +10,7 @@ use std::net::IpAddr;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509Certificate, X509Name};
 
-/// Types with a name. All others are shown by number, and their values as bytes.
+/// The attribute types that have a name. Other types are written as an OID, with the value in hexadecimal.
 const TYPES: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -22,15 +23,16 @@ const TYPES: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// Tags of what is a string: UTF-8, printable, T.61, IA5, general, universal, BMP.
+/// The tags of the string types: UTF-8, printable, T.61, IA5, general, universal and BMP.
 const STRINGS: [u32; 7] = [12, 19, 20, 22, 27, 28, 30];
 
-/// Whom a certificate names. `None` if it cannot be read.
+/// Returns a certificate's subject, or `None` if the certificate cannot be parsed.
 pub fn of(certificate: &CertificateDer<'_>) -> Option<String> {
     X509Certificate::from_der(certificate).ok().map(|(_, parsed)| text(parsed.subject()))
 }
 
-/// Whether a certificate is made for a host, by name or by address. One without names of hosts has that of its subject.
+/// Returns whether a certificate is valid for a host name or IP address. If it has no DNS or IP subjectAltName, its
+/// common name is used.
 pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
     let Ok(listed) = parsed.subject_alternative_name() else { return false };
@@ -70,7 +72,7 @@ pub(super) fn fits(name: &str, host: &str) -> bool {
     host.parse::<IpAddr>().is_err() && middle.is_some_and(|middle| !middle.contains('.'))
 }
 
-/// The text of a name.
+/// Formats a distinguished name as Java does.
 pub fn text(name: &X509Name<'_>) -> String {
     let mut parts = parts(name);
     parts.reverse();
@@ -124,11 +126,11 @@ fn escaped(value: &[u8]) -> String {
     text.char_indices().flat_map(shown).collect()
 }
 
-/// Writes down anything that is a name.
+/// Fuzz target: formats any bytes that parse as a distinguished name.
 pub fn fuzz_x509_name(bytes: &[u8]) {
     if let Ok((_, name)) = X509Name::from_der(bytes) {
         let text = text(&name);
-        assert!(text.len() <= bytes.len() * 64, "the text has the size of the name");
+        assert!(text.len() <= bytes.len() * 64, "the text's length is bounded by the input's");
     }
 }
 
@@ -158,7 +160,8 @@ mod tests {
         }
     }
 
-    /// The first common name was used, so `/CN=member/CN=alice` passed as a member and `/CN=Computers/CN=member` did not.
+    /// Regression: the first common name was used, so `/CN=member/CN=alice` passed as a member and
+    /// `/CN=Computers/CN=member` did not.
     #[test]
     fn the_last_common_name_is_the_host() {
         use crate::der::element;
@@ -167,7 +170,7 @@ mod tests {
         assert_eq!(common_name(&X509Name::from_der(&der).unwrap().1), Some("member"));
     }
 
-    /// Names in DER, and what Java 17 makes of them.
+    /// Compares with the text that Java 17 produced for each DER name.
     #[test]
     fn names_are_those_of_java() {
         for line in include_str!("testdata/names.tsv").lines() {

@@ -1,7 +1,7 @@
-//! Reads PEM files as editors, templates and `cat` leave them.
+//! Reads PEM files, and tolerates the changes that editors, templates and `cat` make to them.
 //!
-//! Accepts a byte order mark, CRLF, indentation, any text between sections, and a missing line break between two sections.
-//! A section that is commented out is skipped.
+//! It accepts a byte order mark, CRLF, indentation, any text between sections, and a missing line break between two
+//! sections. A section that is commented out is skipped.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

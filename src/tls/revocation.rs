@@ -1,8 +1,13 @@
-//! Certificates that their authorities have taken back: whom to ask about a chain, and what an answer says.
+//! Certificate revocation: finds where to check a chain, and interprets revocation lists (CRLs) and OCSP responses.
 //!
-//! Flow       a chain that is accepted -> [`questions`] -> somebody fetches -> [`List`], or [`is_revoked`].
-//! Invariant  an answer counts if the authority has signed it, and while it says that it does.
-//! Absent     lists of changes, lists for other authorities, lists for some reasons: those are refused, never half understood.
+//! [`queries`] returns the checks for a validated chain. The caller fetches the data, and passes it to
+//! [`RevocationList`] or [`is_revoked`].
+//!
+//! Invariant: a list or response is accepted only if the issuer, or a responder that it has authorized, signed it, and
+//! only within its validity period.
+//!
+//! Delta CRLs, indirect CRLs and CRLs that cover only some reasons are not supported. They are rejected instead of
+//! being partly applied.
 
 use std::collections::BTreeSet;
 
@@ -19,28 +24,29 @@ use crate::chain::{ChainError, Link, Purpose, Roots};
 use crate::der::{element, is_whole, split};
 use crate::{pem, signature};
 
-/// How far clocks may differ, in seconds.
+/// The allowed clock skew, in seconds.
 const CLOCKS_APART_MAX: i64 = 15 * 60;
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 2;
 const OCTETS: u8 = 4;
-/// SHA-1, by which responders know certificates, with no parameters.
+/// The algorithm identifier of SHA-1, with null parameters. OCSP uses SHA-1 to identify a certificate's issuer.
 const BY_SHA1: [u8; 11] = [SEQUENCE, 9, 6, 5, 0x2b, 0x0e, 3, 2, 0x1a, 5, 0];
 
-/// A certificate of a chain, and who knows whether it still counts.
+/// A certificate to check for revocation, and the sources that can answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Question {
     serial: Vec<u8>,
     is_authority: bool,
-    /// Whose word counts.
+    /// The certificate's issuer, which must sign or authorize the answer.
     pub issuer: CertificateDer<'static>,
-    /// Where the authority's lists are.
+    /// The URLs of the issuer's revocation lists.
     pub lists: Vec<Box<str>>,
-    /// Who answers for it (OCSP).
+    /// The URLs of the issuer's OCSP responders.
     pub responders: Vec<Box<str>>,
 }
 
-/// Returns what to ask about a client's chain, the client's own certificate first. Entries of the trust store are not checked.
+/// Returns the revocation checks for a client's chain, starting with the client's own certificate. Entries of the trust
+/// store are not checked.
 ///
 /// # Errors
 /// If the chain is not valid now.
@@ -51,7 +57,7 @@ pub fn questions(
     questions_for(chain, trusted, Purpose::Client, UnixTime::now()).map_err(|_| "its chain is not valid")
 }
 
-/// Returns one question for each certificate on the validated path. Other certificates that the peer has sent are ignored.
+/// Returns one query for each certificate on the validated path. Other certificates that the peer has sent are ignored.
 pub fn questions_for(
     chain: &[CertificateDer<'_>],
     trusted: &[CertificateDer<'static>],
@@ -110,7 +116,8 @@ fn address(name: &GeneralName<'_>, schemes: &[&str]) -> Option<Box<str>> {
     schemes.iter().any(|scheme| strip_scheme(address, scheme).is_some()).then(|| (*address).into())
 }
 
-/// A list or an answer: what is signed, how, and the signature. All that is read of it before somebody is known to have signed it.
+/// The signed data, algorithm and signature of a CRL or OCSP response. Nothing else is trusted until the signature is
+/// verified.
 struct Signed<'s> {
     contents: &'s [u8],
     algorithm: AlgorithmIdentifier<'s>,
@@ -123,7 +130,7 @@ impl Signed<'_> {
         let (_, behind) = split(parts)?;
         let contents = &parts[..parts.len() - behind.len()];
         let (behind, algorithm) = AlgorithmIdentifier::from_der(behind).ok()?;
-        // Signatures are whole bytes, which the first one says.
+        // The first byte of a bit string counts its unused bits, and must be 0 for a signature.
         let (signature, _) = split(behind)?;
         let signature = signature.strip_prefix(&[0])?;
         Some(Signed { contents, algorithm, signature })
@@ -134,39 +141,40 @@ impl Signed<'_> {
     }
 }
 
-/// What an authority has taken back.
+/// A verified certificate revocation list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct List {
     serials: BTreeSet<Vec<u8>>,
-    /// Not for authorities, or only for them.
+    /// `Some(true)` if the list covers only CA certificates, and `Some(false)` if it covers only end-entity
+    /// certificates.
     kind: Option<bool>,
     until: i64,
 }
 
 impl List {
-    /// From what was found at `address`, as DER or PEM, at this time in seconds since 1970.
+    /// Parses and verifies a DER or PEM list that was fetched from `address`. `now` is in seconds since the Unix epoch.
     ///
     /// # Errors
-    /// Why it does not count.
+    /// If the list is invalid, unsupported or outside its validity period.
     pub fn read(bytes: &[u8], address: &str, issuer: &CertificateDer<'_>, now: i64) -> Result<List, &'static str> {
         // DER starts with a sequence of a long length, and is not searched for PEM sections.
         let is_der = matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]);
         let sections = if is_der { Vec::new() } else { pem::sections(bytes).unwrap_or_default() };
         let section = sections.iter().find(|section| section.label == "X509 CRL");
         let bytes = section.map_or(bytes, |section| &section.contents);
-        let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| "has no authority")?;
+        let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| "the issuer's certificate cannot be parsed")?;
         let may_sign = issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()));
         if !may_sign || !Signed::read(bytes).is_some_and(|list| list.is_by(&issuer)) {
-            return Err("is not signed by the authority");
+            return Err("the CRL is not signed by the certificate's issuer");
         }
-        let (_, list) = CertificateRevocationList::from_der(bytes).map_err(|_| "is no list")?;
+        let (_, list) = CertificateRevocationList::from_der(bytes).map_err(|_| "the CRL cannot be parsed")?;
         if list.issuer().as_raw() != issuer.subject().as_raw() {
-            return Err("is that of another authority");
+            return Err("the CRL belongs to a different issuer");
         }
-        // Without an end somebody on the way could show it for ever.
-        let until = list.next_update().ok_or("does not say until when it counts")?.timestamp();
+        // Without an expiry time, an attacker could replay an old list forever.
+        let until = list.next_update().ok_or("the CRL has no nextUpdate time")?.timestamp();
         if list.last_update().timestamp() > now + CLOCKS_APART_MAX || until < now - CLOCKS_APART_MAX {
-            return Err("has expired");
+            return Err("the CRL has expired or is not valid yet");
         }
         let mut kind = None;
         for extension in list.extensions() {
@@ -177,7 +185,9 @@ impl List {
                         (_, for_authorities) => Some(for_authorities),
                     };
                 }
-                _ if extension.critical => return Err("is not a whole list of this authority's certificates"),
+                _ if extension.critical => {
+                    return Err("the CRL is partial, indirect or has an unsupported critical extension");
+                }
                 _ => {}
             }
         }
@@ -185,26 +195,26 @@ impl List {
         Ok(List { serials, kind, until })
     }
 
-    /// Whether it still counts.
+    /// Returns whether the list has not expired yet.
     pub fn is_valid(&self, now: i64) -> bool {
         now <= self.until
     }
 
-    /// Whether a certificate was taken back; `None` if the list is for others.
+    /// Returns whether the certificate is revoked, or `None` if the list does not cover this kind of certificate.
     pub fn has(&self, question: &Question) -> Option<bool> {
         let is_meant = self.kind.is_none_or(|for_authorities| for_authorities == question.is_authority);
         is_meant.then(|| self.serials.contains(&question.serial))
     }
 }
 
-/// Whether a part of an authority's lists is the one at `address`, for every reason.
+/// Returns whether a partitioned list is the one for `address`, and covers all revocation reasons.
 fn is_complete(point: &IssuingDistributionPoint<'_>, address: &str) -> bool {
     let is_here =
         point.distribution_point.as_ref().is_none_or(|name| addresses(name).iter().any(|at| **at == *address));
     is_here && !point.indirect_crl && point.only_some_reasons.is_none() && !point.only_contains_attribute_certs
 }
 
-/// How a responder knows a certificate.
+/// Returns the hashes of the issuer's name and key, by which OCSP identifies the issuer.
 fn names(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
     let (_, issuer) = X509Certificate::from_der(issuer).ok()?;
     Some(
@@ -212,57 +222,59 @@ fn names(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
     )
 }
 
-/// What a responder is sent.
+/// Encodes the OCSP request for a certificate.
 pub fn request(question: &Question) -> Vec<u8> {
     let [name, key] = names(&question.issuer).unwrap_or_default();
     let parts = [element(OCTETS, &[&name]), element(OCTETS, &[&key]), element(INTEGER, &[&question.serial])];
     let id = element(SEQUENCE, &[&BY_SHA1, &parts.concat()]);
-    // A request, of a list of requests, in what could be signed, in what could have a signature.
+    // Wrap the id in Request, requestList, TBSRequest and OCSPRequest.
     (0..4).fold(id, |inner, _| element(SEQUENCE, &[&inner]))
 }
 
-/// Reads a part of an answer. The library makes room for whatever an element claims to be.
+/// Decodes part of a response. The lengths are checked first, because the library allocates whatever length an element
+/// declares.
 fn decode<T: for<'a> Decode<'a>>(bytes: &[u8]) -> Result<T, &'static str> {
     let decoded = if is_whole(bytes) { T::from_der(bytes).ok() } else { None };
-    decoded.ok_or("is no answer")
+    decoded.ok_or("the OCSP response cannot be parsed")
 }
 
-/// What a responder's answer says of a certificate.
+/// Verifies an OCSP response, and returns whether it reports the certificate as revoked.
 ///
 /// # Errors
-/// Why it says nothing that counts.
+/// If the response is invalid, outdated or has no status for this certificate.
 pub fn is_revoked(answer: &[u8], question: &Question, now: i64) -> Result<bool, &'static str> {
     let answer: OcspResponse = decode(answer)?;
     let body = match (answer.response_status, answer.response_bytes) {
         (OcspResponseStatus::Successful, Some(body)) => body.response,
-        _ => return Err("is a refusal"),
+        _ => return Err("the OCSP responder rejected the request"),
     };
     let basic: BasicOcspResponse = decode(body.as_bytes())?;
     if !is_signed(&basic, body.as_bytes(), &question.issuer, now) {
-        return Err("is not signed by the authority, or in its name");
+        return Err("the OCSP response is not signed by the certificate's issuer or an authorized responder");
     }
-    let [name, key] = names(&question.issuer).ok_or("has no authority")?;
+    let [name, key] = names(&question.issuer).ok_or("the issuer's certificate cannot be parsed")?;
     let is_meant = |one: &&SingleResponse| {
         let id = &one.cert_id;
         id.serial_number.as_bytes() == question.serial
             && id.issuer_name_hash.as_bytes() == name
             && id.issuer_key_hash.as_bytes() == key
     };
-    let own = basic.tbs_response_data.responses.iter().find(is_meant).ok_or("is about others")?;
+    let own =
+        basic.tbs_response_data.responses.iter().find(is_meant).ok_or("the OCSP response is for other certificates")?;
     let seconds = |time: &x509_ocsp::OcspGeneralizedTime| time.0.to_unix_duration().as_secs() as i64;
-    // Who does not say until when has looked just now, and answers anew each time.
+    // Without nextUpdate, the responder always has current data, so the response must have just been produced.
     let until = seconds(own.next_update.as_ref().unwrap_or(&basic.tbs_response_data.produced_at));
     if seconds(&own.this_update) > now + CLOCKS_APART_MAX || until < now - CLOCKS_APART_MAX {
-        return Err("has expired");
+        return Err("the OCSP response has expired or is not valid yet");
     }
     match own.cert_status {
         CertStatus::Good(_) => Ok(false),
         CertStatus::Revoked(_) => Ok(true),
-        CertStatus::Unknown(_) => Err("says that nobody there knows it"),
+        CertStatus::Unknown(_) => Err("the OCSP responder does not know the certificate"),
     }
 }
 
-/// Whether an authority has signed an answer, or somebody whom it has told to.
+/// Returns whether the issuer, or a responder that it has authorized, signed the response.
 fn is_signed(basic: &BasicOcspResponse, whole: &[u8], issuer: &CertificateDer<'_>, now: i64) -> bool {
     let (Some(signed), Ok((_, issuer))) = (Signed::read(whole), X509Certificate::from_der(issuer)) else {
         return false;
@@ -283,14 +295,14 @@ fn is_signed(basic: &BasicOcspResponse, whole: &[u8], issuer: &CertificateDer<'_
         })
 }
 
-/// Reads anything, as a certificate, a list and an answer.
+/// Fuzz target: parses arbitrary bytes as a certificate, a CRL and an OCSP response.
 pub fn fuzz_revocation(bytes: &[u8]) {
     let anything = CertificateDer::from(bytes.to_vec());
     let _ = questions(std::slice::from_ref(&anything), &[]);
     let (lists, responders) = (Vec::new(), Vec::new());
     let question = Question { serial: Vec::new(), is_authority: false, issuer: anything.clone(), lists, responders };
-    assert!(List::read(bytes, "", &anything, 0).is_err(), "a list is no authority");
-    assert!(is_revoked(bytes, &question, 0).is_err(), "nor is an answer");
+    assert!(List::read(bytes, "", &anything, 0).is_err(), "a CRL cannot be its own issuer");
+    assert!(is_revoked(bytes, &question, 0).is_err(), "an OCSP response cannot be its own issuer");
 }
 
 #[cfg(test)]
@@ -300,7 +312,7 @@ mod tests {
     use super::*;
 
     const DAY: i64 = 24 * 60 * 60;
-    /// The day on which the files were made, and one behind the end of the lists and answers.
+    /// The day on which the test files were made, and a day after the lists and responses expire.
     const THEN: i64 = 1_797_900_000;
     const LATE: i64 = THEN + 36_001 * DAY;
     const PART: &str = "http://lists.example/part";
@@ -326,11 +338,14 @@ mod tests {
     fn a_chain_says_whom_to_ask() {
         let (authority, own) = (certificate(file!("ca.pem")), certificate(file!("carol.crt")));
         let asked = question(file!("carol.crt"));
-        assert_eq!(asked.lists, ["http://lists.example/all".into()], "nobody speaks LDAP");
+        assert_eq!(asked.lists, ["http://lists.example/all".into()], "LDAP URLs are skipped");
         assert_eq!(asked.responders, ["http://responder.example/".into()]);
         assert_eq!(request(&asked), file!("carol.request"));
         assert_eq!(questions(std::slice::from_ref(&authority), std::slice::from_ref(&authority)), Ok(Vec::new()));
-        assert!(questions(&[own], &[certificate(file!("other.pem"))]).is_err(), "it has the same name");
+        assert!(
+            questions(&[own], &[certificate(file!("other.pem"))]).is_err(),
+            "a different CA with the same name is rejected"
+        );
     }
 
     #[test]
@@ -343,21 +358,27 @@ mod tests {
         let one_of_two = Ok([Some(false), Some(true)]);
         assert_eq!(has(file!("all.crl"), "anywhere", &authority, THEN), one_of_two);
         assert_eq!(has(file!("part.crl"), PART, &authority, THEN), one_of_two);
-        assert!(has(file!("part.crl"), "http://lists.example/all", &authority, THEN).is_err(), "another part");
+        assert!(
+            has(file!("part.crl"), "http://lists.example/all", &authority, THEN).is_err(),
+            "the list is for another distribution point"
+        );
         assert!(has(file!("indirect.crl"), "anywhere", &authority, THEN).is_err());
-        assert!(has(file!("all.crl"), "anywhere", &other, THEN).is_err(), "it has the same name");
-        assert_eq!(has(file!("all.crl"), "anywhere", &authority, LATE), Err("has expired"));
+        assert!(
+            has(file!("all.crl"), "anywhere", &other, THEN).is_err(),
+            "a different CA with the same name is rejected"
+        );
+        assert_eq!(has(file!("all.crl"), "anywhere", &authority, LATE), Err("the CRL has expired or is not valid yet"));
         assert_eq!(
             has(file!("all.crl"), "anywhere", &authority, THEN - DAY),
-            Err("has expired"),
-            "or is not yet there"
+            Err("the CRL has expired or is not valid yet"),
+            "the list is not valid yet"
         );
         let mut changed = file!("all.crl").to_vec();
         let at = changed.windows(2).position(|serial| serial == [0x7f, 1]).unwrap();
         changed[at] ^= 1;
         assert!(has(&changed, "anywhere", &authority, THEN).is_err());
         let pem = file!("ca.pem");
-        assert!(has(pem, "anywhere", &authority, THEN).is_err(), "a certificate is no list");
+        assert!(has(pem, "anywhere", &authority, THEN).is_err(), "a certificate is not a CRL");
         let for_authorities = Question { is_authority: true, ..question(file!("dave.crt")) };
         assert_eq!(List::read(file!("part.crl"), PART, &authority, THEN).unwrap().has(&for_authorities), None);
     }
@@ -368,12 +389,18 @@ mod tests {
         assert_eq!(is_revoked(file!("good.ocsp"), &carol, THEN), Ok(false));
         assert_eq!(is_revoked(file!("revoked.ocsp"), &dave, THEN), Ok(true));
         assert_eq!(is_revoked(file!("deputy.ocsp"), &carol, THEN), Ok(false));
-        assert!(is_revoked(file!("false.ocsp"), &carol, THEN).is_err(), "dave may not answer for his authority");
-        assert_eq!(is_revoked(file!("good.ocsp"), &dave, THEN), Err("is about others"));
-        assert_eq!(is_revoked(file!("good.ocsp"), &carol, LATE), Err("has expired"));
-        // It does not say until when it counts.
+        assert!(is_revoked(file!("false.ocsp"), &carol, THEN).is_err(), "dave is not an authorized responder");
+        assert_eq!(is_revoked(file!("good.ocsp"), &dave, THEN), Err("the OCSP response is for other certificates"));
+        assert_eq!(
+            is_revoked(file!("good.ocsp"), &carol, LATE),
+            Err("the OCSP response has expired or is not valid yet")
+        );
+        // This response has no nextUpdate.
         assert_eq!(is_revoked(file!("now.ocsp"), &carol, 1_797_895_800), Ok(false));
-        assert_eq!(is_revoked(file!("now.ocsp"), &carol, THEN), Err("has expired"));
+        assert_eq!(
+            is_revoked(file!("now.ocsp"), &carol, THEN),
+            Err("the OCSP response has expired or is not valid yet")
+        );
         let mut changed = file!("good.ocsp").to_vec();
         let at = changed.windows(2).position(|serial| serial == [0x80, 0xaa]).unwrap();
         changed[at + 2] ^= 2;

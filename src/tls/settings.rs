@@ -1,4 +1,4 @@
-//! From what stores hold, and what the configuration allows, to the settings of rustls.
+//! Builds rustls configurations from the contents of the stores and the configured rules.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::p521::P521;
 use crate::store::Store;
 use crate::verify::{Clients, Servers};
 
-/// Who we are: a key, and the certificates that say whose it is, its own first.
+/// A private key and its certificate chain.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Identity {
     key: PrivateKeyDer<'static>,
@@ -25,47 +25,47 @@ pub struct Identity {
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// What the stores of a port hold.
+/// The contents of a port's key store and trust store.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Of the key store.
+    /// The identities in the key store.
     pub identities: Vec<Identity>,
-    /// Of the trust store.
+    /// The certificates in the trust store.
     pub trusted: Vec<CertificateDer<'static>>,
 }
 
-/// Whether clients show certificates.
+/// Whether clients present a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No certificate is requested.
     None,
-    /// They may.
+    /// A certificate is optional.
     Want,
-    /// They must.
+    /// A certificate is required.
     Need,
 }
 
-/// What is allowed on a port.
+/// The TLS versions, ciphers and client authentication that a port allows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// TLS 1.2, and TLS 1.3.
+    /// Whether TLS 1.2 and TLS 1.3 are allowed, in that order.
     pub versions: [bool; 2],
-    /// Names of ciphers; none for all.
+    /// The names of the allowed ciphers. Empty allows all.
     pub ciphers: Vec<Box<str>>,
-    /// Certificates of clients.
+    /// The client certificate policy.
     pub client_auth: ClientAuth,
 }
 
-/// Why there can be no TLS with these settings.
+/// Why the TLS settings are unusable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SettingsError {
     /// The store has no private key.
     NoKey,
-    /// It has one, and no certificate for it.
+    /// The store has a private key, but no certificate for it.
     NoCertificate,
     /// The type or size of the key is not supported.
     Key(String),
-    /// None of the ciphers exists here, or none fits the versions.
+    /// No configured cipher is supported for the allowed versions. Holds the supported ones.
     Ciphers(Vec<&'static str>),
 }
 
@@ -80,17 +80,17 @@ impl fmt::Display for SettingsError {
                     "has an unsupported key ({what}); supported: RSA with 2,048 to 8,192 bits, EC P-256, P-384 and P-521, Ed25519"
                 )
             }
-            SettingsError::Ciphers(known) => write!(f, "names none that can be used; allowed: {}", known.join(", ")),
+            SettingsError::Ciphers(known) => write!(f, "contains no usable cipher; allowed: {}", known.join(", ")),
         }
     }
 }
 
 impl std::error::Error for SettingsError {}
 
-/// The keys of a store with the certificates that belong to each.
+/// Pairs each key of a store with its certificate chain.
 ///
 /// # Errors
-/// When there is nobody whom we could be.
+/// If the store has no supported key with a certificate.
 pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
     let certificates: Vec<_> = store.certificates.into_iter().chain(store.trusted).collect();
     if store.keys.is_empty() {
@@ -122,7 +122,8 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
     }
 }
 
-/// A certificate with those that lead to its authority, which is left out unless it is alone: whoever trusts it has it.
+/// Builds the chain from `own` towards its root. The root is omitted unless it is `own` itself, because a peer that
+/// trusts it already has it.
 fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![own.clone()];
     while chain.len() <= all.len() {
@@ -139,7 +140,7 @@ fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<
     chain
 }
 
-/// Chooses the key that the other side can use: the first that is short and fast, else the first.
+/// Chooses a key that the peer supports. Keys other than RSA are preferred, because they are shorter and faster.
 #[derive(Debug)]
 struct Keys(Vec<Arc<CertifiedKey>>);
 
@@ -201,7 +202,7 @@ impl Rules {
         all.into_iter().zip(self.versions).filter_map(|(version, is_allowed)| is_allowed.then_some(version)).collect()
     }
 
-    /// The cryptography that is left when the ciphers are chosen.
+    /// Returns the crypto provider, restricted to the configured ciphers and these groups.
     fn provider(&self, groups: &[Groups]) -> Result<Arc<CryptoProvider>, SettingsError> {
         let mut provider = CryptoProvider { kx_groups: groups.concat(), ..aws_lc_rs::default_provider() };
         let versions = self.versions();
@@ -217,7 +218,7 @@ impl Rules {
         Ok(Arc::new(provider))
     }
 
-    /// Those of `ciphers` that do not exist here.
+    /// Returns the configured ciphers that are not supported.
     pub fn unknown_ciphers(&self) -> impl Iterator<Item = &str> {
         let all = aws_lc_rs::ALL_CIPHER_SUITES;
         let is_unknown = move |name: &&str| !all.iter().any(|suite| cipher_name(suite) == *name);
@@ -225,7 +226,7 @@ impl Rules {
     }
 }
 
-/// The registered name, which rustls spells otherwise for TLS 1.3.
+/// Returns the IANA name of a cipher suite. rustls uses different names for TLS 1.3.
 fn cipher_name(suite: &rustls::SupportedCipherSuite) -> &'static str {
     let name = suite.suite().as_str().unwrap_or_default();
     match name {
@@ -236,10 +237,11 @@ fn cipher_name(suite: &rustls::SupportedCipherSuite) -> &'static str {
     }
 }
 
-/// What a port needs that others connect to; `is_slow` for those of whom [`is_slow`] is true.
+/// Builds the configuration for a listening port. Set `is_slow` to get the one for clients for which [`is_slow`] is
+/// true.
 ///
 /// # Errors
-/// When no connection could come about.
+/// If there is no usable key or cipher.
 pub fn server(contents: &Contents, rules: &Rules, is_slow: bool) -> Result<ServerConfig, SettingsError> {
     let provider = rules.provider(&[if is_slow { SLOW } else { FAST }])?;
     let keys = Keys::new(&contents.identities)?;
@@ -258,7 +260,8 @@ pub fn server(contents: &Contents, rules: &Rules, is_slow: bool) -> Result<Serve
         ))),
     };
     let mut config = builder.with_cert_resolver(Arc::new(keys));
-    // Who comes back needs no signature. The key lives as long as these settings: other stores ask everybody anew.
+    // A client that resumes a session needs no signature. The ticket key lives as long as this configuration, so
+    // reloading the stores forces full handshakes.
     if let Ok(tickets) = aws_lc_rs::Ticketer::new() {
         config.ticketer = tickets;
         config.send_tls13_tickets = 1;
@@ -266,10 +269,11 @@ pub fn server(contents: &Contents, rules: &Rules, is_slow: bool) -> Result<Serve
     Ok(config)
 }
 
-/// What we need to connect to others. `checks_names`: their certificates have to name the host that we dial.
+/// Builds the configuration for outgoing connections. With `checks_names`, a server's certificate must match the host
+/// that was dialled.
 ///
 /// # Errors
-/// As [`server`], except that nobody has to be somebody.
+/// The same as [`server`], except that a key is optional.
 pub fn client(contents: &Contents, rules: &Rules, checks_names: bool) -> Result<ClientConfig, SettingsError> {
     let provider = rules.provider(&[FAST, SLOW])?;
     let servers = Servers::new(&contents.trusted, &provider, checks_names);
@@ -279,7 +283,7 @@ pub fn client(contents: &Contents, rules: &Rules, checks_names: bool) -> Result<
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(servers))
         .with_client_cert_resolver(Arc::new(Keys::new(&contents.identities)?));
-    // One server has one certificate here, and an address has no place in this field.
+    // SNI is not needed, because each server has one certificate, and it cannot carry an IP address.
     config.enable_sni = false;
     Ok(config)
 }

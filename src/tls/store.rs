@@ -11,42 +11,45 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, Priva
 use crate::pem::{self, Section};
 use crate::{der, jks};
 
-/// What a file has in it, in its order.
+/// The contents of a store file, in file order.
 #[derive(Debug, Default)]
 pub struct Store {
     /// Private keys.
     pub keys: Vec<PrivateKeyDer<'static>>,
-    /// Certificates that come with keys, or that nobody has marked.
+    /// Certificates that belong to keys, or that are not marked as trusted.
     pub certificates: Vec<CertificateDer<'static>>,
-    /// Certificates that whoever has made the store trusts. All of a PEM file.
+    /// Certificates that are marked as trusted. In a PEM file, all certificates are.
     pub trusted: Vec<CertificateDer<'static>>,
 }
 
 /// Why a store cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreError {
-    /// The password is another one.
+    /// The password is wrong.
     Password,
-    /// There is a password, and the file needs none, or the other way round.
+    /// The file has an encrypted key, but no password was given.
     NoPassword,
-    /// It is neither of the three.
+    /// The file is not PEM, PKCS #12 or JKS.
     Unknown,
-    /// Something in it.
+    /// The file is corrupt.
     Damaged(String),
-    /// JCEKS or BCFKS, which need more of Java than ZooKeeper brings.
+    /// The file is JCEKS or BCFKS, which are not supported.
     Foreign(&'static str),
 }
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            StoreError::Password => f.write_str("the password is wrong, or a key has another one than its store"),
-            StoreError::NoPassword => f.write_str("has an encrypted key, and there is no password"),
+            StoreError::Password => {
+                f.write_str("the password is wrong, or a key has a different password than its store")
+            }
+            StoreError::NoPassword => f.write_str("has an encrypted key, but no password was given"),
             StoreError::Unknown => f.write_str("is not a key store; supported formats: PEM, PKCS12, JKS"),
             StoreError::Damaged(what) => write!(f, "cannot be read: {what}"),
             StoreError::Foreign(kind) => write!(
                 f,
-                "is of type {kind}; `keytool -importkeystore -srcstoretype {kind} -deststoretype PKCS12` makes one that can be read"
+                "has the unsupported type {kind}; convert it with `keytool -importkeystore -srcstoretype {kind} \
+                     -deststoretype PKCS12`"
             ),
         }
     }
@@ -54,10 +57,10 @@ impl fmt::Display for StoreError {
 
 impl std::error::Error for StoreError {}
 
-/// Opens the store that `file` is.
+/// Parses the contents of a store file.
 ///
 /// # Errors
-/// When it is none, or has another password.
+/// If the file is not a supported store, or the password is wrong.
 pub fn open(file: &[u8], password: &str) -> Result<Store, StoreError> {
     match file {
         [0xfe, 0xed, 0xfe, 0xed, ..] => from_jks(file, password),
@@ -71,7 +74,7 @@ pub fn open(file: &[u8], password: &str) -> Result<Store, StoreError> {
 fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
     let contents = jks::read(file, password).map_err(|error| match error {
         jks::JksError::Password => StoreError::Password,
-        jks::JksError::Damaged => StoreError::Damaged("it is cut".into()),
+        jks::JksError::Damaged => StoreError::Damaged("it is truncated or corrupt".into()),
     })?;
     let mut store =
         Store { trusted: contents.trusted.into_iter().map(CertificateDer::from).collect(), ..Store::default() };
@@ -84,7 +87,7 @@ fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
 
 fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
     let archive = Pkcs12Archive::from_pkcs12(file, password).map_err(|error| match error {
-        // What was opened with another password is no longer anything.
+        // Decrypting with a wrong password gives one of these errors.
         Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => StoreError::Password,
         error => StoreError::Damaged(error.to_string()),
     })?;
@@ -133,7 +136,7 @@ fn without_trust_settings(contents: &[u8]) -> Option<CertificateDer<'static>> {
     Some(contents[..contents.len() - settings.len()].to_vec().into())
 }
 
-/// An encrypted key by itself as a PKCS #12 file with nothing else, whose reader knows every way in which keys are encrypted.
+/// Wraps an encrypted key in a minimal PKCS #12 file, because the PKCS #12 reader supports every key encryption scheme.
 fn as_pkcs12(encrypted_key: &[u8]) -> Vec<u8> {
     const SEQUENCE: u8 = 0x30;
     const DATA: [u8; 11] = [6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
@@ -145,12 +148,12 @@ fn as_pkcs12(encrypted_key: &[u8]) -> Vec<u8> {
     der::element(SEQUENCE, &[&[2, 1, 3], &data(&safe)])
 }
 
-/// Opens anything.
+/// Fuzz target: opens arbitrary bytes as a store.
 pub fn fuzz_key_store(bytes: &[u8]) {
     if let Ok(store) = open(bytes, "x") {
         let certificates = store.certificates.iter().chain(&store.trusted);
         let len: usize = certificates.map(|certificate| certificate.len()).sum();
-        assert!(len <= bytes.len(), "nothing comes from nowhere");
+        assert!(len <= bytes.len(), "the result is not larger than the input");
     }
 }
 
@@ -167,7 +170,7 @@ mod tests {
         };
     }
 
-    /// One key and its certificate, as OpenSSL and keytool write them.
+    /// The files hold the same key and certificate, written by OpenSSL and keytool.
     #[test]
     fn a_key_is_the_same_in_every_store() {
         let (_, plain) = file!("key.pem");

@@ -219,11 +219,12 @@ pub fn explain(error: &Error, settings: &str) -> String {
             | AlertDescription::BadCertificate
             | AlertDescription::CertificateExpired
             | AlertDescription::UnsupportedCertificate,
-        ) => format!("it does not accept our certificate: see its trust store, and the names in {settings}keyStore"),
+        ) => format!("it rejected our certificate; check its trust store, and the names in {settings}keyStore"),
         Error::AlertReceived(alert) => format!("it ended the handshake with the alert {alert:?}"),
         Error::PeerIncompatible(what) => {
             format!(
-                "it has no version or cipher in common with us ({what:?}): see {settings}enabledProtocols and {settings}ciphersuites"
+                "it has no TLS version or cipher in common with us ({what:?}); check {settings}enabledProtocols \
+                     and {settings}ciphersuites"
             )
         }
         Error::InvalidMessage(_) | Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => {

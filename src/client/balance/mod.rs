@@ -1,9 +1,13 @@
-//! Which of several backends gets the next request.
+//! Load balancing: chooses the backend for each request.
 //!
-//! Flow       `replace` (who is there) and `mark` (who is well) -> `pick` for each request -> `release` when it is over.
-//! Invariant  who is marked down gets nothing, and comes back gently: in [`RAMP_MS`] his share grows to the full one. The same
-//!            arguments lead to the same choice: time and chance are the caller's.
-//! Hashes     a key stays with its backend while others come and go; `ring` has the ways of nginx and memcached's clients.
+//! The caller sets the backends with `replace` and their health with `mark`. It calls `pick` to start a request and
+//! `release` when the request ends.
+//!
+//! Invariant: a backend that is marked down gets no requests. After it recovers, its share ramps up to its full weight
+//! over [`RAMP_MS`]. The choice is deterministic, because the caller supplies the time and the random generator.
+//!
+//! With the hash policies, a key stays on its backend while other backends are added or removed. The `ring` module is
+//! compatible with nginx and with memcached clients.
 
 mod ring;
 #[cfg(test)]
@@ -16,27 +20,27 @@ use rand::{Rng, RngExt};
 
 use ring::Ring;
 
-/// How long a backend that comes back takes until it has its full share again, ms.
+/// Time for a recovered backend to ramp up to its full share, in ms.
 pub const RAMP_MS: i64 = 30_000;
-/// With a bounded load a backend has at most so many hundredths of the average.
+/// The most load that [`Policy::Bounded`] gives one backend, as a percentage of the average.
 const LOAD_MAX_PERCENT: u64 = 125;
 
-/// How one chooses.
+/// A load balancing policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// One after the other, by weight.
+    /// Weighted round robin.
     RoundRobin,
-    /// Any, by weight.
+    /// Weighted random choice.
     Random,
-    /// The one with the fewest open requests for its weight.
+    /// The backend with the fewest open requests relative to its weight.
     LeastConnections,
-    /// Of two random ones the one with fewer open requests for its weight: without a herd on the emptiest.
+    /// The less loaded of two random backends, relative to weight. This avoids a stampede on the least loaded one.
     TwoChoices,
-    /// By the key's CRC32, as nginx's `hash … consistent`.
+    /// Consistent hashing on the key's CRC32, like nginx's `hash … consistent`.
     Crc32,
-    /// By the key's MD5, as memcached's clients do it (ketama).
+    /// Consistent hashing on the key's MD5, like memcached clients (ketama).
     Md5,
-    /// As `Crc32`, but nobody gets much more than the average: then the next on the ring.
+    /// Like `Crc32`, but a backend that is well above the average load is skipped for the next one on the ring.
     Bounded,
 }
 
@@ -60,28 +64,28 @@ impl FromStr for Policy {
     }
 }
 
-/// How a backend is.
+/// The health of a backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It answers, and has since then.
+    /// The backend has been healthy since the given time.
     Up(Millis),
-    /// It does not, or it lags behind.
+    /// The backend does not respond, or is lagging.
     Down,
 }
 
 #[derive(Clone, Debug)]
 struct Backend {
-    /// As host:port.
+    /// The address, as host:port.
     name: Box<str>,
     weight: u32,
     health: Health,
     open: u64,
-    /// For the round: who has waited longest for its weight.
+    /// Round-robin credit. The backend that has waited longest relative to its weight has the most.
     credit: i64,
 }
 
 impl Backend {
-    /// In thousandths of its weight, what it may have now.
+    /// Returns the effective weight at `now`, in thousandths. It is reduced during the ramp-up.
     fn share(&self, now: Millis) -> u64 {
         let ready = match self.health {
             Health::Down => 0,
@@ -90,13 +94,13 @@ impl Backend {
         u64::from(self.weight) * (ready * 1000).div_ceil(RAMP_MS.unsigned_abs())
     }
 
-    /// Whether it has fewer open requests for its weight.
+    /// Returns whether this backend has fewer open requests than `other`, relative to weight.
     fn is_freer(&self, other: &Backend, now: Millis) -> bool {
         self.open * other.share(now) < other.open * self.share(now)
     }
 }
 
-/// See the head of the file.
+/// Distributes requests over a set of weighted backends according to a [`Policy`].
 #[derive(Clone, Debug)]
 pub struct Balancer {
     policy: Policy,
@@ -105,15 +109,16 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Without a backend.
+    /// Creates a balancer with no backends.
     pub fn new(policy: Policy) -> Balancer {
         Balancer { policy, backends: Vec::new(), ring: Ring::default() }
     }
 
-    /// Takes another list of names (host:port) and weights. Who stays is as before; who comes is up, with its full share at once.
+    /// Replaces the list of backends, given as names (host:port) and weights. Existing backends keep their state. New
+    /// ones are up and get their full share immediately.
     pub fn replace(&mut self, list: &[(&str, u32)]) {
         let mut before = std::mem::take(&mut self.backends);
-        // The order in which they are found means nothing.
+        // The order of the input must not affect the choice.
         let mut list = list.to_vec();
         list.sort_unstable();
         list.dedup_by_key(|(name, _)| *name);
@@ -136,7 +141,7 @@ impl Balancer {
         };
     }
 
-    /// Says how a backend is. One that is up already goes on as it was.
+    /// Sets the health of a backend. Marking a healthy backend as up does not restart its ramp-up.
     pub fn mark(&mut self, name: &str, is_up: bool, now: Millis) {
         for backend in self.backends.iter_mut().filter(|backend| *backend.name == *name) {
             backend.health = match backend.health {
@@ -147,7 +152,8 @@ impl Balancer {
         }
     }
 
-    /// The backend for the next request, which is open from now on. `key` counts for hashes only. `None` when nobody is up.
+    /// Chooses the backend for the next request and counts that request as open. Only the hash policies use `key`.
+    /// Returns `None` if no backend is up.
     pub fn pick(&mut self, key: &[u8], now: Millis, random: &mut impl Rng) -> Option<&str> {
         let at = match self.policy {
             Policy::RoundRobin => self.next_in_turn(now),
@@ -165,13 +171,14 @@ impl Balancer {
         Some(&backend.name)
     }
 
-    /// A request is over.
+    /// Records that a request to the named backend has ended.
     pub fn release(&mut self, name: &str) {
         let found = self.backends.iter_mut().find(|backend| *backend.name == *name);
         found.into_iter().for_each(|backend| backend.open = backend.open.saturating_sub(1));
     }
 
-    /// Everybody gets credit for his share, and who has most pays for all: who weighs more comes more often, but not in a row.
+    /// Smooth weighted round robin. Every backend earns its share as credit, and the one with the most credit is chosen
+    /// and charged the total. A heavier backend is chosen more often, interleaved with the others.
     fn next_in_turn(&mut self, now: Millis) -> Option<usize> {
         let mut total = 0;
         for backend in &mut self.backends {
@@ -180,13 +187,13 @@ impl Balancer {
             total += share;
         }
         let able = self.backends.iter().enumerate().filter(|(_, backend)| backend.share(now) > 0);
-        // Of equals the first.
+        // On a tie, choose the first.
         let (at, _) = able.rev().max_by_key(|(_, backend)| backend.credit)?;
         self.backends[at].credit -= total;
         Some(at)
     }
 
-    /// One by chance, but not `other`.
+    /// Chooses a backend at random by weight, excluding `other`.
     fn draw(&self, now: Millis, random: &mut impl Rng, other: Option<usize>) -> Option<usize> {
         let share = |at: usize| if Some(at) == other { 0 } else { self.backends[at].share(now) };
         let total: u64 = (0..self.backends.len()).map(share).sum();
@@ -200,7 +207,7 @@ impl Balancer {
         })
     }
 
-    /// Of equals one by chance.
+    /// Chooses the least loaded backend. Ties are broken at random.
     fn freest(&self, now: Millis, random: &mut impl Rng) -> Option<usize> {
         let first = self.draw(now, random, None)?;
         let able = (0..self.backends.len()).filter(|at| self.backends[*at].share(now) > 0);
@@ -214,14 +221,14 @@ impl Balancer {
         let may_take = |at: &usize| {
             let backend = &self.backends[*at];
             let (share, full) = (backend.share(now), u64::from(backend.weight) * 1000);
-            // Who comes back gets his keys back one after the other, and each for good.
+            // A recovering backend regains its keys gradually, and keeps each key once it has it.
             let is_back = share > 0 && u64::from(hash.rotate_left(16)) * full < share << 32;
             let has_room = || backend.open < ((open + 1) * share * LOAD_MAX_PERCENT).div_ceil(total * 100);
             is_back && (self.policy != Policy::Bounded || has_room())
         };
         let in_order = self.ring.from(key);
         let mut able = in_order.iter().copied().filter(may_take);
-        // If all are on their way back, the first of them.
+        // If no backend qualifies because all are ramping up, use the first that is up.
         able.next().or_else(|| in_order.into_iter().find(|at| self.backends[*at].share(now) > 0))
     }
 }

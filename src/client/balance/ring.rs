@@ -1,16 +1,17 @@
-//! Points of backends on a circle of 32-bit numbers: a key belongs to the next one.
+//! A consistent hash ring. Each backend has points on a circle of 32-bit numbers, and a key belongs to the first point
+//! at or after its hash.
 //!
-//! Invariant  a backend's points depend on its name, its weight and, with MD5, its share of all weights: so a key moves only when its
-//!            own backend goes, or a new one takes it.
+//! Invariant: a backend's points depend only on its name, its weight and, with MD5, its share of the total weight. A
+//! key therefore moves only when its backend is removed or a new backend takes it over.
 
 use md5::{Digest, Md5};
 
-/// Points of a backend for each unit of its weight, as nginx has it.
+/// Points per unit of a backend's weight, as in nginx.
 const CRC32_POINTS: u32 = 160;
-/// Digests of a backend with an average weight, of four points each, as memcached's clients have it.
+/// Digests for a backend of average weight, as in memcached clients. Each digest yields four points.
 const MD5_DIGESTS: u64 = 40;
 
-/// Which way keys are hashed.
+/// The hash function for keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Hash {
     #[default]
@@ -18,17 +19,17 @@ enum Hash {
     Md5,
 }
 
-/// See the head of the file.
+/// A consistent hash ring over a list of backends.
 #[derive(Clone, Debug, Default)]
 pub struct Ring {
     hash: Hash,
-    /// Points, and the places of their backends in the list.
+    /// The sorted points, each with the index of its backend.
     points: Vec<(u32, usize)>,
     backends: usize,
 }
 
 impl Ring {
-    /// As nginx's `hash … consistent`.
+    /// Builds the ring that nginx's `hash … consistent` uses.
     pub fn crc32<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
         let mut points = Vec::new();
         let mut backends = 0;
@@ -50,7 +51,7 @@ impl Ring {
         Ring::of(Hash::Crc32, points, backends)
     }
 
-    /// As libketama.
+    /// Builds the ring that libketama uses.
     pub fn md5<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
         let list: Vec<(&str, u32)> = list.collect();
         let total: u64 = list.iter().map(|(_, weight)| u64::from(*weight)).sum();
@@ -67,12 +68,12 @@ impl Ring {
 
     fn of(hash: Hash, mut points: Vec<(u32, usize)>, backends: usize) -> Ring {
         points.sort_unstable();
-        // Of equal points one stays.
+        // Keep only one of several equal points.
         points.dedup_by_key(|(point, _)| *point);
         Ring { hash, points, backends }
     }
 
-    /// The backends in the order in which a key would have them.
+    /// Returns the backend indices in order of preference for `key`.
     pub fn from(&self, key: &[u8]) -> Vec<usize> {
         let hash = match self.hash {
             Hash::Crc32 => crc32fast::hash(key),
@@ -93,14 +94,14 @@ impl Ring {
 }
 
 fn little_endian(four: &[u8]) -> u32 {
-    u32::from_le_bytes(four.try_into().expect("four of them"))
+    u32::from_le_bytes(four.try_into().expect("the slice has four bytes"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The places of a backend's points are those that others compute.
+    /// The points match reference values from nginx and ketama.
     #[test]
     fn points_are_those_of_nginx_and_ketama() {
         let has = |ring: &Ring, wanted: &[u32]| {

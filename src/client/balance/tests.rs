@@ -1,4 +1,4 @@
-//! How choices are spread, and what moves when a backend comes or goes.
+//! Tests how requests are distributed, and which keys move when a backend is added or removed.
 
 use std::collections::BTreeMap;
 
@@ -28,11 +28,11 @@ impl Bench {
         self.balancer.pick(format!("key-{key}").as_bytes(), self.now, &mut self.random).map(str::to_owned)
     }
 
-    /// How often each is picked. Requests end at once, unless `stay`.
+    /// Counts how often each backend is picked. Requests are released immediately unless `stay` is set.
     fn spread(&mut self, stay: bool) -> BTreeMap<String, u64> {
         let mut picked = BTreeMap::new();
         for key in 0..PICKS {
-            let name = self.pick(key).expect("somebody is up");
+            let name = self.pick(key).expect("a backend is up");
             if !stay {
                 self.balancer.release(&name);
             }
@@ -42,7 +42,7 @@ impl Bench {
     }
 
     fn owners(&mut self) -> Vec<String> {
-        (0..PICKS).map(|key| self.pick(key).expect("somebody is up")).collect()
+        (0..PICKS).map(|key| self.pick(key).expect("a backend is up")).collect()
     }
 }
 
@@ -58,7 +58,7 @@ fn is_near(found: u64, wanted: u64, percent: u64) -> bool {
 fn each_gets_its_weight() {
     every_policy(|policy| {
         let picked = Bench::new(policy, &[1, 1, 2]).spread(true);
-        // Points on a ring are spread by chance, 160 for each unit of weight.
+        // Ring points are pseudo-random, with only 160 per unit of weight, so the tolerance is wider.
         let percent = if matches!(policy, Policy::Crc32 | Policy::Md5 | Policy::Bounded) { 27 } else { 5 };
         for (name, share) in [("a:1", 1), ("b:1", 1), ("c:1", 2)] {
             assert!(is_near(picked[name], PICKS * share / 4, percent), "{policy:?} {picked:?}");
@@ -97,7 +97,7 @@ fn only_the_keys_of_who_goes_move() {
         let (mut others, mut own) = (0, 0);
         moved.for_each(|(before, _)| if before == "e:1" { own += 1 } else { others += 1 });
         assert!(own > 0 && others == 0, "{policy:?}: {own} and {others}");
-        // A mark moves the same keys as its absence, and gives them back.
+        // Marking a backend down moves the same keys as removing it, and marking it up moves them back.
         let mut marked = Bench::new(policy, &[1; 5]);
         marked.balancer.mark("e:1", false, marked.now);
         assert_eq!(marked.owners(), after);
@@ -110,7 +110,7 @@ fn only_the_keys_of_who_goes_move() {
 #[test]
 fn a_bounded_load_is_bounded() {
     let mut bench = Bench::new(Policy::Bounded, &[1; 5]);
-    // One key only, whose requests stay open.
+    // All requests use the same key and stay open.
     let mut picked: BTreeMap<String, u64> = BTreeMap::new();
     (0..1000).for_each(|_| *picked.entry(bench.pick(1).unwrap()).or_default() += 1);
     assert!(picked.values().all(|count| *count <= 250), "{picked:?}");

@@ -1,4 +1,4 @@
-//! Requests as frames, and what they do to the watches.
+//! Encodes requests as frames, and determines their effect on the watches.
 
 use proto::frame::HEADER_LEN;
 use proto::jute::{Record, Writer};
@@ -6,7 +6,7 @@ use proto::record::{AuthPacket, Request, RequestHeader, SaslRequest, xid};
 
 use crate::watches::Kind;
 
-/// Something with its length in front.
+/// Encodes a frame with a length prefix.
 fn with_len(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut frame = vec![0; HEADER_LEN];
     encode(&mut Writer::new(&mut frame));
@@ -15,12 +15,12 @@ fn with_len(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     frame
 }
 
-/// A record that has no header.
+/// Encodes a record as a frame without a request header.
 pub fn bare<'a>(record: &impl Record<'a>) -> Vec<u8> {
     with_len(|writer| record.encode(writer))
 }
 
-/// A request with its header.
+/// Encodes a request as a frame with its header.
 pub fn framed(xid: i32, request: &Request<'_>) -> Vec<u8> {
     with_len(|writer| {
         RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
@@ -28,31 +28,31 @@ pub fn framed(xid: i32, request: &Request<'_>) -> Vec<u8> {
     })
 }
 
-/// Gives a frame its number.
+/// Writes the xid into an encoded frame.
 pub fn number(frame: &mut [u8], xid: i32) {
     frame[HEADER_LEN..][..4].copy_from_slice(&xid.to_be_bytes());
 }
 
-/// Who the client is.
+/// Encodes an auth packet with the client's credentials.
 pub fn introduction(scheme: &str, proof: &[u8]) -> Vec<u8> {
     framed(xid::AUTH, &Request::Auth(AuthPacket { auth_type: 0, scheme: Some(scheme.into()), auth: Some(proof) }))
 }
 
-/// A step of a login by SASL.
+/// Encodes one step of a SASL exchange.
 pub fn login(token: &[u8]) -> Vec<u8> {
     framed(0, &Request::Sasl(SaslRequest { token: Some(token) }))
 }
 
-/// What a request does to the watches.
+/// The effect of a request on the client's watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It leaves one.
+    /// Sets a watch of this kind.
     Sets(Kind),
-    /// It takes some back.
+    /// Removes watches of these kinds.
     Ends(&'static [Kind]),
 }
 
-/// See [`Effect`].
+/// Returns the effect of a request on the watches, and the path that it affects.
 pub fn effect_of(request: &Request<'_>) -> Option<(Effect, Box<str>)> {
     let (effect, path) = match request {
         Request::GetData(request) if request.watch => (Effect::Sets(Kind::Data), &request.path),

@@ -25,9 +25,9 @@ use super::{Action, Core, Phase};
 const LEADER_PING_DIVISOR: i64 = 4;
 /// The fraction of the timeout by which the lease ends early: for clock drift, and to stop the work that depends on it.
 const MARGIN_DIVISOR: i64 = 20;
-/// Answered requests that are remembered. They are spread over at least one session timeout.
+/// How many answered requests are remembered. They are spread over at least one session timeout.
 const ANSWERS_MAX: i64 = 64;
-/// A holder leaves a member that has not answered for this fraction of the timeout.
+/// A lock holder disconnects from a member that has not answered for this fraction of the timeout.
 const PATIENCE_DIVISOR: i64 = 8;
 /// It then gives each other member this fraction of the timeout for a handshake, or the round trips that one needs with TLS.
 const HANDSHAKE_DIVISOR: i64 = 16;
@@ -43,7 +43,7 @@ const FAILED_MULTI: [u8; 4] = (-1i32).to_be_bytes();
 pub(super) enum Reach {
     Member,
     Leader,
-    /// With [`Lease::reported`] as it was when the request was sent.
+    /// Carries the value of [`Lease::reported`] at the time the request was sent.
     Quorum(Millis),
 }
 
@@ -56,7 +56,8 @@ impl Reach {
         }
     }
 
-    /// What the answer proves. An error may come from the member alone, or may mean that the session has expired.
+    /// Returns the reach that the answer proves. An error may come from the member alone, or may mean that the session
+    /// has expired.
     pub fn answered(self, code: i32, record: &[u8]) -> Reach {
         if code == 0 && !record.starts_with(&FAILED_MULTI) { self } else { Reach::Member }
     }

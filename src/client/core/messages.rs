@@ -1,108 +1,108 @@
-//! What goes into a session's core and comes out of it.
+//! The inputs and outputs of the session state machine.
 
 use sasl::gssapi::Service;
 
 use crate::connect_string::Address;
 use crate::watches::Change;
 
-/// What a client wants of its session.
+/// The configuration of a client session.
 #[derive(Clone, Debug)]
 pub struct Wishes {
-    /// How long the session outlives its connection. Servers grant what they allow.
+    /// The requested session timeout, in ms. The server clamps it to its allowed range.
     pub timeout_ms: i32,
-    /// A server that is cut off from the others and answers reads alone will do.
+    /// Whether to accept a read-only server that has lost its quorum.
     pub is_read_enough: bool,
-    /// Who the client is: schemes and proofs.
+    /// The client's credentials, as pairs of scheme and secret.
     pub identities: Vec<(Box<str>, Box<[u8]>)>,
-    /// Who servers are to Kerberos, for a client that shows tickets. Only some drivers can get them.
+    /// The servers' Kerberos service, if the client uses Kerberos. Only some drivers can obtain tickets.
     pub service: Option<Service>,
-    /// Requests that may be without their answers.
+    /// The maximum number of outstanding requests.
     pub requests_max: usize,
-    /// How long it rests after every server was tried in vain.
+    /// The backoff after an attempt on every server has failed, in ms.
     pub rest_ms: i64,
 }
 
-/// Requests without their answers, where nobody wants another bound.
+/// The default limit on outstanding requests.
 const REQUESTS_MAX: usize = 1_000;
-/// So that clients do not keep busy who starts again.
+/// The default backoff. It keeps clients from flooding a server that is restarting.
 const REST_MS: i64 = 200;
 
 impl Wishes {
-    /// A session with this timeout, and nothing else.
+    /// Returns a configuration with the given timeout and defaults for everything else.
     pub fn of_timeout(timeout_ms: i32) -> Wishes {
         let (requests_max, rest_ms) = (REQUESTS_MAX, REST_MS);
         Wishes { timeout_ms, is_read_enough: false, identities: Vec::new(), service: None, requests_max, rest_ms }
     }
 }
 
-/// A request, until it is answered.
+/// Identifies a request until it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub(super) u64);
 
-/// The good end of a request.
+/// The result of a successful request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Up to which transaction the server had applied the tree; of a write its own.
+    /// The last zxid that the server had applied. For a write, this is the zxid of the write.
     pub zxid: i64,
-    /// The record behind the header.
+    /// The encoded body of the reply, after the header.
     pub record: Vec<u8>,
 }
 
-/// The bad end of a request.
+/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The server's answer is an error.
+    /// The server replied with this error code.
     Code(i32),
-    /// The connection was lost before the answer: it may have been done, or may still be.
+    /// The connection was lost before the reply. The request may have been applied, or may still be.
     Unknown,
-    /// The session ended before it was sent.
+    /// The session ended before the request was sent.
     SessionLost,
 }
 
-/// How a session is.
+/// The state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// A server answers. Whether it can only be read from.
+    /// Connected to a server.
     Connected {
-        /// It is cut off from the others.
+        /// Whether the server has lost its quorum and serves only reads.
         is_read_only: bool,
     },
-    /// The connection is lost. The session lives.
+    /// The connection is lost, but the session is presumed alive.
     Suspended,
-    /// The session is over; the next `Connected` is another one.
+    /// The session has expired. The next `Connected` belongs to a new session.
     Lost,
-    /// A server rejects the credentials. Nothing more is tried.
+    /// A server rejected the credentials. The client does not reconnect.
     Refused,
-    /// By the client's own wish.
+    /// The client closed the session.
     Closed,
 }
 
-/// A server's word that something watched has changed.
+/// A watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// How.
+    /// The kind of change.
     pub change: Change,
-    /// The node.
+    /// The path of the znode.
     pub path: Box<str>,
-    /// The transaction; -1 from servers before 3.9.
+    /// The zxid of the change. Servers before 3.9 send -1.
     pub zxid: i64,
 }
 
-/// What is to be done.
+/// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Connect, then say `on_connected` or `on_closed`.
+    /// Connect, then call `on_connected` or `on_closed`.
     Connect(Address),
-    /// Send behind what was sent before.
+    /// Send these bytes after all earlier ones.
     Send(Vec<u8>),
-    /// Close the connection, or give up connecting. Nothing of it is heard any more.
+    /// Close the connection or abort the attempt, and report no further events from it.
     Close,
-    /// Ask another server whether it takes writes (`isro`), and say `on_better` if so.
+    /// Ask this server whether it accepts writes (`isro`), and call `on_writable_server` if it does.
     Look(Address),
-    /// A request has come to its end.
+    /// A request has completed.
     Answer(Ticket, Result<Reply, Failure>),
-    /// Something watched has changed.
+    /// A watch has fired.
     Event(Event),
-    /// The session is otherwise than before.
+    /// The session state has changed.
     Become(State),
 }

@@ -1,4 +1,4 @@
-//! A client that shows that it knows a password, or a ticket of Kerberos (SASL), before it asks for anything.
+//! SASL authentication with a password or a Kerberos ticket. It completes before any request is sent.
 
 use ids::Millis;
 use proto::jute::decode;
@@ -11,22 +11,22 @@ use super::messages::{Action, State};
 use super::{Core, HEADER_LEN, Phase, SASL};
 
 impl Core {
-    /// For drivers: for whom they have to get a ticket before they connect.
+    /// For drivers: returns the Kerberos service for which a ticket is needed before connecting.
     pub fn service(&self) -> Option<&Service> {
         self.wishes.service.as_ref()
     }
 
-    /// For drivers: that ticket.
+    /// For drivers: supplies the Kerberos context for the new connection.
     pub fn bring(&mut self, introduction: Option<Introduction>) {
         self.introduction = introduction;
     }
 
-    /// A server has said something of who the client is.
+    /// Handles a SASL response from the server.
     pub(super) fn on_proof(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
         let Phase::Proving(server, until, expected, is_read_only) = &self.phase else { return None };
         let header: ReplyHeader = decode(message.get(..HEADER_LEN)?).ok()?;
         let response = decode::<SaslResponse<'_>>(&message[HEADER_LEN..]).ok().filter(|_| header.err == 0);
-        // Behind a ticket there is none in the end.
+        // With Kerberos, the final response has no token.
         let token = response.map(|response| response.token.unwrap_or_default());
         let is_proven = expected.as_ref().is_some_and(|expected| token == Some(expected.as_bytes()));
         let answer = token.filter(|_| expected.is_none()).and_then(|token| self.answer(token));
@@ -42,7 +42,7 @@ impl Core {
         Some(())
     }
 
-    /// What the client says to a server's first token, and what the server says then if it is what it claims to be.
+    /// Returns the response to the server's first token, and the final token that a genuine server will send.
     fn answer(&self, token: &[u8]) -> Option<(Vec<u8>, String)> {
         if let Some(introduction) = &self.introduction {
             return Some((introduction.agree(token).ok()?, String::new()));
@@ -53,7 +53,7 @@ impl Core {
         Some((answer.into_bytes(), proof))
     }
 
-    /// A server rejects the credentials.
+    /// Closes the connection and ends the session because authentication failed.
     pub(super) fn refuse(&mut self, out: &mut Vec<Action>) {
         out.push(Action::Close);
         self.end(State::Refused, out);

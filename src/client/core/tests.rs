@@ -1,4 +1,4 @@
-//! The session machine against a server that the test plays.
+//! Tests the session state machine against a scripted server.
 
 use proto::jute::{Record, Writer, encode};
 use proto::opcode::OpCode;
@@ -42,7 +42,7 @@ impl Bench {
         std::mem::take(&mut self.out)
     }
 
-    /// From the wish to connect until the server has granted the session.
+    /// Runs from the `Connect` action through the handshake response.
     fn connect(&mut self, session: i64) -> Vec<Action> {
         let actions = self.pass(0);
         assert!(matches!(actions[..], [Action::Connect(_)]), "{actions:?}");
@@ -138,7 +138,7 @@ fn a_lost_connection_leaves_requests_unknown_and_the_session_alive() {
     );
     let (waiting, _) = bench.submit(&sync());
     let actions = bench.greet(7);
-    assert_eq!(sent(&actions)[1..], [(2, OpCode::Sync.to_wire())], "what was not sent before is sent now");
+    assert_eq!(sent(&actions)[1..], [(2, OpCode::Sync.to_wire())], "the queued request is sent after the reconnect");
     assert!(matches!(bench.hear(&reply(2, 0))[..], [Action::Answer(answered, Ok(_))] if answered == waiting));
 }
 
@@ -151,20 +151,24 @@ fn a_session_that_cannot_be_reached_is_given_up_before_its_timeout() {
         bench.submit(&sync())
     };
     let lives_until = bench.core.lives_until().unwrap();
-    assert_eq!(lives_until, Millis::new(1_000_000 + TIMEOUT_MS - MARGIN_MS), "from the sending of what was answered");
+    assert_eq!(
+        lives_until,
+        Millis::new(1_000_000 + TIMEOUT_MS - MARGIN_MS),
+        "the deadline starts when the last answered request was sent"
+    );
     let mut seen = Vec::new();
     while bench.now < lives_until {
-        let next = bench.core.next_time().expect("it tries on").to_i64() - bench.now.to_i64();
-        assert!(!seen.contains(&Action::Become(State::Lost)), "not too early");
+        let next = bench.core.next_time().expect("the client keeps retrying").to_i64() - bench.now.to_i64();
+        assert!(!seen.contains(&Action::Become(State::Lost)), "the session was lost before its deadline");
         seen.extend(bench.pass(next));
     }
     assert!(seen.contains(&Action::Become(State::Lost)));
     assert!(seen.contains(&Action::Answer(waiting, Err(Failure::SessionLost))));
-    assert_eq!(bench.core.session(), None, "the next one is new");
+    assert_eq!(bench.core.session(), None, "the next session is a new one");
 }
 
-/// A server that was slow to answer brought it back, and with it nodes that somebody thought were gone: a lock that nobody held any
-/// more stayed locked.
+/// Regression: a slow handshake resumed an abandoned session, including ephemeral znodes that the client believed were
+/// gone. A lock then stayed locked with no holder.
 #[test]
 fn a_session_that_was_given_up_is_not_taken_back() {
     let mut bench = Bench::connected(1);
@@ -251,7 +255,7 @@ fn whoever_can_only_read_looks_for_a_better_server() {
     assert!(actions.contains(&Action::Become(State::Connected { is_read_only: true })));
     let actions = bench.pass(LOOKS_MS.0);
     let [Action::Look(other)] = &actions[..] else { panic!("{actions:?}") };
-    assert!(bench.pass(LOOKS_MS.0).len() + bench.pass(LOOKS_MS.0).len() == 1, "ever more seldom");
+    assert!(bench.pass(LOOKS_MS.0).len() + bench.pass(LOOKS_MS.0).len() == 1, "the probe interval grows");
     bench.core.on_better(other.clone(), bench.now, &mut bench.out);
     assert_eq!(bench.take().last(), Some(&Action::Connect(other.clone())));
 }
@@ -307,7 +311,7 @@ fn a_client_that_logs_in_asks_for_nothing_before() {
             }
         }
     }
-    // Whoever does not know the password is not our server.
+    // The client must reject a server that cannot prove that it knows the password.
     let mut bench = Bench::new(1);
     bench.core.wishes.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
     bench.connect(7);

@@ -1,4 +1,4 @@
-//! Settings of authentication to [`Auth`]: which schemes exist, which are enforced, and what that means for clients.
+//! Builds [`Auth`] from the settings: which schemes are available, and which are enforced.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use super::sasl::{self, Logins};
 use crate::auth::{Auth, DigestAlgorithm, Secret};
 use crate::settings::Settings;
 
-/// Settings of authentication; what cannot be had is a problem, what has no effect a warning.
+/// Builds the authentication settings. An unsupported setting is a problem, and one without effect is a warning.
 pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Auth {
     let digest_enabled = settings.bool("DigestAuthenticationProvider.enabled");
     let mut available = vec!["ip"];
@@ -41,7 +41,7 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Auth {
     }
 }
 
-/// The super user's hash, from ZooKeeper's key or its short form.
+/// Returns the super user's digest, from ZooKeeper's key or its short form.
 fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<Secret> {
     const LONG: &str = "DigestAuthenticationProvider.superDigest";
     const SHORT: &str = "superDigest";
@@ -70,8 +70,8 @@ fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<S
     Some(Secret::new(&value))
 }
 
-/// The schemes of which a connection must have one. A scheme that no client can have here locks everybody out, which is
-/// what was asked for, but is worth a word.
+/// Returns the schemes of which a client must use one. Enforcing only schemes that no client can use locks out all
+/// clients. That is allowed, with a warning.
 fn enforced_schemes(settings: &mut Settings, available: &[&str], (has_users, has_tls): (bool, bool)) -> Vec<Box<str>> {
     let by_sasl = settings.bool("sessionRequireClientSASLAuth");
     let (key, schemes) = match (by_sasl, settings.bool("enforce.auth.enabled")) {
@@ -94,10 +94,10 @@ fn enforced_schemes(settings: &mut Settings, available: &[&str], (has_users, has
         scheme => scheme == "ensemble",
     });
     if !schemes.is_empty() && impossible {
-        settings.warning(key, "locks out every client: none can authenticate by these schemes");
+        settings.warning(key, "locks out every client: no client can authenticate with these schemes");
     }
     if matches!(&schemes[..], [scheme] if &**scheme == "digest") {
-        settings.warning(key, "keeps nobody out: any user and password will do for digest");
+        settings.warning(key, "does not restrict access: the digest scheme accepts any user name and password");
     }
     schemes
 }
@@ -112,11 +112,11 @@ fn digest_algorithm(name: &str) -> DigestAlgorithm {
         "SHA3-384" => DigestAlgorithm::Sha3_384,
         "SHA3-512" => DigestAlgorithm::Sha3_512,
         "MD5" => DigestAlgorithm::Md5,
-        other => unreachable!("the key's words do not include {other}"),
+        other => unreachable!("{other} is not an allowed value of the key"),
     }
 }
 
-/// Schemes that `authProvider.N=class` lines add.
+/// Returns the schemes that `authProvider.N=class` lines add.
 fn configured_schemes(settings: &mut Settings, has_tls: bool) -> Vec<&'static str> {
     let providers: Vec<(String, String)> =
         settings.family("authProvider.").map(|(rest, class, _)| (rest.to_owned(), class.to_owned())).collect();
@@ -124,16 +124,17 @@ fn configured_schemes(settings: &mut Settings, has_tls: bool) -> Vec<&'static st
     for (rest, class) in providers {
         let key = format!("authProvider.{rest}");
         match class.rsplit('.').next().unwrap_or_default() {
-            "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {} // There without being asked for.
+            "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {} // Available by default.
             "EnsembleAuthenticationProvider" => schemes.push("ensemble"),
             "SASLAuthenticationProvider" => schemes.push("sasl"),
             "X509AuthenticationProvider" => {
                 schemes.push("x509");
                 if !has_tls {
-                    settings.warning(&key, "clients cannot show certificates: secureClientPort is not set");
+                    settings.warning(&key, "clients cannot present certificates: secureClientPort is not set");
                 }
             }
-            _ => settings.warning(&key, format!("has no effect here: {class:?} is Java code, which cannot run here")),
+            _ => settings
+                .warning(&key, format!("has no effect here: {class:?} is a Java class, which Ringkeeper cannot load")),
         }
     }
     schemes

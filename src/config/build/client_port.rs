@@ -1,6 +1,8 @@
-//! Where clients connect: `clientPort` and `clientPortAddress`, or our own line of the server list.
+//! Determines the client port and its addresses, from `clientPort` and `clientPortAddress` or from this server's
+//! `server.N` line.
 //!
-//! Invariant  a name stands for all of its addresses, as clients may try any of them; ZooKeeper listens on the first.
+//! For a host name, the server listens on all of its addresses, because clients may try any of them. ZooKeeper listens
+//! only on the first.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
@@ -10,13 +12,14 @@ use crate::members::Listed;
 use crate::origin::{Origin, Remark};
 use crate::settings::Settings;
 
-/// Where a server without a zoo.cfg listens.
+/// The client port of a server that has no zoo.cfg.
 const DEFAULT: u16 = 2181;
 
-/// Addresses, none for every one of the host, and port. What contradicts itself is added to the problems.
+/// Returns the listen addresses (empty for all interfaces) and the port. Conflicting settings are added to the
+/// problems.
 pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&Listed>) -> (Vec<IpAddr>, u16) {
     let port = settings.int_if_set("clientPort").unwrap_or(0);
-    let port = u16::try_from(port).expect("the key's bounds are those of ports");
+    let port = u16::try_from(port).expect("the key's range is that of a port");
     let host = settings.text_if_set("clientPortAddress");
     let origin = settings.origin("clientPortAddress");
     let addresses = host.as_deref().map_or_else(Vec::new, |host| resolve(settings, &origin, "clientPortAddress", host));
@@ -33,7 +36,10 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&
         listed_host.as_deref().map_or_else(Vec::new, |host| resolve(settings, &listed.origin, &key, host));
     let is_elsewhere = !addresses.is_empty() && !addresses.iter().any(|address| listed_addresses.contains(address));
     if port != 0 && (port != listed_port || is_elsewhere) {
-        let text = format!("found {port}; the server list has another client address, with port {listed_port}");
+        let text = format!(
+            "found {port}, but this server's line in the server list has a different client address, with port \
+             {listed_port}"
+        );
         settings.problem("clientPort", text);
     }
     settings.resolve_from("clientPort", listed_port, listed.origin.clone());
@@ -41,7 +47,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&
     (listed_addresses, listed_port)
 }
 
-/// The port of a server that nobody told one, which is a problem unless nobody told it anything.
+/// Returns the default port. A missing port is a problem unless the server runs without a zoo.cfg.
 fn without_port(settings: &mut Settings, file: Option<&Path>, has_address: bool) -> u16 {
     if has_address && file.is_some() {
         settings.problem("clientPortAddress", "is set, but clientPort is not");
@@ -62,10 +68,11 @@ fn text(addresses: &[IpAddr]) -> String {
     }
 }
 
-/// Every address of a host, IPv4 first; none for every one of ours, which is what an unspecified one means too.
+/// Resolves a host to all its addresses, IPv4 first. A wildcard address gives an empty list, which means all
+/// interfaces.
 pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host: &str) -> Vec<IpAddr> {
     if host.is_empty() {
-        let text = "is empty, which means this host alone, as in ZooKeeper; allowed: no such line, for every address";
+        let text = "is empty, which means loopback only, as in ZooKeeper; remove the line to listen on all addresses";
         settings.warnings.push(Remark::new(origin, key, text));
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
@@ -79,6 +86,6 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
         let text = format!("found {host:?}; allowed: an address or name of this host");
         settings.problems.push(Remark::new(origin, key, text));
     }
-    // 0.0.0.0 is how ZooKeeper writes "all addresses", IPv6 included.
+    // In ZooKeeper, 0.0.0.0 means all addresses, including IPv6.
     if found.iter().any(IpAddr::is_unspecified) { Vec::new() } else { found.into_iter().collect() }
 }

@@ -1,4 +1,4 @@
-//! How members log in to each other: two sections of the login file, and the settings around them (`quorum.auth.*`).
+//! Builds the settings for SASL between members, from `quorum.auth.*` and two sections of the login file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,13 +15,14 @@ use crate::settings::Settings;
 const OWN: &str = "quorum.auth.learner.saslLoginContext";
 const OTHERS: &str = "quorum.auth.server.saslLoginContext";
 
-/// What the login file has for members. What keeps this one from being one is a problem.
+/// Reads the members' sections of the login file. Anything that would keep this member from authenticating is a
+/// problem.
 pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Option<MemberLogin> {
     if !settings.bool(MEMBERS_LOG_IN) {
         return None;
     }
     let Some(logins) = logins else {
-        // One that cannot be read has been told of.
+        // An unreadable login file has already been reported.
         if LOGIN_FILES.iter().all(|key| !settings.is_set(key)) {
             settings
                 .problem(MEMBERS_LOG_IN, "needs a login file, as in ringkeeper.loginFile=/etc/ringkeeper/logins.conf");
@@ -36,13 +37,13 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Option<
     let proves = settings.bool("quorum.auth.learnerRequireSasl");
     let is_required = settings.bool("quorum.auth.serverRequireSasl");
     if !is_required {
-        let text = "members that do not log in are let in until quorum.auth.serverRequireSasl=true";
+        let text = "unauthenticated members are still accepted; set quorum.auth.serverRequireSasl=true to reject them";
         settings.warning(MEMBERS_LOG_IN, text);
     }
     Some(MemberLogin { own: own.filter(|_| proves), others, is_required })
 }
 
-/// The section that `key` names.
+/// Returns the section that the setting `key` names.
 fn section(settings: &mut Settings, logins: &Logins, key: &str) -> Section {
     let name = settings.text(key);
     let section = logins.section(&name);
@@ -52,17 +53,17 @@ fn section(settings: &mut Settings, logins: &Logins, key: &str) -> Section {
     section
 }
 
-/// Members of ZooKeeper's have to be told to log in with passwords.
+/// Checks that DIGEST-MD5 is allowed. Recent ZooKeeper members use it only if FIPS mode is disabled.
 fn check_passwords(settings: &mut Settings) {
     if is_forbidden(settings) {
-        settings.problem("fips-mode", "forbids DIGEST-MD5, by which members log in; allowed: false");
+        settings.problem("fips-mode", "forbids DIGEST-MD5, which members use to authenticate; allowed: false");
     } else if !settings.is_set("fips-mode") {
-        let text = format!("members with ZooKeeper from 3.9.4 on log in by DIGEST-MD5 only {FIPS_ADVICE}");
+        let text = format!("members that run ZooKeeper 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}");
         settings.warning(MEMBERS_LOG_IN, text);
     }
 }
 
-/// How we log in.
+/// Returns this member's own credentials.
 fn proof(settings: &mut Settings, logins: &Logins, section: Section) -> Option<MemberProof> {
     match section {
         Section::None => None,
@@ -92,7 +93,7 @@ fn proof(settings: &mut Settings, logins: &Logins, section: Section) -> Option<M
     }
 }
 
-/// Whom we believe.
+/// Returns how the credentials of other members are verified.
 fn judge(settings: &mut Settings, logins: &Logins, section: Section) -> MemberJudge {
     match section {
         Section::None => MemberJudge::Users(BTreeMap::new()),
@@ -105,7 +106,8 @@ fn judge(settings: &mut Settings, logins: &Logins, section: Section) -> MemberJu
     }
 }
 
-/// The system's library is told by the environment where its realms are.
+/// Warns if `java.security.krb5.conf` names a file that the system's Kerberos library, which uses `KRB5_CONFIG`, will
+/// not read.
 fn check_realm(settings: &mut Settings) {
     let Some(file) = settings.text_if_set(KRB5_CONF_PROPERTY) else { return };
     if ![KRB5_CONF, &std::env::var("KRB5_CONFIG").unwrap_or_default()].contains(&&*file) {

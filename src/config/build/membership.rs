@@ -1,8 +1,9 @@
-//! Checks on the server list and its relatives: whether this is an ensemble, and if so, a whole one.
+//! Validates the server list and related settings, and builds the `Membership`.
 //!
-//! Flow       lines and `myid` -> standalone (one voter, the default) or the checks of ZooKeeper's QuorumPeerConfig ->
-//!            `Membership`.
-//! Invariant  what an ensemble cannot have yet is refused by name, never ignored: members would disagree.
+//! By default, a list with one voter means a standalone server. Any other list, together with `myid`, goes through the
+//! checks of ZooKeeper's QuorumPeerConfig.
+//!
+//! Invariant: an unsupported ensemble feature is rejected by name. Ignoring it would make the members disagree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,22 +19,23 @@ use crate::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerLi
 use crate::origin::{Origin, Remark};
 use crate::settings::Settings;
 
-/// Ids above this have no byte of their own in session ids.
+/// The highest server id that fits in the one byte that session ids reserve for it.
 const ID_OF_A_BYTE_MAX: u64 = 255;
-/// With extended types the byte 255 marks a TTL.
+/// The highest server id with extended types, where the byte 255 marks a TTL.
 const ID_EXTENDED_MAX: u64 = 254;
-/// A leader that misses one heartbeat is not gone.
+/// The minimum number of heartbeats in `ringkeeper.suspectAfterMs`, so that one missed heartbeat does not depose a
+/// leader.
 const HEARTBEATS_MIN: u32 = 3;
 
-/// The file with our number.
+/// The `myid` file, which holds this server's id.
 #[derive(Clone, Debug)]
 pub(super) struct MyId {
     path: PathBuf,
-    /// `None` when there is no such file.
+    /// `None` if the file is missing or invalid.
     id: Option<u64>,
 }
 
-/// Reads `myid`. That it is missing is a problem only of an ensemble.
+/// Reads `myid`. A missing file is not reported here, because only an ensemble needs it.
 pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path) -> MyId {
     let path = data_dir.join("myid");
     let wrong = |found: &str| format!("found {found} in {}; allowed: a number up to 2^63-1", path.display());
@@ -48,7 +50,7 @@ pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path) -> MyId {
         }
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            settings.problem("myid", wrong("what is no text"));
+            settings.problem("myid", wrong("invalid UTF-8"));
             None
         }
         Err(error) => {
@@ -62,7 +64,7 @@ pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path) -> MyId {
     MyId { path, id }
 }
 
-/// Our line of the list: the one that `myid` names, or the only one.
+/// Returns this server's entry in the list: the one that `myid` names, or the only one if there is no `myid`.
 pub(super) fn ours<'a>(members: &'a [Listed], my_id: &MyId) -> Option<&'a Member> {
     let listed = match my_id.id {
         Some(id) => members.iter().find(|listed| listed.member.sid == Sid::new(id)),
@@ -71,7 +73,7 @@ pub(super) fn ours<'a>(members: &'a [Listed], my_id: &MyId) -> Option<&'a Member
     Some(&listed?.member)
 }
 
-/// The ensemble that this server is a member of; `None` for a standalone one. What is wrong is added to the problems.
+/// Builds the membership, or returns `None` for a standalone server. Errors are added to `settings.problems`.
 pub(super) fn build(
     settings: &mut Settings,
     listed: &[Listed],
@@ -125,34 +127,35 @@ pub(super) fn build(
     })
 }
 
-/// One voter is a standalone server, as some tools write such a line, unless `standaloneEnabled=false`.
+/// Returns whether the list describes an ensemble. Some tools write a list with one voter, which means a standalone
+/// server unless `standaloneEnabled=false`.
 fn is_ensemble(settings: &mut Settings, listed: &[Listed]) -> bool {
     let alone_allowed = settings.bool("standaloneEnabled");
     let voters = listed.iter().filter(|listed| !listed.member.is_observer).count();
     let observers = listed.len() - voters;
     let wrong = match voters {
         0 if !alone_allowed => {
-            settings.problem("standaloneEnabled", "found false, but no server.N line that votes");
+            settings.problem("standaloneEnabled", "found false, but no server.N line is a participant");
             return false;
         }
         0 if observers > 0 => "found only observers; an ensemble needs a participant",
         0 => return false,
         1 if alone_allowed && observers == 0 => return false,
-        1 if alone_allowed => "found observers beside one participant; allowed: with standaloneEnabled=false",
+        1 if alone_allowed => "found observers with only one participant; this requires standaloneEnabled=false",
         _ => return true,
     };
-    let last = listed.last().expect("somebody votes or observes");
+    let last = listed.last().expect("the list has a voter or an observer");
     settings.problems.push(last.remark(wrong));
     false
 }
 
 fn refuse_what_is_not_yet(settings: &mut Settings) {
     if settings.is_set("oraclePath") {
-        settings.problem("oraclePath", "is set; quorums by an oracle are not supported; allowed: no such line");
+        settings.problem("oraclePath", "is set, but oracle quorums are not supported; remove the line");
     }
 }
 
-/// What is wrong with single lines, and with two of them together; then what is merely unwise.
+/// Reports invalid and conflicting lines as problems, and risky lists as warnings.
 fn check_lines(settings: &mut Settings, listed: &[Listed]) {
     let (mut sids, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for line in listed {
@@ -161,23 +164,29 @@ fn check_lines(settings: &mut Settings, listed: &[Listed]) {
             settings.problems.push(line.remark("has several addresses, which is not supported yet; allowed: one"));
         }
         if !sids.insert(member.sid) {
-            settings.problems.push(line.remark("stands twice, once with another spelling of the number"));
+            settings.problems.push(line.remark("is listed twice, with different spellings of the id"));
         }
         for port in [member.quorum_port, member.election_port] {
             if !addresses.insert((&*member.host, port)) {
-                settings.problems.push(line.remark(&format!("{}:{port} is another server's already", member.host)));
+                settings
+                    .problems
+                    .push(line.remark(&format!("{}:{port} is already used by another server", member.host)));
             }
         }
         if member.sid.to_u64() > ID_OF_A_BYTE_MAX {
-            settings
-                .warnings
-                .push(line.remark("is above 255: sessions of members with the same last byte may collide"));
+            settings.warnings.push(line.remark(
+                "has an id above 255: session ids may collide between members whose ids have the same low byte",
+            ));
         }
     }
     let voters = listed.iter().filter(|listed| !listed.member.is_observer).count();
     let unwise = match voters {
-        1 | 2 => format!("is one of {voters} voters: none of them may fail; three are the least that may lose one"),
-        _ if voters % 2 == 0 => format!("is one of {voters} voters, of which no more may fail than of {}", voters - 1),
+        1 | 2 => {
+            format!("is one of {voters} voters, which tolerate no failure; at least three are needed to tolerate one")
+        }
+        _ if voters % 2 == 0 => {
+            format!("is one of {voters} voters, which tolerate no more failures than {} would", voters - 1)
+        }
         _ => return,
     };
     let last = listed.iter().rfind(|listed| !listed.member.is_observer).expect("there are voters");
@@ -188,7 +197,7 @@ fn check_my_id(settings: &mut Settings, listed: &[Listed], my_id: &MyId) {
     let path = my_id.path.display();
     let Some(id) = my_id.id else {
         if !settings.problems.iter().any(|problem| &*problem.key == "myid") {
-            let text = format!("{path} is missing; allowed: a file with the number of this server's line, server.N");
+            let text = format!("{path} is missing; create it with this server's id, the N of its server.N line");
             settings.problem("myid", text);
         }
         return;
@@ -204,15 +213,15 @@ fn check_my_id(settings: &mut Settings, listed: &[Listed], my_id: &MyId) {
     };
     let listed_type = if ours.is_observer { "observer" } else { "participant" };
     if settings.is_set("peerType") && !settings.text("peerType").eq_ignore_ascii_case(listed_type) {
-        settings.warning("peerType", format!("has no effect: the server list says {listed_type}"));
+        settings.warning("peerType", format!("has no effect: the server list sets the role to {listed_type}"));
     }
 }
 
-/// A limit in ticks, which ZooKeeper's members insist on too.
+/// Converts a limit in ticks to ms. The setting is required, as in ZooKeeper.
 fn limit(settings: &mut Settings, key: &str, tick_time_ms: u32) -> u64 {
     let ticks = settings.u32(key);
     if ticks == 0 {
-        settings.problem(key, format!("is not set, which an ensemble needs; allowed: ticks from 1, as in {key}=10"));
+        settings.problem(key, format!("is required for an ensemble; allowed: 1 or more ticks, as in {key}=10"));
     }
     u64::from(ticks) * u64::from(tick_time_ms)
 }
@@ -233,11 +242,14 @@ fn election(settings: &mut Settings, sync_limit_ms: u64) -> ElectionTimes {
     }
 }
 
-/// Whether who leads takes clients.
+/// Returns whether the leader accepts clients.
 fn leader_serves(settings: &mut Settings, listed: &[Listed]) -> bool {
     let serves = &*settings.text("leaderServes") == "yes";
     if !serves && listed.len() == 1 {
-        settings.warning("leaderServes", "found no: the only member leads, so that clients are served by nobody");
+        settings.warning(
+            "leaderServes",
+            "found no, but the only member is always the leader, so no server would accept clients",
+        );
     }
     serves
 }
@@ -255,7 +267,7 @@ fn local_sessions(settings: &mut Settings) -> LocalSessions {
     }
 }
 
-/// As [`net::quorum::Limits`] has it.
+/// Returns the maximum data length of a packet between members, as [`net::quorum::Limits`] computes it.
 fn packet_data_max(settings: &Settings) -> usize {
     let extra = settings.is_set("jute.maxbuffer.extrasize").then(|| settings.u32("jute.maxbuffer.extrasize") as usize);
     proto::quorum::Limits::from_settings(settings.u32("jute.maxbuffer") as usize, extra).data_len_max
@@ -271,7 +283,7 @@ fn suspect_after(settings: &mut Settings) -> u32 {
     suspect_ms
 }
 
-/// The version of a server list is the last part of its file's name, where that is a number.
+/// Returns the version of the server list: the extension of its file name, if that is a hexadecimal number, or else 0.
 fn version(settings: &Settings) -> u64 {
     let path = settings.text_if_set("dynamicConfigFile");
     let part = path.as_deref().and_then(|path| Some(path.rsplit_once('.')?.1));
@@ -279,7 +291,8 @@ fn version(settings: &Settings) -> u64 {
     version.and_then(|version| u64::try_from(version).ok()).unwrap_or(0)
 }
 
-/// Any `group.N` or `weight.N` makes it a hierarchy, in which every voter has a group.
+/// Builds the quorum rule. Any `group.N` or `weight.N` line selects hierarchical quorums, where every voter must be in
+/// a group.
 fn quorum(settings: &mut Settings, listed: &[Listed], given: Groups) -> Quorum {
     if given.groups.is_empty() && given.weights.is_empty() {
         return Quorum::Majority;
@@ -298,16 +311,18 @@ fn quorum(settings: &mut Settings, listed: &[Listed], given: Groups) -> Quorum {
     for line in voters {
         weights.entry(line.member.sid).or_insert(1);
         if !homes.contains_key(&line.member.sid) {
-            settings
-                .problems
-                .push(line.remark("is in no group; with group.N or weight.N lines every participant is in one"));
+            settings.problems.push(
+                line.remark("is not in a group; with group.N or weight.N lines, every participant must be in one"),
+            );
         }
     }
     let has_weight = |sid| weights.get(sid).is_some_and(|weight| *weight > 0);
     if !homes.keys().any(has_weight)
         && let Some(last) = listed.last()
     {
-        settings.problems.push(last.remark("ends a list in which no group has any weight: nobody could decide"));
+        settings
+            .problems
+            .push(last.remark("no group in the server list has a weight above 0, so there can be no quorum"));
     }
     let mut groups: BTreeMap<u64, Vec<Sid>> = BTreeMap::new();
     homes.iter().for_each(|(sid, group)| groups.entry(*group).or_default().push(*sid));

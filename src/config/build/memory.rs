@@ -1,4 +1,4 @@
-//! What connections may hold in memory: from the setting, or from what the host gives this process.
+//! Determines the memory limit for client connections, from the setting or from the memory available to the process.
 
 use std::fs;
 use std::path::Path;
@@ -7,30 +7,33 @@ use crate::settings::Settings;
 
 const KEY: &str = "ringkeeper.connectionMemoryMb";
 
-/// Part of the memory that is theirs. The tree has the rest, with the log's buffers and the page cache.
+/// By default, connections get the available memory divided by this. The rest is for the tree, the log's buffers and
+/// the page cache.
 const PART: u64 = 8;
 
-/// Least that `auto` gives.
+/// The minimum for `auto`.
 const AUTO_LEAST_MIB: u64 = 64;
 
-/// Requests of jute.maxbuffer that have to fit, so that one can always be received while others wait.
+/// The number of `jute.maxbuffer`-sized requests that must fit, so that one can always be received while others wait.
 const REQUESTS_LEAST: u64 = 8;
 
-/// `ringkeeper.connectionMemoryMb`, MiB.
+/// Returns the effective `ringkeeper.connectionMemoryMb`, in MiB.
 pub(super) fn connection_memory_mib(settings: &mut Settings) -> u32 {
     let request = u64::from(settings.u32("jute.maxbuffer")) + 1;
     let least_mib = (REQUESTS_LEAST * request).div_ceil(1 << 20);
     let given = settings.int_if_set(KEY).map(i64::unsigned_abs);
     let mib = given.unwrap_or_else(|| ((memory_bytes() / PART) >> 20).max(AUTO_LEAST_MIB).max(least_mib));
     if mib < least_mib {
-        let text = format!("found {mib}; allowed: auto, or at least {least_mib}, eight requests of jute.maxbuffer");
+        let text = format!(
+            "found {mib}; allowed: auto, or at least {least_mib} (room for eight requests of size jute.maxbuffer)"
+        );
         settings.problem(KEY, text);
     }
     settings.resolve(KEY, mib);
     u32::try_from(mib).unwrap_or(u32::MAX)
 }
 
-/// Memory of the host, or of our control group if that is less.
+/// Returns the host's memory, or the cgroup limit if that is lower.
 fn memory_bytes() -> u64 {
     let host = rustix::system::sysinfo();
     let host_bytes = (host.totalram as u64).saturating_mul(u64::from(host.mem_unit));
@@ -38,7 +41,8 @@ fn memory_bytes() -> u64 {
     limit_files(&groups).iter().filter_map(|file| limit_of(Path::new(file))).fold(host_bytes, u64::min)
 }
 
-/// Where a limit of our group, or of one above it, may stand. What a container sees as the root is its own group.
+/// Returns the files that may hold a memory limit for this cgroup or its ancestors. In a container, the root is the
+/// container's own cgroup.
 fn limit_files(groups: &str) -> Vec<String> {
     let mut files = Vec::new();
     for line in groups.lines() {
@@ -57,7 +61,7 @@ fn limit_files(groups: &str) -> Vec<String> {
     files
 }
 
-/// No file, and the word for no limit, are none.
+/// Reads a limit. Returns `None` if the file is missing or contains `max`.
 fn limit_of(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }

@@ -1,4 +1,4 @@
-//! The ports for operators: `admin.*` and `metricsProvider.*`.
+//! Builds the settings of the admin and metrics ports, from `admin.*` and `metricsProvider.*`.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
@@ -6,9 +6,9 @@ use super::{comma_list, tls};
 use crate::operators::Operators;
 use crate::settings::Settings;
 
-/// ZooKeeper's name for Prometheus's text over HTTP.
+/// ZooKeeper's provider class for Prometheus metrics over HTTP.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
-/// `mntr` alone, and not even that; here it always answers.
+/// ZooKeeper's providers for `mntr` only, and for no metrics. Here `mntr` works with either.
 const BUILT_IN: [&str; 2] = [
     "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
     "org.apache.zookeeper.metrics.impl.NullMetricsProvider",
@@ -17,7 +17,9 @@ const BUILT_IN: [&str; 2] = [
 pub(super) fn build(settings: &mut Settings) -> Operators {
     let provider = settings.text("metricsProvider.className");
     if &*provider != PROMETHEUS && !BUILT_IN.contains(&&*provider) {
-        let text = format!("has no effect here: {provider} is a Java class. {PROMETHEUS} is built in");
+        let text = format!(
+            "has no effect here: {provider} is a Java class, which Ringkeeper cannot load; {PROMETHEUS} is built in"
+        );
         settings.warning("metricsProvider.className", text);
     }
     let admin = settings.bool("admin.enableServer");
@@ -66,14 +68,14 @@ fn needs_certificate(settings: &mut Settings) -> bool {
 
 fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<SocketAddr> {
     let (host, port) = (settings.text(host_key), settings.u32(port_key));
-    let port = u16::try_from(port).expect("the key's bounds are those of ports");
+    let port = u16::try_from(port).expect("the key's range is that of a port");
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(&host);
     let by_name = || (bare, port).to_socket_addrs().ok()?.next();
     let found = bare.parse().ok().map(|address: IpAddr| SocketAddr::new(address, port)).or_else(by_name);
     if found.is_none() {
         settings.warning(
             host_key,
-            format!("found {host:?}, so nobody listens there; allowed: an address or name of this host"),
+            format!("cannot resolve {host:?}, so the port is not opened; allowed: an address or name of this host"),
         );
     }
     found

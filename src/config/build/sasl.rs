@@ -1,4 +1,4 @@
-//! Who may log in by SASL: Java's login file, and the settings around it.
+//! Builds the SASL settings for clients, from Java's login (JAAS) file and related settings.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,9 +15,10 @@ use crate::settings::Settings;
 
 type Users = BTreeMap<Box<str>, Secret>;
 
-/// What names the login file: ours, which can stand in zoo.cfg, before the JVM's, which cannot.
+/// The settings that name the login file, in order of precedence. Ringkeeper's works in zoo.cfg, and the JVM's only as
+/// `-D`.
 pub(super) const LOGIN_FILES: [&str; 2] = ["ringkeeper.loginFile", "java.security.auth.login.config"];
-/// Where a section names no keytab.
+/// The keytab for a section that does not name one.
 const KEYTAB: &str = "/etc/krb5.keytab";
 /// The Kerberos configuration, unless a property or the environment names another one.
 pub(super) const KRB5_CONF: &str = "/etc/krb5.conf";
@@ -25,25 +26,25 @@ pub(super) const KRB5_CONF_PROPERTY: &str = "java.security.krb5.conf";
 const RULES: &str = "security.auth_to_local";
 const SUPER_PASSWORD: &str = "SASLAuthenticationProvider.superPassword";
 pub(super) const MEMBERS_LOG_IN: &str = "quorum.auth.enableSasl";
-pub(super) const FIPS_ADVICE: &str = "with -Dzookeeper.fips-mode=false; the same here ends this warning";
-/// Nobody has a longer one.
+pub(super) const FIPS_ADVICE: &str = "with -Dzookeeper.fips-mode=false; set the same here to silence this warning";
+/// The maximum size of a login file, far above any real one.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
-/// A login file that Java would take.
+/// A parsed login file.
 pub(super) struct Logins {
-    /// What has named it.
+    /// The setting that named the file.
     key: &'static str,
     pub(super) path: String,
     sections: Sections,
 }
 
-/// What a section gives.
+/// The contents of one section of the login file.
 pub(super) enum Section {
-    /// It is not there, or empty.
+    /// The section is missing or empty.
     None,
-    /// Another way to log in than with a password, with its options.
+    /// A Kerberos section, with its options.
     Kerberos(BTreeMap<String, String>),
-    /// Options of all its entries.
+    /// A password section, with the options of all its entries.
     Options(BTreeMap<String, String>),
 }
 
@@ -61,10 +62,10 @@ impl Logins {
     }
 }
 
-/// Reads the login file, if there is one; a file that Java would not take is a problem.
+/// Reads the login file, if one is configured. A file that Java would reject is a problem.
 pub(super) fn read(settings: &mut Settings) -> Option<Logins> {
     let key = LOGIN_FILES.into_iter().find(|key| settings.is_set(key))?;
-    // Java has two forms more: a URL, and one more `=`, by which no other file counts.
+    // Java also accepts a URL, and an extra leading `=`, which means that no other file is read.
     let given = settings.text_if_set(key)?;
     let property = |name: &str| property(settings, name);
     let path = given.trim_start_matches('=').trim_start_matches("file:");
@@ -81,7 +82,7 @@ pub(super) fn read(settings: &mut Settings) -> Option<Logins> {
     }
 }
 
-/// Who may log in on the client port.
+/// Builds the SASL settings for the client port.
 pub(super) fn clients(settings: &mut Settings, logins: Option<&Logins>) -> Sasl {
     let super_users = settings.text_if_set("superUser").into_iter();
     let super_users = super_users.chain(settings.family("superUser.").map(|(_, name, _)| name.into())).collect();
@@ -124,16 +125,17 @@ fn default_realm(settings: &mut Settings) -> Option<String> {
     })
 }
 
-/// By which keys the tickets of a section are read, or got.
+/// Returns a section's keytab, which is used to verify or obtain tickets.
 pub(super) fn keytab(options: &BTreeMap<String, String>) -> PathBuf {
     PathBuf::from(options.get("keyTab").map_or(KEYTAB, |path| path.trim_start_matches("file:")))
 }
 
-/// Who may log in with a ticket. Without a keytab that can be read nobody can yet, and it is looked for each time.
+/// Enables Kerberos for clients. An unreadable keytab is only a warning, because the file is opened again for each
+/// login.
 fn with_tickets(settings: &mut Settings, logins: &Logins, options: &BTreeMap<String, String>, mut sasl: Sasl) -> Sasl {
     let keytab = keytab(options);
     if let Err(error) = gssapi::check(&keytab) {
-        let text = format!("{}: nobody can log in by Kerberos: {}: {error}", logins.path, keytab.display());
+        let text = format!("{}: Kerberos authentication will fail: {}: {error}", logins.path, keytab.display());
         settings.warning(logins.key, text);
     }
     let realm = options.get("principal").and_then(|principal| principal.split_once('@'));
@@ -147,10 +149,10 @@ fn client_users(settings: &mut Settings, logins: &Logins) -> Option<Users> {
     let name = settings.text("sasl.serverconfig");
     let options = match logins.section(&name) {
         Section::Options(options) => options,
-        // A file that is only for members.
+        // The file may be meant for members only.
         Section::None if settings.bool(MEMBERS_LOG_IN) => return None,
         Section::None => {
-            settings.warning(key, format!("{path} has no section {name}: no client can log in by SASL"));
+            settings.warning(key, format!("{path} has no section {name}: clients cannot authenticate with SASL"));
             return None;
         }
         Section::Kerberos(_) => return None,
@@ -165,13 +167,13 @@ fn client_users(settings: &mut Settings, logins: &Logins) -> Option<Users> {
         (_, None) => {}
     }
     if is_forbidden(settings) {
-        settings.warning("fips-mode", format!("forbids DIGEST-MD5: no user of {path} can log in"));
+        settings.warning("fips-mode", format!("forbids DIGEST-MD5: the users in {path} cannot authenticate"));
         users.clear();
     } else if !settings.is_set("fips-mode") {
-        settings.warning(key, format!("Java clients from 3.9.4 on log in by DIGEST-MD5 only {FIPS_ADVICE}"));
+        settings.warning(key, format!("Java clients of version 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}"));
     }
     if users.is_empty() {
-        let text = format!("{path}: nobody can log in: section {name} has no user_NAME=\"password\"");
+        let text = format!("{path}: clients cannot authenticate: section {name} has no user_NAME=\"password\"");
         settings.warning(key, text);
     }
     Some(users)
@@ -189,7 +191,7 @@ fn text(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(FILE_MAX_BYTES + 1).read_to_string(&mut text)?;
     if text.len() as u64 > FILE_MAX_BYTES {
-        return Err(io::Error::other("is longer than 1 MiB"));
+        return Err(io::Error::other("the file is larger than 1 MiB"));
     }
     Ok(text)
 }
@@ -266,7 +268,7 @@ mod tests {
             (
                 "Server { com.sun.security.auth.module.Krb5LoginModule required keyTab=\"/nowhere\"; };",
                 "a.b=c",
-                "nobody can log in by Kerberos: /nowhere: ",
+                "Kerberos authentication will fail: /nowhere: ",
             ),
         ] {
             let warnings = users(text, &[define]).1;

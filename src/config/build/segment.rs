@@ -1,4 +1,4 @@
-//! Size of a log segment.
+//! Determines the size of a log segment.
 
 use std::path::Path;
 
@@ -6,34 +6,37 @@ use rustix::fs::statvfs;
 
 use crate::settings::Settings;
 
-/// As ZooKeeper's preAllocSize.
+/// The same as ZooKeeper's default preAllocSize.
 const DEFAULT_KIB: u64 = 64 * 1024;
 
-/// A log has up to three segments that hold nothing yet or any more. So they are at most this part of a small volume.
+/// On a small volume, a segment is at most the volume's size divided by this, because up to three segments can be
+/// preallocated or obsolete.
 const SEGMENTS_PER_VOLUME: u64 = 32;
 
-/// Below this they would be changed too often.
+/// The smallest default. Smaller segments would roll over too often.
 const LEAST_KIB: u64 = 2 * 1024;
 
-/// Longer requests than this have segments of their own, made when they come.
+/// The largest request that a normal segment is sized for. A larger one gets its own segment, created on demand.
 const USUAL_FRAME_KIB: u64 = 1024;
 
 pub(super) fn size_kib(settings: &mut Settings) -> u32 {
     let frame_kib = u64::from(settings.u32("jute.maxbuffer")).div_ceil(1024).min(USUAL_FRAME_KIB);
-    // What waits for the log, one more request, and a record twice as long have to fit into half a segment.
+    // Half a segment must hold the queued writes, one more request, and a record of twice that length.
     let least_kib = 16 * (frame_kib + 64);
     let given = settings.int_if_set("ringkeeper.log.segmentSizeKb");
     let size_kib = given.map_or_else(|| default_kib(settings), i64::unsigned_abs);
     if given.is_some() && size_kib < least_kib {
-        let text =
-            format!("found {size_kib}; allowed: at least {least_kib}, sixteen requests of jute.maxbuffer or 1 MiB");
+        let text = format!(
+            "found {size_kib}; allowed: at least {least_kib} (room for 16 requests of size jute.maxbuffer, \
+                 counted as at most 1 MiB each)"
+        );
         settings.problem("ringkeeper.log.segmentSizeKb", text);
     }
     settings.resolve("ringkeeper.log.segmentSizeKb", size_kib);
-    u32::try_from(size_kib).expect("its bound is 4 GiB, which are 2^22 KiB")
+    u32::try_from(size_kib).expect("the key's maximum is 4 GiB, or 2^22 KiB")
 }
 
-/// What the log's volume has room for.
+/// Returns the default segment size for the log's volume.
 fn default_kib(settings: &Settings) -> u64 {
     let dir = settings.text_if_set("dataLogDir").or_else(|| settings.text_if_set("dataDir"));
     let dir = super::absolute(Path::new(dir.as_deref().unwrap_or(super::DATA_DIR_DEFAULT)));
@@ -41,11 +44,12 @@ fn default_kib(settings: &Settings) -> u64 {
 }
 
 fn for_volume(volume_kib: u64) -> u64 {
-    // Whole MiB, to be easily read.
+    // Round down to whole MiB, for readability.
     (volume_kib / SEGMENTS_PER_VOLUME / 1024 * 1024).clamp(LEAST_KIB, DEFAULT_KIB)
 }
 
-/// Length of the volume on which a directory is, or will be. `None` if it has no end, as one in memory may.
+/// Returns the size of the volume that holds the directory, or will hold it. Returns `None` if the volume has no size
+/// limit, as tmpfs may not.
 fn volume_kib(dir: &Path) -> Option<u64> {
     let found = dir.ancestors().find_map(|dir| statvfs(dir).ok())?;
     (found.f_blocks > 0).then(|| found.f_blocks.saturating_mul(found.f_frsize) / 1024)

@@ -1,4 +1,4 @@
-//! TLS: the stores that the configuration names, opened, and what is allowed on a port.
+//! Builds the TLS settings: opens the configured key and trust stores, and determines what each port allows.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use crate::operators::OperatorsTls;
 use crate::settings::Settings;
 use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, Stores, read};
 
-/// How long before its end a certificate is told of, s.
+/// A certificate that expires within this many seconds causes a warning.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
 
 const VERSIONS: [&str; 2] = ["TLSv1.2", "TLSv1.3"];
 
-/// TLS for clients, if there is any.
+/// Builds the TLS settings for clients, if TLS is enabled.
 pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     let port =
-        u16::try_from(settings.int_if_set("secureClientPort").unwrap_or(0)).expect("the key has a port's bounds");
+        u16::try_from(settings.int_if_set("secureClientPort").unwrap_or(0)).expect("the key's range is that of a port");
     let is_plain_port_shared = settings.bool("client.portUnification");
     if port == 0 && settings.is_set("secureClientPortAddress") {
         settings.problem("secureClientPortAddress", "is set, but secureClientPort is not");
@@ -38,11 +38,11 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
         client_port::resolve(settings, &origin, "secureClientPortAddress", &host)
     });
     if &*settings.text("ssl.authProvider") != "x509" {
-        settings.problem("ssl.authProvider", "is Java code, which cannot run here; allowed: x509");
+        settings.problem("ssl.authProvider", "names a Java provider, which Ringkeeper cannot load; allowed: x509");
     }
     let stores = stores(settings, "ssl.", asked_by)?;
     if stores.rules.client_auth != ClientAuth::None && stores.trust_store.is_none() {
-        let text = "needs ssl.trustStore.location to know anybody: no client with a certificate is let in";
+        let text = "needs ssl.trustStore.location to verify clients; without it, every client certificate is rejected";
         settings.warning(asked_by, text);
     }
     Some(ClientTls {
@@ -55,7 +55,7 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     })
 }
 
-/// TLS between members, if there is any.
+/// Builds the TLS settings for connections between members, if TLS is enabled.
 pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     let (dials, takes_plain) = (settings.bool("sslQuorum"), settings.bool("portUnification"));
     if !dials && !takes_plain {
@@ -66,7 +66,7 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     if stores.trust_store.is_none() {
         settings.problem(
             asked_by,
-            "needs ssl.quorum.trustStore.location: the certificates by which members know each other",
+            "needs ssl.quorum.trustStore.location: the certificates that members use to verify each other",
         );
     }
     let names = "ssl.quorum.hostnameVerification";
@@ -86,7 +86,8 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     Some(MemberTls { dials, takes_plain, checks_servers, checks_clients, reverse_dns, stores })
 }
 
-/// TLS for operators, if there is any. Who does not need a certificate is not asked for one.
+/// Builds the TLS settings for the admin port, if TLS is enabled. A client certificate is requested only if it is
+/// required.
 pub(super) fn operators(settings: &mut Settings) -> Option<OperatorsTls> {
     let is_forced = settings.bool("admin.forceHttps");
     if !is_forced && !settings.bool("admin.portUnification") {
@@ -98,11 +99,11 @@ pub(super) fn operators(settings: &mut Settings) -> Option<OperatorsTls> {
     Some(OperatorsTls { is_forced, stores })
 }
 
-/// The stores and rules whose keys begin with `prefix`. What keeps them from working is a problem.
+/// Loads the stores and rules whose keys begin with `prefix`. Anything that makes them unusable is a problem.
 pub(super) fn stores(settings: &mut Settings, prefix: &str, asked_by: &str) -> Option<Stores> {
     let supplier = format!("{prefix}context.supplier.class");
     if settings.is_set(&supplier) {
-        settings.problem(&supplier, "is Java code, which cannot run here; allowed: no such line");
+        settings.problem(&supplier, "names a Java class, which Ringkeeper cannot load; remove the line");
     }
     let Some(key_store) = store_file(settings, &format!("{prefix}keyStore")) else {
         let text = format!(
@@ -158,7 +159,7 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<Rules> {
         return None;
     }
     for name in names.iter().filter(|name| !VERSIONS.contains(&&***name) && &***name != "TLS") {
-        settings.warning(&key, format!("names {name}, which is not spoken here"));
+        settings.warning(&key, format!("contains {name}, which is not supported"));
     }
     let key = format!("{prefix}ciphersuites");
     let ciphers = comma_list(&settings.text_if_set(&key).unwrap_or_default());
@@ -170,12 +171,12 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<Rules> {
     let rules = Rules { versions, ciphers, client_auth };
     let unknown: Vec<&str> = rules.unknown_ciphers().collect();
     if !unknown.is_empty() {
-        settings.warning(&key, format!("names ciphers that do not exist here: {}", unknown.join(", ")));
+        settings.warning(&key, format!("contains unsupported ciphers: {}", unknown.join(", ")));
     }
     Some(rules)
 }
 
-/// What an operator should know of certificates that work today.
+/// Warns about certificates that load but are expired, close to expiry or otherwise risky.
 fn remark(settings: &mut Settings, prefix: &str, contents: &Contents) {
     let own = format!("{prefix}keyStore.location");
     let trusted = format!("{prefix}trustStore.location");
@@ -213,14 +214,14 @@ fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
     }
 }
 
-/// Why clients in Java would not believe that we are who we say.
+/// Returns the reasons why Java clients would reject this server certificate.
 fn objections(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
     let who = name::text(parsed.subject());
     let mut found = Vec::new();
     if matches!(parsed.subject_alternative_name(), Ok(None)) {
         found.push(format!(
-            "the certificate of {who} has no subjectAltName: clients that check the server's name refuse it"
+            "the certificate of {who} has no subjectAltName: clients that verify the host name will reject it"
         ));
     }
     if let Ok(Some(usage)) = parsed.extended_key_usage()
@@ -228,7 +229,8 @@ fn objections(certificate: &CertificateDer<'_>) -> Vec<String> {
         && !usage.value.any
     {
         found.push(format!(
-            "the certificate of {who} is not made for servers (extendedKeyUsage serverAuth): clients refuse it"
+            "the certificate of {who} is not a server certificate (extendedKeyUsage lacks serverAuth): clients \
+                 will reject it"
         ));
     }
     found
@@ -239,7 +241,7 @@ mod tests {
     use super::*;
     use crate::{Define, Loaded, load};
 
-    /// What a start with these lines leads to; `@` stands for the folder of the stores.
+    /// Loads a zoo.cfg with these lines. `@` is replaced by the directory of the test stores.
     fn loaded(lines: &str) -> Result<Loaded, Vec<String>> {
         let folder = tempfile::TempDir::new().unwrap();
         let file = folder.path().join("zoo.cfg");
@@ -258,7 +260,7 @@ mod tests {
         let Loaded { config, warnings, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
         let (local, tls) = (&config.local, config.local.tls.clone().unwrap());
-        assert_eq!((local.client_port, &tls.port), (0, &Some((vec![], 2281))), "nobody gets in without it");
+        assert_eq!((local.client_port, &tls.port), (0, &Some((vec![], 2281))), "there is no plaintext port");
         let Contents { identities, trusted } = &*tls.stores.contents;
         assert_eq!((identities.len(), trusted.len()), (1, 1));
         assert_eq!(tls.stores.rules.versions, [true, true]);
@@ -275,7 +277,7 @@ mod tests {
             let tls = loaded(&format!("{STORES}secureClientPort=2281\n{line}")).unwrap().config.local.tls;
             assert_eq!(tls.unwrap().stores.revocation, revocation);
         }
-        // Without a port nobody looks at them.
+        // The stores are not opened unless a port uses TLS.
         assert_eq!(loaded("clientPort=2181\nssl.keyStore.location=/nowhere").unwrap().config.local.tls, None);
     }
 
@@ -289,10 +291,10 @@ mod tests {
             ("ssl.enabledProtocols=TLSv1.1", "found TLSv1.1; allowed: TLSv1.2, TLSv1.3"),
             (
                 "ssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA",
-                "ssl.ciphersuites: names none that can be used; allowed: TLS_",
+                "ssl.ciphersuites: contains no usable cipher; allowed: TLS_",
             ),
-            ("ssl.context.supplier.class=a.B", "ssl.context.supplier.class: is Java code"),
-            ("ssl.authProvider=mine", "ssl.authProvider: is Java code"),
+            ("ssl.context.supplier.class=a.B", "ssl.context.supplier.class: names a Java class"),
+            ("ssl.authProvider=mine", "ssl.authProvider: names a Java provider"),
             ("secureClientPort=0\nclient.portUnification=true", "clientPort: is not set"),
         ] {
             let problems = loaded(&format!("{STORES}secureClientPort=2281\n{line}")).unwrap_err();
@@ -303,9 +305,9 @@ mod tests {
     #[test]
     fn what_works_and_may_surprise_is_a_warning() {
         for (line, expected) in [
-            ("ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_OLD", "names ciphers that do not exist here: TLS_OLD"),
-            ("ssl.enabledProtocols=TLSv1.1, TLSv1.3", "names TLSv1.1"),
-            ("ssl.trustStore.location=", "no client with a certificate is let in"),
+            ("ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_OLD", "contains unsupported ciphers: TLS_OLD"),
+            ("ssl.enabledProtocols=TLSv1.1, TLSv1.3", "contains TLSv1.1"),
+            ("ssl.trustStore.location=", "every client certificate is rejected"),
             ("ssl.keyStore.location=@self.pem", "has no subjectAltName"),
             ("ssl.trustStore.location=@self.pem", "has expired"),
         ] {

@@ -1,7 +1,9 @@
 //! Java's regular expressions and replacement strings, on top of the `regex` crate.
 //!
-//! Invariant  syntax that the two read differently is translated or refused.
-//! Absent     look-around, back references and possessive quantifiers, which are refused. `(?i)` also folds letters outside ASCII.
+//! Invariant: syntax that the two read differently is translated or rejected.
+//!
+//! Look-around, back references and possessive quantifiers are not supported and are rejected. Unlike in Java, `(?i)`
+//! also folds letters outside ASCII.
 
 use regex::Regex;
 

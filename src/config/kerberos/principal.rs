@@ -1,7 +1,9 @@
-//! Maps an authenticated name, `first[/host][@realm]`, to the identity that ACLs use, by the rules of `security.auth_to_local`.
+//! Maps an authenticated name, `first[/host][@realm]`, to the identity that ACLs use, by the rules of
+//! `security.auth_to_local`.
 //!
-//! Invariant  a name keeps its full form if no rule applies, or if the rule that applies fails or returns nothing. Such names stay
-//!            distinct. ZooKeeper uses the identity that the client asks for in the first two cases, and an empty one in the third.
+//! Invariant: a name keeps its full form if no rule applies, or if the rule that applies fails or returns an empty
+//! result. Such names therefore stay distinct. ZooKeeper instead uses the identity that the client requests in the
+//! first two cases, and an empty one in the third.
 
 use super::rule::{Outcome, Rule};
 
@@ -26,11 +28,11 @@ impl Principal<'_> {
     }
 }
 
-/// How names become identities.
+/// The rules that map authenticated names to identities.
 #[derive(Clone, Debug)]
 pub struct Names {
     rules: Vec<Rule>,
-    /// As the setting has it: equal texts are equal rules.
+    /// The text of the setting. It is used to compare rule lists.
     text: String,
     /// The default realm, which the rule `DEFAULT` applies to.
     pub realm: Option<String>,
@@ -48,9 +50,9 @@ impl PartialEq for Names {
 }
 
 impl Default for Names {
-    /// As without any setting.
+    /// Returns the mapping that applies when nothing is configured.
     fn default() -> Names {
-        Names::new("DEFAULT").expect("a rule")
+        Names::new("DEFAULT").expect("DEFAULT is a valid rule")
     }
 }
 
@@ -99,7 +101,7 @@ impl Names {
     }
 }
 
-/// Takes the first line as rules, and maps the other lines as names.
+/// Fuzz target: parses the first line as rules, and maps the other lines as names.
 ///
 /// # Panics
 /// If an identity is empty, which is a bug.
@@ -131,7 +133,7 @@ mod tests {
             ("bob", "bob", "bob"),
             ("bob@OURS", "bob@OURS", "bob"),
             ("zk/one.example@OURS", "zk/one.example@OURS", "zk"),
-            // No rule is for it, and it does not become another.
+            // No rule applies, so the name is unchanged.
             ("bob@THEIRS", "bob@THEIRS", "bob@THEIRS"),
         ] {
             assert_eq!(names(false, false).identity(name).as_deref(), Some(with_all));
@@ -170,7 +172,11 @@ mod tests {
         assert_eq!(identity(rules, "admin/one@THEIRS").as_deref(), Some("admin/one@THEIRS"));
         assert_eq!(identity(rules, "eve@THEIRS").as_deref(), Some("eve-guest@THEIRS"));
         assert_eq!(identity(rules, "bob@OURS").as_deref(), Some("bob@OURS"));
-        assert_eq!(identity("RULE:[1:$1@$0]", "bob@OURS").as_deref(), Some("bob@OURS"), "a result with @ is none");
+        assert_eq!(
+            identity("RULE:[1:$1@$0]", "bob@OURS").as_deref(),
+            Some("bob@OURS"),
+            "a result that contains @ is rejected"
+        );
         for wrong in ["default", "RULE:[1:$1", "RULE:[x:$1]", "RULE:[1:$1](", "RULE:[1:$1]s/a/b", "RULE:[1:$1]s/a/b/x"]
         {
             assert!(Names::new(wrong).is_err(), "{wrong}");

@@ -1,13 +1,13 @@
 //! Finds `default_realm` in a Kerberos configuration (`krb5.conf`).
 //!
-//! Invariant  the first value wins, also across `include` and `includedir`, as in MIT Kerberos and current Java.
-//! Absent     DNS lookups of the realm.
+//! The first value wins, also across `include` and `includedir`, as in MIT Kerberos and current Java. The realm is not
+//! looked up in DNS.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-/// Bounds of a configuration. The number of files also ends a cycle of includes.
+/// Limits on the size of a configuration. The limit on files also ends a cycle of includes.
 const FILES_MAX: usize = 100;
 const FILE_MAX_BYTES: u64 = 1 << 20;
 

@@ -1,11 +1,11 @@
-//! Keys of authentication and of ACLs.
+//! Keys for authentication and ACLs.
 
 use super::Scope::{Jvm, Property};
 use super::{Key, Kind, key, natural, unset};
 
-const NO_TICKETS: &str = "the system's Kerberos library gets and renews tickets";
+const NO_TICKETS: &str = "the system's Kerberos library obtains and renews tickets";
 
-/// Java's names of the hashes that we have; like Java, in any case.
+/// Java's names for the supported hash functions. They are case-insensitive, as in Java.
 const DIGESTS: &[&str] =
     &["SHA1", "SHA-1", "SHA", "SHA-256", "SHA-384", "SHA-512", "SHA3-256", "SHA3-384", "SHA3-512", "MD5"];
 

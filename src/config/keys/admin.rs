@@ -1,15 +1,15 @@
-//! Keys of the admin server, metrics, the audit log, and of what start scripts tell a JVM about its logs.
+//! Keys for the admin server, metrics and the audit log, and the JVM logging properties that start scripts set.
 
 use super::Scope::{File, Own, Property};
 use super::{Key, Kind, int, key, natural, unset};
 
-const HTTP_VERSION: &str = "clients choose the version";
-const METRICS: &str = "it tunes a Java class";
+const HTTP_VERSION: &str = "the HTTP version is chosen by the client";
+const METRICS: &str = "it configures a Java metrics provider, which Ringkeeper cannot load";
 const DEFAULT_METRICS: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
-const AUDIT: &str =
-    "it is Java code, which cannot run here; ringkeeper.audit.file and .format say where lines go and how they look";
-const NO_JMX: &str = "there is no JMX without a JVM";
-const STANDARD_ERROR: &str = "the log goes to standard error; see --log-level and --log-format";
+const AUDIT: &str = "it names a Java class, which Ringkeeper cannot load; configure the audit log with ringkeeper.audit.file \
+         and ringkeeper.audit.format";
+const NO_JMX: &str = "Ringkeeper does not run on a JVM and has no JMX";
+const STANDARD_ERROR: &str = "the server logs to standard error; configure it with --log-level and --log-format";
 
 pub(super) const KEYS: &[Key] = &[
     key("metricsProvider.className", File, Kind::Text, DEFAULT_METRICS),

@@ -1,21 +1,22 @@
-//! Keys of the client service.
+//! Keys for serving clients.
 
 use super::Scope::{Jvm, Property, PropertyOrBare};
 use super::tls::FOR_CLIENTS;
 use super::{I32_MAX, Key, Kind, RELOADED, from_minus_one, int, key, natural, positive, unset};
 
-const NO_NIO: &str = "connections are served through io_uring, not through Java's selectors";
-const NO_NETTY: &str = "there is no Netty";
-const NO_CACHE: &str = "replies are encoded straight from the tree, without a cache";
-const ONE_MANAGER: &str = "there is one watch table, whose removals cost nothing extra";
-const NO_STALL: &str = "requests that wait go on as soon as there is room";
-const UNREAD: &str = "requests that wait are not read yet, and whether their client has gone is seen behind them";
-const NO_PATH_STATS: &str = "path statistics are not built yet";
+const NO_NIO: &str = "Ringkeeper serves connections with io_uring instead of Java NIO or Netty";
+const NO_NETTY: &str = "Ringkeeper does not use Netty";
+const NO_CACHE: &str = "Ringkeeper has no response cache; it encodes replies directly from the tree";
+const ONE_MANAGER: &str = "Ringkeeper has a single watch table implementation, which needs no background cleanup";
+const NO_STALL: &str = "throttled requests resume as soon as there is capacity, without polling";
+const UNREAD: &str =
+    "throttled requests stay unread in the socket, so a closed connection is detected only after they are read";
+const NO_PATH_STATS: &str = "per-path request statistics are not implemented yet";
 const PROBABILITY: Kind = Kind::Decimal { min: 0.0, max: 1.0 };
 
 pub(super) const KEYS: &[Key] = &[
     key("4lw.commands.whitelist", Property, Kind::Text, "srvr"),
-    key("maxCnxns", Property, Kind::Raised { floor: 0, max: I32_MAX, unit: "0 is no limit" }, "0"),
+    key("maxCnxns", Property, Kind::Raised { floor: 0, max: I32_MAX, unit: "connections; 0 means no limit" }, "0"),
     key("globalOutstandingLimit", Property, positive("requests"), "1000"),
     key("clientTcpKeepAlive", Property, Kind::Bool, "false"),
     key("nio.sessionlessCnxnTimeout", Property, positive("ms"), "10000"),
@@ -23,21 +24,21 @@ pub(super) const KEYS: &[Key] = &[
     key("jute.maxbuffer.extrasize", Property, natural("bytes"), "1048575").among_members(),
     key("readonlymode.enabled", PropertyOrBare, Kind::Bool, "false"),
     key("znode.container.checkIntervalMs", Jvm, positive("ms"), "60000"),
-    key("znode.container.maxPerMinute", Jvm, positive("nodes a minute"), "10000"),
-    key("znode.container.maxNeverUsedIntervalMs", Jvm, int(0, i64::MAX, "ms, 0 is never"), "0"),
-    key("request_throttle_max_requests", Property, natural("0 is no limit"), "0"),
+    key("znode.container.maxPerMinute", Jvm, positive("znodes per minute"), "10000"),
+    key("znode.container.maxNeverUsedIntervalMs", Jvm, int(0, i64::MAX, "ms; 0 keeps unused containers forever"), "0"),
+    key("request_throttle_max_requests", Property, natural("requests; 0 means no limit"), "0"),
     key("request_throttle_stall_time", Property, positive("ms"), "100").never(NO_STALL),
     key("request_throttle_drop_stale", Property, Kind::Bool, "true"),
     key("request_stale_connection_check", Property, Kind::Bool, "true").never(UNREAD),
     key("request_stale_latency_check", Property, Kind::Bool, "false"),
     key("request_throttler.shutdownTimeout", Property, natural("ms"), "10000"),
-    key("throttled_op_wait_time", Property, natural("ms, 0 is never"), "0"),
-    key("largeRequestThreshold", Property, from_minus_one("bytes, -1 is off"), "-1"),
+    key("throttled_op_wait_time", Property, natural("ms; 0 means no limit"), "0"),
+    key("largeRequestThreshold", Property, from_minus_one("bytes; -1 disables the check"), "-1"),
     key("largeRequestMaxBytes", Property, positive("bytes"), "104857600"),
-    key("connection_throttle_tokens", Property, natural("0 is off"), "0"),
+    key("connection_throttle_tokens", Property, natural("tokens; 0 disables connection throttling"), "0"),
     key("connection_throttle_fill_time", Property, positive("ms"), "1"),
     key("connection_throttle_fill_count", Property, positive("tokens"), "1"),
-    key("connection_throttle_freeze_time", Property, from_minus_one("ms, -1 is off"), "-1"),
+    key("connection_throttle_freeze_time", Property, from_minus_one("ms; -1 disables random dropping"), "-1"),
     key("connection_throttle_drop_increase", Property, PROBABILITY, "0.02"),
     key("connection_throttle_drop_decrease", Property, PROBABILITY, "0.002"),
     key("connection_throttle_decrease_ratio", Property, PROBABILITY, "0"),
@@ -54,11 +55,13 @@ pub(super) const KEYS: &[Key] = &[
     key("nio.directBufferBytes", Property, natural("bytes"), "65536").never(NO_NIO),
     key("nio.shutdownTimeout", Property, natural("ms"), "5000").never(NO_NIO),
     key("netty.advancedFlowControl.enabled", Property, Kind::Bool, "false").never(NO_NETTY),
-    key("netty.server.outstandingHandshake.limit", Property, from_minus_one("-1 is off"), "-1").with(FOR_CLIENTS),
+    key("netty.server.outstandingHandshake.limit", Property, from_minus_one("handshakes; -1 means no limit"), "-1")
+        .with(FOR_CLIENTS),
     key("netty.server.earlyDropSecureConnectionHandshakes", Property, Kind::Bool, "false").with(FOR_CLIENTS),
     key("client.portUnification", Property, Kind::Bool, "false"),
     key("client.certReload", Property, Kind::Bool, "false").never(RELOADED),
-    key("intBufferStartingSizeBytes", Property, natural("bytes"), "1024").never("buffers grow to what they hold"),
+    key("intBufferStartingSizeBytes", Property, natural("bytes"), "1024")
+        .never("Ringkeeper's buffers grow automatically as needed"),
     key("maxResponseCacheSize", Property, from_minus_one("entries"), "400").never(NO_CACHE),
     key("maxGetChildrenResponseCacheSize", Property, from_minus_one("entries"), "400").never(NO_CACHE),
     unset("watchManagerName", Property, Kind::Text).never(ONE_MANAGER),

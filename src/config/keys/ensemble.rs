@@ -1,4 +1,4 @@
-//! Keys of ensembles: how members find, elect and follow each other.
+//! Keys for ensembles: connections between members, elections and replication.
 
 use super::Scope::{File, Jvm, Property, PropertyOrBare};
 use super::{I32_MAX, Key, Kind, from_minus_one, int, natural, positive};
@@ -11,23 +11,24 @@ const fn unset(name: &'static str, scope: super::Scope, kind: Kind) -> Key {
     super::unset(name, scope, kind).among_members()
 }
 
-const MULTI_ADDRESS: &str = "several addresses per server are not supported yet";
-const OBSERVER_MASTER: &str = "observers connect to the leader, not to followers, so far";
-const NO_BLOCKING: &str = "no socket between servers ever blocks";
-const ALWAYS_NODELAY: &str = "sockets between servers are never delayed";
-const NO_PROCESSORS: &str = "there is no commit processor with threads and batches of its own";
-const NO_TRACKER: &str = "messages between servers are not kept for the log";
-const NO_THREADS: &str = "no connection has a thread";
+const MULTI_ADDRESS: &str = "multiple addresses per server are not supported yet";
+const OBSERVER_MASTER: &str =
+    "observers always connect to the leader; connecting through a follower is not supported yet";
+const NO_BLOCKING: &str = "sockets between members are always non-blocking";
+const ALWAYS_NODELAY: &str = "TCP_NODELAY is always set on connections between members";
+const NO_PROCESSORS: &str = "Ringkeeper has no commit processor, and so no threads or batches to tune";
+const NO_TRACKER: &str = "Ringkeeper does not record messages between members for logging";
+const NO_THREADS: &str = "connections between members do not use a thread pool";
 
 pub(super) const KEYS: &[Key] = &[
     key("initLimit", File, natural("ticks"), "0"),
     key("syncLimit", File, natural("ticks"), "0"),
-    key("connectToLearnerMasterLimit", File, natural("ticks, 0 is initLimit"), "0"),
-    key("electionAlg", File, int(3, 3, "the only one left"), "3"),
+    key("connectToLearnerMasterLimit", File, natural("ticks; 0 means initLimit"), "0"),
+    key("electionAlg", File, int(3, 3, "fast leader election, the only supported algorithm"), "3"),
     key("peerType", File, Kind::Word(&["participant", "observer"], true), "participant"),
     unset("group.*", File, Kind::Text),
     unset("weight.*", File, Kind::Text),
-    unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less is not set")).not_yet(OBSERVER_MASTER),
+    unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less means not set")).not_yet(OBSERVER_MASTER),
     key("quorumListenOnAllIPs", File, Kind::Bool, "false"),
     key("localSessionsEnabled", File, Kind::Bool, "false"),
     key("localSessionsUpgradingEnabled", File, Kind::Bool, "false"),
@@ -45,7 +46,7 @@ pub(super) const KEYS: &[Key] = &[
     key("leaderServes", Property, Kind::Word(&["yes", "no"], false), "yes"),
     key("cnxTimeout", Property, positive("ms"), "5000"),
     key("quorumCnxnTimeoutMs", Property, from_minus_one("ms"), "-1"),
-    key("electionPortBindRetry", Property, natural("times, 0 is for ever"), "3"),
+    key("electionPortBindRetry", Property, natural("retries; 0 retries forever"), "3"),
     key("fastleader.minNotificationInterval", Property, positive("ms"), "200"),
     key("fastleader.maxNotificationInterval", Property, positive("ms"), "60000"),
     key("tcpKeepAlive", Property, Kind::Bool, "false"),
@@ -55,8 +56,8 @@ pub(super) const KEYS: &[Key] = &[
     key("leaderConnectDelayDuringRetryMs", Property, natural("ms"), "100"),
     key("leader.maxConcurrentSnapSyncs", Property, positive("learners"), "10"),
     key("leader.maxConcurrentDiffSyncs", Property, positive("learners"), "100"),
-    key("leader.maxTimeToWaitForEpoch", Property, from_minus_one("ms, -1 is initLimit"), "-1"),
-    key("testingonly.initialZxid", Property, int(0, 0xefff_ffff, "the counter of an epoch's first zxid"), "0"),
+    key("leader.maxTimeToWaitForEpoch", Property, from_minus_one("ms; -1 means initLimit"), "-1"),
+    key("testingonly.initialZxid", Property, int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"), "0"),
     key("leader.ackLoggingFrequency", Property, natural("proposals"), "1000").never(NO_TRACKER),
     key("leader.closeSocketAsync", PropertyOrBare, Kind::Bool, "false").never(NO_BLOCKING),
     key("learner.closeSocketAsync", PropertyOrBare, Kind::Bool, "false").never(NO_BLOCKING),

@@ -1,9 +1,9 @@
-//! Keys of ours, which ZooKeeper does not have.
+//! Ringkeeper's own keys, which ZooKeeper does not have.
 
 use super::Scope::Own;
 use super::{Key, Kind, int, key, unset};
 
-/// What every one of our names begins with; an unknown name that does is an error.
+/// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
 
 pub(super) const KEYS: &[Key] = &[

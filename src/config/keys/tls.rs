@@ -1,21 +1,21 @@
-//! Keys of TLS, on the client port (`ssl.`) and between servers (`ssl.quorum.`).
+//! Keys for TLS on the client port (`ssl.`) and between members (`ssl.quorum.`).
 
 use super::Scope::{File, Property};
 use super::{Key, Kind, int, key, natural, unset};
 
-/// What has TLS spoken to clients.
+/// The settings that enable TLS for clients.
 pub(super) const FOR_CLIENTS: &[&str] = &["secureClientPort", "client.portUnification"];
-/// What has it spoken between members, and to operators, who share their stores.
+/// The settings that enable TLS between members or on the admin port. Both use the `ssl.quorum.` stores.
 const FOR_MEMBERS: &[&str] = &["sslQuorum", "portUnification", "admin.portUnification", "admin.forceHttps"];
-const ONE_TLS: &str = "there is one implementation of TLS";
-const ONE_TIME: &str = "nio.sessionlessCnxnTimeout bounds a client's handshake, and 5 s that of a member";
-const ADDRESSES: &str = "certificates are compared with the address, without DNS";
+const ONE_TLS: &str = "Ringkeeper has only one TLS implementation, rustls";
+const ONE_TIME: &str = "the handshake timeout is nio.sessionlessCnxnTimeout for clients, and 5 s for members";
+const ADDRESSES: &str = "a client's certificate is matched against its IP address, without a reverse DNS lookup";
 
-/// The keys that both sides have.
+/// Defines the TLS keys, including those that exist under both prefixes.
 macro_rules! both_sides {
     ($($prefix:literal, $switches:expr, client_host_verification $hosts:literal;)*) => {
         &[
-            unset("secureClientPort", File, int(0, 65_535, "0 is not set")),
+            unset("secureClientPort", File, int(0, 65_535, "0 means not set")),
             unset("secureClientPortAddress", File, Kind::Text),
             key("sslQuorum", File, Kind::Bool, "false").among_members(),
             key("portUnification", File, Kind::Bool, "false").among_members(),

@@ -1,4 +1,4 @@
-//! Loading: every key, its bounds, its origin, and what is said about a wrong value.
+//! Tests loading: each key's range and origin, and the messages for invalid values.
 
 use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ mod fallback;
 #[path = "tests/membership.rs"]
 mod membership;
 
-/// A directory of its own with a zoo.cfg in it.
+/// A temporary directory that contains a zoo.cfg.
 struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -32,7 +32,7 @@ impl Folder {
         self.path().join("zoo.cfg")
     }
 
-    /// Texts with the folder's name cut out, as it differs from run to run.
+    /// Removes the directory's path from a text, because it differs between runs.
     fn strip(&self, text: impl ToString) -> String {
         text.to_string().replace(&format!("{}/", self.path().display()), "")
     }
@@ -47,7 +47,7 @@ impl Folder {
     }
 }
 
-/// The least that a zoo.cfg must have.
+/// The minimal valid zoo.cfg.
 const LEAST: &str = "dataDir=/d\nclientPort=2181\n";
 
 fn with(lines: &str) -> Folder {
@@ -105,7 +105,7 @@ fn purging_is_on_unless_it_is_switched_off() {
 #[test]
 fn the_sample_file_of_zookeeper_is_read() {
     let folder = Folder::with("");
-    // Not the sample's own directory, in which the host may have a server's data.
+    // Avoid the sample's own dataDir, where the host may have real data.
     let text = format!(
         "# The number of milliseconds of each tick\ntickTime=2000\ninitLimit=10\nsyncLimit=5\n\
          dataDir={}\nclientPort=2181\n#maxClientCnxns=60\n",
@@ -113,7 +113,7 @@ fn the_sample_file_of_zookeeper_is_read() {
     );
     fs::write(folder.file(), text).unwrap();
     assert_eq!(folder.load(&[]).unwrap().config.ensemble.session_timeout_max_ms, 40_000);
-    assert_eq!(folder.warnings(&[]), [""; 0], "what only members need is nothing to warn of");
+    assert_eq!(folder.warnings(&[]), [""; 0], "settings that only members need cause no warning");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_file_beats_a_define_and_says_so() {
     assert_eq!(folder.load(&["zookeeper.snapCount=7000"]).unwrap().config.local.storage.snap_count, 5000);
     let said = "-Dzookeeper.snapCount: has no effect: line 3 of the file sets it too";
     assert_eq!(folder.warnings(&["zookeeper.snapCount=7000"]), [said]);
-    assert!(folder.warnings(&["zookeeper.snapCount=5000"]).is_empty(), "nobody is misled by two equal values");
+    assert!(folder.warnings(&["zookeeper.snapCount=5000"]).is_empty(), "equal values cause no warning");
     assert_eq!(config("", &["zookeeper.snapCount=7000", "zookeeper.snapCount=8000"]).local.storage.snap_count, 8000);
 }
 
@@ -147,7 +147,7 @@ fn properties_without_prefix_work_where_java_has_them() {
     assert_eq!(config.ensemble.containers.never_used_interval_ms, Some(5000));
     assert_eq!(config.ensemble.containers.check_interval_ms, 100);
     assert_eq!(config.local.storage.sync_warning_ms, 20);
-    assert!(config.local.whitelist.allows("isro"), "read-only mode brings isro");
+    assert!(config.local.whitelist.allows("isro"), "read-only mode allows isro");
 }
 
 #[test]
@@ -169,15 +169,15 @@ fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
         ),
         ("zookeeper.jute.maxbuffer=1", "-Dzookeeper.jute.maxbuffer: has no effect: write -Djute.maxbuffer"),
         ("snapCount=1", "-DsnapCount: has no effect: write -Dzookeeper.snapCount"),
-        ("zookeeper.snapcount=1", "-Dzookeeper.snapcount: is read by nothing; did you mean snapCount?"),
-        ("jute.maxbufer=1", "-Djute.maxbufer: is read by nothing; did you mean jute.maxbuffer?"),
+        ("zookeeper.snapcount=1", "-Dzookeeper.snapcount: is not a known setting; did you mean snapCount?"),
+        ("jute.maxbufer=1", "-Djute.maxbufer: is not a known setting; did you mean jute.maxbuffer?"),
     ];
     for (define, warning) in cases {
         assert_eq!(with("").warnings(&[define]), [warning]);
     }
     let silent =
         ["java.net.preferIPv4Stack=true", "com.sun.management.jmxremote", "zookeeper.my.plugin=1", "user.dir=/"];
-    assert!(with("").warnings(&silent).is_empty(), "other people's properties are theirs");
+    assert!(with("").warnings(&silent).is_empty(), "unrelated properties cause no warning");
 }
 
 #[test]
@@ -195,10 +195,10 @@ fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
             "zookeeper.snapCount=5",
             "zoo.cfg:3: zookeeper.snapCount: has no effect: ZooKeeper adds the prefix itself; did you mean snapCount?",
         ),
-        ("ticktime=5", "zoo.cfg:3: ticktime: is read by nothing; did you mean tickTime?"),
+        ("ticktime=5", "zoo.cfg:3: ticktime: is not a known setting; did you mean tickTime?"),
         (
             "connectionMaxTokens=5",
-            "zoo.cfg:3: connectionMaxTokens: is read by nothing; did you mean connection_throttle_tokens?",
+            "zoo.cfg:3: connectionMaxTokens: is not a known setting; did you mean connection_throttle_tokens?",
         ),
     ];
     for (line, warning) in cases {
@@ -209,14 +209,14 @@ fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
 
 #[test]
 fn so_many_unknown_names_are_looked_at_for_misspellings_and_no_more() {
-    // A megabyte of unknown names took seconds, as each was compared with every known one.
+    // Regression: a megabyte of unknown names took seconds, because each was compared with every known key.
     let unknown = |count: usize| (0..count).map(|number| format!("plugin.{number}=x\n")).collect::<String>();
     let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
-    assert_eq!(with(&last).warnings(&[]), ["zoo.cfg:1002: ticktime: is read by nothing; did you mean tickTime?"]);
+    assert_eq!(with(&last).warnings(&[]), ["zoo.cfg:1002: ticktime: is not a known setting; did you mean tickTime?"]);
     let beyond = unknown(COMPARED_MAX) + "ticktime=5\nsnapcount=5\ntickTime=7";
-    let word = "is unknown, as 1000 names before it: no more are looked at for misspellings";
+    let word = "is unknown; only the first 1000 unknown names are checked for misspellings";
     assert_eq!(with(&beyond).warnings(&[]), [format!("zoo.cfg:1003: ticktime: {word}")]);
-    assert_eq!(config(&beyond, &[]).ensemble.tick_time_ms, 7, "known names are known however many others there are");
+    assert_eq!(config(&beyond, &[]).ensemble.tick_time_ms, 7, "known keys still apply after the limit");
     let ours = unknown(COMPARED_MAX + 1) + "ringkeeper.layuot=single";
     assert_eq!(problems(&ours), ["zoo.cfg:1004: ringkeeper.layuot: there is no such setting"]);
 }
@@ -229,8 +229,9 @@ fn all_problems_are_told_in_the_file_s_order() {
         found,
         [
             "zoo.cfg:1: tickTime: found \"0\"; allowed: a whole number from 1 to 107374182 (ms)",
-            "zoo.cfg:2: maxClientCnxns: found \"many\"; allowed: a whole number from 0 to 2147483647 (0 is no limit)",
-            "zoo.cfg:3: clientPort: found \"65536\"; allowed: a whole number from 0 to 65535 (0 is not set)",
+            "zoo.cfg:2: maxClientCnxns: found \"many\"; allowed: a whole number from 0 to 2147483647 \
+                 (connections per client address; 0 means no limit)",
+            "zoo.cfg:3: clientPort: found \"65536\"; allowed: a whole number from 0 to 65535 (0 means not set)",
             "zoo.cfg:4: ringkeeper.layuot: there is no such setting; did you mean ringkeeper.layout?",
             "dataDir: is not set in zoo.cfg; allowed: a directory, as in dataDir=/data",
             "clientPort: is not set in zoo.cfg, so no client could connect; allowed: a port, as in clientPort=2181",
@@ -253,7 +254,10 @@ fn checks_between_keys_refuse_what_zookeeper_refuses() {
             "quorum.auth.serverRequireSasl=true\nquorum.auth.enableSasl=true",
             "zoo.cfg:3: quorum.auth.serverRequireSasl: needs",
         ),
-        ("electionAlg=2", "zoo.cfg:3: electionAlg: found \"2\"; allowed: 3 (the only one left)"),
+        (
+            "electionAlg=2",
+            "zoo.cfg:3: electionAlg: found \"2\"; allowed: 3 (fast leader election, the only supported algorithm)",
+        ),
         ("clientPortAddress=no such host", "zoo.cfg:3: clientPortAddress: found \"no such host\"; allowed: an address"),
         ("enforce.auth.enabled=true", "zoo.cfg:3: enforce.auth.enabled: needs enforce.auth.schemes"),
         (
@@ -277,9 +281,9 @@ fn checks_between_keys_refuse_what_zookeeper_refuses() {
 #[test]
 fn values_that_zookeeper_raises_are_raised_with_a_warning() {
     let cases = [
-        ("autopurge.snapRetainCount=1", "found 1, 3 is the least and is used"),
-        ("snapCount=0", "found 0, 2 is the least and is used"),
-        ("maxClientCnxns=-1", "found -1, 0 is the least and is used"),
+        ("autopurge.snapRetainCount=1", "found 1; using the minimum, 3"),
+        ("snapCount=0", "found 0; using the minimum, 2"),
+        ("maxClientCnxns=-1", "found -1; using the minimum, 0"),
     ];
     for (line, expected) in cases {
         let warnings = with(line).warnings(&[]);
@@ -296,11 +300,12 @@ fn the_server_list_may_name_the_client_port() {
     let found = problems("server.1=zoo1:2888:3888;2182");
     assert_eq!(
         found,
-        ["zoo.cfg:2: clientPort: found 2181; the server list has another client address, with port 2182"]
+        ["zoo.cfg:2: clientPort: found 2181, but this server's line in the server list has a different client \
+             address, with port 2182"]
     );
     assert!(config("server.1=zoo1:2888:3888;2181", &[]).local.client_addresses.is_empty());
     let elsewhere = problems("clientPortAddress=127.0.0.1\nserver.1=zoo1:2888:3888;127.0.0.2:2181");
-    assert!(elsewhere.len() == 1 && elsewhere[0].starts_with("zoo.cfg:2: clientPort: found 2181;"), "{elsewhere:?}");
+    assert!(elsewhere.len() == 1 && elsewhere[0].starts_with("zoo.cfg:2: clientPort: found 2181,"), "{elsewhere:?}");
     let nowhere = problems("server.1=zoo1:2888:3888;no such host:2181");
     assert_eq!(nowhere, ["zoo.cfg:3: server.1: found \"no such host\"; allowed: an address or name of this host"]);
 }
@@ -315,11 +320,14 @@ fn a_name_stands_for_all_its_addresses() {
     assert_eq!(addresses("server.1=zoo1:2888:3888;localhost:2181"), found);
     assert_eq!(addresses(&format!("clientPortAddress=localhost\nserver.1=a:1:2;{}:2181", found[0])), [found[0]]);
     assert_eq!(addresses("clientPortAddress=[::1]"), [IpAddr::from(Ipv6Addr::LOCALHOST)]);
-    assert!(addresses("clientPortAddress=").iter().all(IpAddr::is_loopback), "as Java takes no name");
+    assert!(
+        addresses("clientPortAddress=").iter().all(IpAddr::is_loopback),
+        "an empty name means loopback, as in Java"
+    );
     assert!(addresses("clientPortAddress=0.0.0.0").is_empty() && addresses("clientPortAddress=::").is_empty());
 }
 
-/// Values that follow from another line said "(default)", which sent their readers to the wrong place.
+/// Regression: values derived from another line were reported as "(default)", which hid their real source.
 #[test]
 fn a_value_has_the_origin_of_the_line_that_gives_it() {
     let folder = Folder::with("");
@@ -364,7 +372,7 @@ fn myid_chooses_the_line_of_the_list() {
     fs::write(folder.path().join("myid"), "7\n").unwrap();
     assert_eq!(folder.load(&[]).unwrap().config.local.client_port, 2184);
     fs::write(folder.path().join("myid"), "8\n").unwrap();
-    assert!(folder.load(&[]).is_err(), "a list without our line names no port of ours");
+    assert!(folder.load(&[]).is_err(), "a list without this server's line gives it no client port");
     fs::write(folder.path().join("myid"), "seven").unwrap();
     let found = folder.load(&[]).map(|_| ()).unwrap_err();
     assert!(found.iter().any(|problem| problem.starts_with("myid: found \"seven\"")), "{found:?}");
@@ -376,7 +384,7 @@ fn the_whitelist_is_read_as_zookeeper_reads_it() {
     assert!(list.allows("ruok") && list.allows("mntr") && list.allows("srvr") && !list.allows("stat"));
     assert_eq!(config("4lw.commands.whitelist=ruok, *", &[]).local.whitelist, Whitelist::All);
     let warnings = with("4lw.commands.whitelist=rouk").warnings(&[]);
-    assert_eq!(warnings, ["zoo.cfg:3: 4lw.commands.whitelist: names \"rouk\", which is no command"]);
+    assert_eq!(warnings, ["zoo.cfg:3: 4lw.commands.whitelist: contains \"rouk\", which is not a four-letter command"]);
 }
 
 #[test]
@@ -398,14 +406,14 @@ fn authentication_is_enforced_by_schemes_that_exist() {
     assert_eq!(auth("enforce.auth.enabled=true\nenforce.auth.schemes=digest").enforced_schemes, [named]);
     assert!(auth("enforce.auth.schemes=digest").enforced_schemes.is_empty(), "the switch is off");
     let warnings = with("enforce.auth.enabled=true\nenforce.auth.schemes=digest").warnings(&[]);
-    assert!(matches!(&warnings[..], [warning] if warning.contains("keeps nobody out")), "{warnings:?}");
+    assert!(matches!(&warnings[..], [warning] if warning.contains("does not restrict access")), "{warnings:?}");
     let provider = "authProvider.1=org.apache.zookeeper.server.auth.";
     let warnings =
         with(&format!("{provider}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true")).warnings(&[]);
     assert!(matches!(&warnings[..], [warning] if warning.contains("locks out")), "{warnings:?}");
     let ensemble = auth(&format!("{provider}EnsembleAuthenticationProvider\nensembleAuthName=a, b"));
     assert_eq!(ensemble.ensemble_names, Some(vec!["a".into(), "b".into()]));
-    assert!(with("authProvider.1=com.example.Mine").warnings(&[])[0].contains("Java code"));
+    assert!(with("authProvider.1=com.example.Mine").warnings(&[])[0].contains("is a Java class"));
 }
 
 #[test]
@@ -431,10 +439,13 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
 fn relative_directories_become_absolute_with_a_word() {
     let folder = Folder::with("dataDir=data\nclientPort=2181");
     assert!(folder.load(&[]).unwrap().config.local.data_dir.is_absolute());
-    assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to where the server was started"));
+    assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to the server's working directory"));
     for windows in ["C:/data", "C:\\\\data", "c:data"] {
         let warning = &Folder::with(&format!("dataDir={windows}\nclientPort=2181")).warnings(&[])[0];
-        assert!(warning.ends_with("as this is no Windows; allowed: a path like /data"), "{warning}");
+        assert!(
+            warning.ends_with("(Windows drive letters are not supported); allowed: a path like /data"),
+            "{warning}"
+        );
     }
 }
 
@@ -443,7 +454,7 @@ fn a_file_that_cannot_be_read_is_named() {
     let error = load(Some(Path::new("/no/such/zoo.cfg")), &[]).unwrap_err().to_string();
     assert!(error.starts_with("/no/such/zoo.cfg: cannot be read: No such file"), "{error}");
     let huge = Folder::with(&"#\n".repeat(600_000));
-    assert!(huge.load(&[]).map(|_| ()).unwrap_err()[0].contains("found 1200000 bytes"));
+    assert!(huge.load(&[]).map(|_| ()).unwrap_err()[0].contains("the file has 1200000 bytes"));
 }
 
 proptest! {
@@ -475,7 +486,7 @@ fn connection_memory_follows_the_host_and_holds_a_few_requests() {
     assert!(refused[0].contains("found 31; allowed: auto, or at least 33"), "{refused:?}");
 }
 
-/// What `check-config` prints. `RINGKEEPER_GOLDEN=write cargo test golden` rewrites the file.
+/// Checks the output of `check-config`. `RINGKEEPER_GOLDEN=write cargo test golden` rewrites the golden file.
 #[test]
 fn effective_settings_are_as_in_the_golden_file() {
     let folder = with(

@@ -1,7 +1,8 @@
-//! The system's GSS-API library, which knows Kerberos. It is loaded when a configuration asks for it: no other server needs it.
+//! Bindings to the system's GSS-API (Kerberos) library. It is loaded at run time, and only if the configuration uses
+//! Kerberos.
 //!
-//! Bindings by hand, of the few functions of RFC 2744 and MIT's extension that both sides need: those of a crate would want the
-//! library's headers at every build, and the library at every start.
+//! The bindings are written by hand, and cover only the needed functions of RFC 2744 and one MIT extension. An existing
+//! crate would require the library's headers for every build, and the library itself for every start.
 #![expect(unsafe_code, reason = "the library is written in C")]
 
 use std::ffi::{CStr, CString, OsStr, c_char, c_int, c_void};
@@ -10,20 +11,20 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::{fmt, ptr, slice};
 
-/// Anything that the library hands out, or nothing.
+/// An opaque pointer from the library, or null.
 type Handle = *mut c_void;
 
 const INDEFINITE: u32 = u32::MAX;
 const ASKS: c_int = 1;
 const ACCEPTS: c_int = 2;
-/// What a context shall be able to do: sign.
+/// `GSS_C_INTEG_FLAG`: the context must be able to sign messages.
 const INTEGRITY: u32 = 32;
-/// `GSS_KRB5_NT_PRINCIPAL_NAME`: a name as Kerberos writes it.
+/// `GSS_KRB5_NT_PRINCIPAL_NAME`: the name type of a Kerberos principal.
 const PRINCIPAL: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
-/// A failure has one of these bits.
+/// The bits of a major status that indicate an error.
 const ERRORS: u32 = 0xffff_0000;
 const CONTINUE_NEEDED: u32 = 1;
-/// Whose number it is that shall be explained: the interface's or the mechanism's.
+/// The status types for `gss_display_status`: a major (GSS-API) code or a minor (mechanism) code.
 const OF_INTERFACE: c_int = 1;
 const OF_MECHANISM: c_int = 2;
 
@@ -57,19 +58,21 @@ struct Pairs {
 macro_rules! functions {
     ($($field:ident = $name:literal: fn($($argument:ty),*);)*) => {
         struct Functions {
-            // SAFETY: whoever calls one keeps to the library's headers.
+            // SAFETY: callers must follow the contracts in the library's headers.
             $($field: unsafe extern "C" fn($($argument),*) -> u32,)*
         }
 
         #[cfg(feature = "kerberos")]
         fn load() -> Result<Functions, String> {
-            let failed = |error: libloading::Error| format!("the system has no Kerberos library (Debian: libgssapi-krb5-2, Fedora: krb5-libs): {error}");
-            // SAFETY: loading runs the library's own set-up, which asks nothing of its caller. It is never unloaded, so that its
-            // functions stay where they are.
+            let failed = |error: libloading::Error| format!("cannot load the Kerberos library (install libgssapi-krb5-2 on Debian, or krb5-libs on Fedora): \
+                 {error}");
+            // SAFETY: loading runs the library's initializers, which have no preconditions. The library is never
+            // unloaded, so its function pointers stay valid.
             let library: &'static libloading::Library = Box::leak(Box::new(unsafe { libloading::Library::new("libgssapi_krb5.so.2") }.map_err(failed)?));
             Ok(Functions {
                 $(
-                    // SAFETY: the name is that of a function of the library's interface, whose arguments are those of its headers.
+                    // SAFETY: the symbol is a function of the library's public interface, and its signature here
+                    // matches the headers.
                     $field: *unsafe { library.get($name) }.map_err(failed)?,
                 )*
             })
@@ -105,7 +108,7 @@ fn library() -> Result<&'static Functions, GssError> {
     LIBRARY.get_or_init(load).as_ref().map_err(|error| GssError(error.clone()))
 }
 
-/// Why the library does not do it, in its words.
+/// A Kerberos error, usually with the library's own message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GssError(pub String);
 
@@ -118,15 +121,15 @@ impl fmt::Display for GssError {
 impl std::error::Error for GssError {}
 
 impl Functions {
-    /// What the library has put into a buffer, which it gets back.
+    /// Copies the contents of a buffer that the library allocated, and releases the buffer.
     fn take(&self, mut buffer: Buffer) -> Vec<u8> {
         let bytes = if buffer.value.is_null() || buffer.len == 0 {
             Vec::new()
         } else {
-            // SAFETY: the library has filled `len` bytes at `value`, and nobody else knows them.
+            // SAFETY: the library has initialized `len` bytes at `value`, and there is no other reference to them.
             unsafe { slice::from_raw_parts(buffer.value.cast::<u8>(), buffer.len) }.to_vec()
         };
-        // SAFETY: the buffer is the library's own, or the empty one that every function leaves alone.
+        // SAFETY: the library allocated the buffer, or the buffer is empty, in which case releasing it does nothing.
         unsafe { (self.release_buffer)(&mut 0, &mut buffer) };
         bytes
     }
@@ -137,11 +140,11 @@ impl Functions {
         }
         let explain = |code, whose| {
             let (mut buffer, mut more) = (empty(), 0);
-            // SAFETY: all pointers are to locals, and no mechanism means the default one.
+            // SAFETY: all pointers refer to locals, and a null mechanism selects the default one.
             unsafe { (self.display_status)(&mut 0, code, whose, ptr::null_mut(), &mut more, &mut buffer) };
             String::from_utf8_lossy(&self.take(buffer)).into_owned()
         };
-        // The interface knows little of the reason: it says that there is one.
+        // The major code says little about the cause, so prefer the minor code.
         let text = if minor == 0 { explain(major, OF_INTERFACE) } else { explain(minor, OF_MECHANISM) };
         Err(GssError(text))
     }
@@ -152,11 +155,11 @@ fn empty() -> Buffer {
 }
 
 fn lent(bytes: &[u8]) -> Buffer {
-    // No function writes to what it is given to read.
+    // The library never writes to an input buffer, so the cast to `*mut` is harmless.
     Buffer { len: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
 }
 
-/// A principal, as the library has it.
+/// A principal name owned by the library.
 struct Name(Handle);
 
 impl Name {
@@ -164,7 +167,7 @@ impl Name {
         let library = library()?;
         let kind = Oid { len: PRINCIPAL.len() as u32, elements: PRINCIPAL.as_ptr() };
         let (mut minor, mut name) = (0, ptr::null_mut());
-        // SAFETY: the text and its kind outlive the call, which copies both.
+        // SAFETY: the text and the name type outlive the call, which copies both.
         let major = unsafe { (library.import_name)(&mut minor, &lent(principal.as_bytes()), &kind, &mut name) };
         library.check(major, minor).map(|()| Name(name))
     }
@@ -173,32 +176,34 @@ impl Name {
 impl Drop for Name {
     fn drop(&mut self) {
         if let Ok(library) = library() {
-            // SAFETY: the handle is ours, and this is its end.
+            // SAFETY: we own the handle, and it is not used again.
             unsafe { (library.release_name)(&mut 0, &mut self.0) };
         }
     }
 }
 
-/// Keys by which tickets for a server can be read, or by which somebody gets tickets.
+/// Credentials for verifying tickets as a server, or for obtaining them as a client.
 #[derive(Debug)]
 pub struct Credentials(Handle);
 
-// SAFETY: the library lets any thread use a handle, one at a time, which a handle that is not `Sync` sees to.
+// SAFETY: the library allows any thread to use a handle, but only one at a time. The type is not `Sync`, which ensures
+// that.
 unsafe impl Send for Credentials {}
 
 impl Credentials {
-    /// Of a server with this keytab.
+    /// Acquires a server's credentials from a keytab.
     ///
     /// # Errors
-    /// When there is no such file, no key in it, or no library.
+    /// If the file is missing or has no key, or the library cannot be loaded.
     pub fn of_keytab(keytab: &Path) -> Result<Credentials, GssError> {
         Credentials::acquire(None, ACCEPTS, &[(c"keytab", keytab.as_os_str())])
     }
 
-    /// Of who asks for tickets, as this principal or the first in the store: where keys and tickets are, by MIT's names. May ask the KDC.
+    /// Acquires a client's credentials for `principal`, or for the first principal in the store. `store` locates the
+    /// keys and tickets, using MIT's credential store keys. This may contact the KDC.
     ///
     /// # Errors
-    /// When nothing there gives a ticket, or without a library.
+    /// If the store yields no ticket, or the library cannot be loaded.
     pub fn of_client(principal: Option<&str>, store: &[(&CStr, &OsStr)]) -> Result<Credentials, GssError> {
         Credentials::acquire(principal, ASKS, store)
     }
@@ -208,7 +213,7 @@ impl Credentials {
         let name = principal.map(Name::of).transpose()?;
         let values = store.iter().map(|(_, value)| CString::new(value.as_bytes()));
         let values: Vec<CString> =
-            values.collect::<Result<_, _>>().map_err(|_| GssError("a path has no zeros".to_owned()))?;
+            values.collect::<Result<_, _>>().map_err(|_| GssError("a path must not contain a NUL byte".to_owned()))?;
         let pairs =
             store.iter().zip(&values).map(|((key, _), value)| Pair { key: key.as_ptr(), value: value.as_ptr() });
         let pairs: Vec<Pair> = pairs.collect();
@@ -216,7 +221,8 @@ impl Credentials {
         let store = if pairs.is_empty() { ptr::null() } else { &raw const store };
         let (mut minor, mut credentials) = (0, ptr::null_mut());
         let name = name.as_ref().map_or(ptr::null_mut(), |name| name.0);
-        // SAFETY: the name, and `store` with what it refers to, outlive the call; a null name, store, set of mechanisms or result is allowed.
+        // SAFETY: the name, `store` and everything that it points to outlive the call. The name, the store, the
+        // mechanism set and the optional outputs may be null.
         let major = unsafe {
             let (mechanisms, held, time) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
             (library.acquire_cred_from)(
@@ -239,21 +245,21 @@ impl Credentials {
 impl Drop for Credentials {
     fn drop(&mut self) {
         if let Ok(library) = library() {
-            // SAFETY: the handle is ours, and this is its end.
+            // SAFETY: we own the handle, and it is not used again.
             unsafe { (library.release_cred)(&mut 0, &mut self.0) };
         }
     }
 }
 
-/// What a client and a server have between them.
+/// A security context between a client and a server.
 #[derive(Debug)]
 pub struct Context {
     handle: Handle,
-    /// Who the client is, once it is known.
+    /// The client's principal, once it is authenticated.
     peer: Option<String>,
 }
 
-// SAFETY: as for `Credentials`.
+// SAFETY: the same argument as for `Credentials`.
 unsafe impl Send for Context {}
 
 impl Default for Context {
@@ -263,15 +269,16 @@ impl Default for Context {
 }
 
 impl Context {
-    /// Shows a ticket for a server, which need not show that it can read it: it signs soon. May ask the KDC for the ticket.
+    /// Returns the initial token, which contains a ticket for `server`. This may contact the KDC. Mutual authentication
+    /// is not requested, because the server's signed offer soon proves its identity.
     ///
     /// # Errors
-    /// When there is none.
+    /// If no ticket can be obtained.
     pub fn initiate(&mut self, credentials: &Credentials, server: &str) -> Result<Vec<u8>, GssError> {
         let (library, server) = (library()?, Name::of(server)?);
         let (mut minor, mut token) = (0, empty());
-        // SAFETY: `handle` is null or what the last call has left there, the credentials and the name live; null stands for the default,
-        // or for what is not wanted.
+        // SAFETY: `handle` is null or the value from the previous call, and the credentials and the name outlive the
+        // call. A null argument selects the default or omits an output.
         let major = unsafe {
             let (mechanism, time, bindings) = (ptr::null(), 0, ptr::null_mut());
             let (used, flags, lifetime) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
@@ -295,15 +302,16 @@ impl Context {
         library.check(major, minor).map(|()| token)
     }
 
-    /// Takes a client's token. Gives what is to be answered, and whether that is all.
+    /// Processes a client's token. Returns the token to send back, and whether the context is complete.
     ///
     /// # Errors
-    /// When the token proves nothing.
+    /// If the token is not valid.
     pub fn accept(&mut self, credentials: &Credentials, token: &[u8]) -> Result<(Vec<u8>, bool), GssError> {
         let library = library()?;
         let (mut minor, mut peer, mut answer) = (0, ptr::null_mut(), empty());
         let nothing = ptr::null_mut();
-        // SAFETY: `handle` is null or what the last call has left there, `credentials` live; what is null is not wanted.
+        // SAFETY: `handle` is null or the value from the previous call, and `credentials` outlives the call. The null
+        // arguments are optional.
         let major = unsafe {
             let (mechanism, flags, time, delegated) =
                 (ptr::null_mut(), ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
@@ -325,7 +333,7 @@ impl Context {
         let accepted = library.check(major, minor);
         if !peer.is_null() {
             let mut name = empty();
-            // SAFETY: the library has just given this name, which is ours to release.
+            // SAFETY: the library has just returned this name, and we must release it.
             let major = unsafe {
                 let major = (library.display_name)(&mut minor, peer, &mut name, ptr::null_mut());
                 (library.release_name)(&mut 0, &mut peer);
@@ -339,7 +347,7 @@ impl Context {
         Ok((answer, major & CONTINUE_NEEDED == 0))
     }
 
-    /// Who the client is, as `name[/host]@REALM`.
+    /// Returns the client's principal, as `name[/host]@REALM`.
     pub fn peer(&self) -> Option<&str> {
         self.peer.as_deref()
     }
@@ -347,21 +355,21 @@ impl Context {
     /// Signs a message.
     ///
     /// # Errors
-    /// When the context does not stand.
+    /// If the context is not established.
     pub fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         self.turn(message, |library, minor, message, turned| {
-            // SAFETY: `turn` sees to the context, and the rest are its locals.
+            // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
             unsafe { (library.wrap)(minor, self.handle, 0, 0, message, ptr::null_mut(), turned) }
         })
     }
 
-    /// The message that the other side has signed.
+    /// Verifies a message that the peer has signed, and returns its contents.
     ///
     /// # Errors
-    /// When it has not.
+    /// If the signature is not valid.
     pub fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         self.turn(message, |library, minor, message, turned| {
-            // SAFETY: as above.
+            // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
             unsafe { (library.unwrap)(minor, self.handle, message, turned, ptr::null_mut(), ptr::null_mut()) }
         })
     }
@@ -372,7 +380,7 @@ impl Context {
         turn: impl Fn(&Functions, &mut u32, &Buffer, &mut Buffer) -> u32,
     ) -> Result<Vec<u8>, GssError> {
         if self.handle.is_null() {
-            return Err(GssError("nobody has shown a ticket".to_owned()));
+            return Err(GssError("the security context is not established".to_owned()));
         }
         let library = library()?;
         let (mut minor, mut turned) = (0, empty());
@@ -385,7 +393,7 @@ impl Context {
 impl Drop for Context {
     fn drop(&mut self) {
         if let (Ok(library), false) = (library(), self.handle.is_null()) {
-            // SAFETY: the handle is ours, and this is its end; nobody wants a last token.
+            // SAFETY: we own the handle, and it is not used again. The output token is optional.
             unsafe { (library.delete_sec_context)(&mut 0, &mut self.handle, ptr::null_mut()) };
         }
     }

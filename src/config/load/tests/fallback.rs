@@ -1,10 +1,10 @@
-//! Values that are none, and settings without effect: what counts, and what is said. What ZooKeeper 3.9.5 does with each
-//! was seen on a running one.
+//! Tests the fallbacks and warnings for invalid values and for settings without effect. The expected behaviour was
+//! observed on a running ZooKeeper 3.9.5.
 
 use super::*;
 use crate::keys::{Key, Kind, Scope, State};
 
-/// The only warning of these lines, without its place; nothing is wrong with them.
+/// Loads these lines, which must be accepted with exactly one warning. Returns that warning without its location.
 fn warning(lines: &str) -> String {
     let warnings = with(lines).warnings(&[]);
     assert_eq!(warnings.len(), 1, "{lines:?} gave {warnings:?}");
@@ -14,27 +14,28 @@ fn warning(lines: &str) -> String {
 #[test]
 fn nonsense_counts_for_what_it_counts_in_zookeeper() {
     let cases = [
-        ("skipACL=true", "skipACL: found \"true\"; no counts, so ACLs are checked; allowed: yes, no"),
-        ("forceSync=false", "forceSync: found \"false\"; yes counts, so every write is synced; allowed: yes, no"),
+        ("skipACL=true", "skipACL: found \"true\"; using no, so ACLs are checked; allowed: yes, no"),
+        ("forceSync=false", "forceSync: found \"false\"; using yes, so every write is synced; allowed: yes, no"),
         (
             "leaderServes=true",
-            "leaderServes: found \"true\"; yes counts, so the leader serves clients; allowed: yes, no",
+            "leaderServes: found \"true\"; using yes, so the leader serves clients; allowed: yes, no",
         ),
         (
             "snapCount=100,000",
-            "snapCount: found \"100,000\"; the default counts, 100000; allowed: a whole number from 2 to 2147483647 \
-             (transactions)",
+            "snapCount: found \"100,000\"; using the default, 100000; allowed: a whole number from 2 to \
+                 2147483647 (transactions)",
         ),
         (
             "autopurge.purgeInterval=-1",
-            "autopurge.purgeInterval: found \"-1\"; 0 counts; allowed: a whole number from 0 to 2147483647 (h, 0 is never)",
+            "autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 \
+                 (hours; 0 disables purging)",
         ),
-        ("enforceQuota=yes", "enforceQuota: found \"yes\"; false counts; allowed: true or false"),
-        ("digest.enabled=", "digest.enabled: found \"\"; false counts; allowed: true or false"),
+        ("enforceQuota=yes", "enforceQuota: found \"yes\"; using false; allowed: true or false"),
+        ("digest.enabled=", "digest.enabled: found \"\"; using false; allowed: true or false"),
         (
             "preAllocSize=64M",
-            "preAllocSize: found \"64M\"; allowed: a whole number (KiB); \
-             it has no effect here: ringkeeper.log.segmentSizeKb is the size of the log's files",
+            "preAllocSize: found \"64M\"; allowed: a whole number (KiB); it has no effect here: the size of \
+                 transaction log files is set by ringkeeper.log.segmentSizeKb",
         ),
     ];
     for (line, expected) in cases {
@@ -58,8 +59,12 @@ fn numbers_beyond_their_bounds_count_for_what_they_come_to_in_zookeeper() {
     assert_eq!(config("minSessionTimeout=-5", &[]).ensemble.session_timeout_min_ms, 0);
     let slow_disk =
         |value: &str| config(&format!("fsync.warningthresholdms={value}"), &[]).local.storage.sync_warning_ms;
-    assert_eq!((slow_disk("99999999999"), slow_disk("-1")), (i32::MAX.unsigned_abs(), 0), "Java has 63 bits for it");
-    assert_eq!(config("maxCnxns=99999999999", &[]).local.max_cnxns, 0, "and 31 for this");
+    assert_eq!(
+        (slow_disk("99999999999"), slow_disk("-1")),
+        (i32::MAX.unsigned_abs(), 0),
+        "Java reads this key as a long"
+    );
+    assert_eq!(config("maxCnxns=99999999999", &[]).local.max_cnxns, 0, "Java reads this key as an int");
     let reaping = |value: &str| {
         let define = format!("znode.container.maxNeverUsedIntervalMs={value}");
         config("", &[&define]).ensemble.containers.never_used_interval_ms
@@ -67,7 +72,7 @@ fn numbers_beyond_their_bounds_count_for_what_they_come_to_in_zookeeper() {
     assert_eq!((reaping("-5"), reaping("0")), (Some(1), None));
 }
 
-/// With those that ZooKeeper knows by name, and with a server that would start and serve nobody.
+/// Covers keys that ZooKeeper knows by name, and values with which a server would start but could not serve clients.
 #[test]
 fn what_zookeeper_does_not_start_with_stays_an_error() {
     for line in [
@@ -94,7 +99,7 @@ fn what_zookeeper_does_not_start_with_stays_an_error() {
     }
 }
 
-/// What only ZooKeeper's own readers refuse among the keys that it reads as system properties.
+/// The system properties for which ZooKeeper rejects an invalid value.
 const STRICT: [&str; 6] = [
     "DigestAuthenticationProvider.digestAlg",
     "admin.rateLimiterIntervalInMS",
@@ -126,12 +131,12 @@ fn every_wrong_value_is_told_with_file_line_finding_and_allowance() {
     assert!(checked > 150, "the table has lost entries: {checked}");
 }
 
-/// Switches that ZooKeeper looks at before anything else of their families.
+/// Enables the switches without which ZooKeeper ignores the other keys of a family.
 const SWITCHED_ON: &str = "admin.enableServer=true\naudit.enable=true\njvm.pause.monitor=true\n\
     messageTracker.Enabled=true\nmultiAddress.enabled=true\npathStats.enabled=true\nquorum.auth.enableSasl=true\n\
     quorum.auth.learnerRequireSasl=true\n";
 
-/// Values that ask for something else than each other.
+/// Returns two different valid values for a key.
 fn two_values(key: &Key) -> [&'static str; 2] {
     match key.kind {
         Kind::Word(words, _) => [words[1], words[2]],
@@ -142,7 +147,8 @@ fn two_values(key: &Key) -> [&'static str; 2] {
     }
 }
 
-/// Of these neither value asks for more than there is: they are about TLS, for which the ports ask, or say what is so.
+/// Keys for which neither value causes a warning. They either depend on a port that enables TLS, or describe existing
+/// behaviour.
 const NEVER_ASK: [&str; 9] = [
     "fips-mode",
     "leader.closeSocketAsync",
@@ -159,7 +165,7 @@ const NEVER_ASK: [&str; 9] = [
 fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
     let is_ineffective = |key: &&Key| matches!(key.state, State::NotYet(_) | State::Never(_));
     let mut checked = 0;
-    // A port for TLS is refused.
+    // A TLS port without a key store is an error.
     for key in keys::all().filter(is_ineffective).filter(|key| key.name != "secureClientPort") {
         let name = key.name.replace('*', "x");
         let warnings = |value: &str| {
@@ -168,7 +174,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
                 Scope::Jvm => (SWITCHED_ON.to_owned(), setting.as_str(), format!("-D{name}: has no effect")),
                 _ => (format!("{SWITCHED_ON}{setting}"), "unrelated=1", format!(": {name}: has no effect")),
             };
-            // Without SASL nobody may require it, so that one value is refused.
+            // SASL cannot be required while it is disabled, so one of the values may be an error.
             let warnings = with(&lines).load(&[define]).map_or_else(|_| Vec::new(), |loaded| loaded.warnings);
             warnings.iter().filter(|warning| warning.to_string().contains(&place)).count()
         };
@@ -205,11 +211,11 @@ fn what_is_so_anyway_needs_no_warning() {
     }
 }
 
-/// A directory was made whose name ended in a comment, without a word.
+/// Regression: a trailing comment silently became part of a directory name.
 #[test]
 fn what_other_formats_take_off_a_value_is_named() {
     let of = |line: &str| Folder::with(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
-    let comment = "what stands behind # is part of the value; a comment has a line of its own";
+    let comment = "the text after # is part of the value; put comments on their own line";
     assert_eq!(of("dataDir=/data  # ours"), format!("zoo.cfg:1: dataDir: found \"/data  # ours\": {comment}"));
     assert_eq!(of("dataDir='/data'"), "zoo.cfg:1: dataDir: found \"'/data'\": the quotes are part of the value");
     assert_eq!(with("4lw.commands.whitelist=*").warnings(&[]), [""; 0]);

@@ -1,15 +1,15 @@
-//! Server lists: standalone or an ensemble, whole or refused.
+//! Tests server lists: standalone servers, valid ensembles and rejected lists.
 
 use ids::Sid;
 
 use super::*;
 use crate::{LocalSessions, Member, MemberJudge, MemberProof, Membership, Quorum, Secret};
 
-/// A list as most have it, with what an ensemble needs.
+/// A typical server list, with the settings that an ensemble requires.
 const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888;2181\n\
                      server.3=[::3]:2888:3888:observer;10.0.0.3:2183\nserver.10=zoo10:2889:3888\n";
 
-/// A directory that is dataDir too, with this `myid`.
+/// Creates a directory with a zoo.cfg and this `myid`. It is also the dataDir.
 fn member(lines: &str, my_id: &str) -> Folder {
     let folder = Folder::with("");
     fs::write(folder.file(), format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display())).unwrap();
@@ -21,7 +21,7 @@ fn membership(folder: &Folder) -> Membership {
     folder.load(&[]).unwrap().config.membership.unwrap()
 }
 
-/// Problems of the list above with more lines; the first word of each line's text is enough to know it.
+/// Returns the problems of [`THREE`] with these lines added.
 fn refused(lines: &str, my_id: &str) -> Vec<String> {
     member(&format!("{THREE}{lines}"), my_id).load(&[]).map(|_| ()).unwrap_err()
 }
@@ -36,9 +36,9 @@ fn one_voter_is_standalone() {
     let listed = config("server.1=zoo1:2888:3888", &[]);
     assert_eq!((listed.local.client_port, listed.membership), (2181, None));
     let several = config("server.1=zoo1:2888:3888|zoo1b:2888:3888\nlocalSessionsEnabled=true", &[]);
-    assert_eq!(several.membership, None, "what only an ensemble cannot have does not stop it");
+    assert_eq!(several.membership, None, "a standalone server ignores features that ensembles do not support");
     let cases = [
-        ("server.1=a:1:2\nserver.2=b:1:2:observer", "zoo.cfg:4: server.2: found observers beside one participant"),
+        ("server.1=a:1:2\nserver.2=b:1:2:observer", "zoo.cfg:4: server.2: found observers with only one participant"),
         ("server.1=a:1:2:observer", "zoo.cfg:3: server.1: found only observers"),
         ("standaloneEnabled=false", "zoo.cfg:3: standaloneEnabled: found false, but no server.N line"),
         ("server.1=a", "zoo.cfg:3: server.1: found \"a\"; allowed: host:quorum port:election port"),
@@ -92,7 +92,7 @@ fn what_members_agree_on_is_settable() {
     assert_eq!(loaded.config.membership.unwrap().packet_data_max_bytes, 6000);
 }
 
-/// As a server of ZooKeeper's with that list sent it.
+/// Compares with a packet captured from a ZooKeeper server that had the same list.
 #[test]
 fn the_text_of_the_list_is_zookeepers() {
     let line = |id: u32, role: &str| format!("server.{id}=127.0.0.1:3202{id}:3203{id}:{role}\n");
@@ -123,9 +123,9 @@ fn an_ensemble_needs_limits_and_a_number() {
     fs::remove_file(folder.path().join("myid")).unwrap();
     let found = folder.load(&[]).map(|_| ()).unwrap_err();
     let expected = [
-        "myid: myid is missing; allowed: a file with the number of this server's line, server.N",
-        "initLimit: is not set, which an ensemble needs; allowed: ticks from 1, as in initLimit=10",
-        "syncLimit: is not set, which an ensemble needs; allowed: ticks from 1, as in syncLimit=10",
+        "myid: myid is missing; create it with this server's id, the N of its server.N line",
+        "initLimit: is required for an ensemble; allowed: 1 or more ticks, as in initLimit=10",
+        "syncLimit: is required for an ensemble; allowed: 1 or more ticks, as in syncLimit=10",
     ];
     assert_eq!(found, expected);
     assert_eq!(refused("", "four"), ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]);
@@ -134,7 +134,7 @@ fn an_ensemble_needs_limits_and_a_number() {
     assert_eq!(refused("", "4"), [unlisted]);
     let folder = member(THREE, "1");
     fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
-    assert!(folder.load(&[]).map(|_| ()).unwrap_err()[0].starts_with("myid: found what is no text"));
+    assert!(folder.load(&[]).map(|_| ()).unwrap_err()[0].starts_with("myid: found invalid UTF-8"));
     let wide = refused("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
     assert!(wide.len() == 1 && wide[0].contains("at most 254"), "{wide:?}");
 }
@@ -144,7 +144,7 @@ fn what_an_ensemble_cannot_have_yet_is_refused_by_name() {
     for key in ["sslQuorum", "portUnification"] {
         is_refused(&format!("{key}=true"), &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"));
     }
-    is_refused("oraclePath=/o", "zoo.cfg:9: oraclePath: is set; quorums by an oracle");
+    is_refused("oraclePath=/o", "zoo.cfg:9: oraclePath: is set, but oracle quorums are not supported");
     is_refused("server.4=a:1:2|b:1:2", "zoo.cfg:9: server.4: has several addresses");
 }
 
@@ -168,9 +168,12 @@ fn members_log_in_by_what_the_login_file_says() {
     assert_eq!((login.others, login.is_required), (MemberJudge::Users([("me".into(), password)].into()), false));
     let define = format!("java.security.auth.login.config={}", file.display());
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
-    assert!(warnings.iter().any(|warning| warning.contains("that do not log in are let in")), "{warnings:?}");
+    assert!(
+        warnings.iter().any(|warning| warning.contains("unauthenticated members are still accepted")),
+        "{warnings:?}"
+    );
     let only_enabled = with(&format!("{server}{learner}"), "quorum.auth.enableSasl=true").unwrap().unwrap();
-    assert_eq!(only_enabled.own, None, "it says nothing of itself yet");
+    assert_eq!(only_enabled.own, None, "the member does not send its own credentials yet");
     for (text, lines, problem) in [
         (server, lines, "has no section QuorumLearner"),
         ("QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };", "quorum.auth.enableSasl=true", "/no: "),
@@ -197,7 +200,7 @@ fn members_that_show_tickets_are_told_where_their_realm_is_not_looked_for() {
     assert!(!warned("java.security.krb5.conf=/etc/krb5.conf"));
 }
 
-/// A standalone server of ZooKeeper's does not look at these, and starts.
+/// A standalone ZooKeeper server ignores these settings and starts.
 #[test]
 fn what_only_members_read_stops_only_members() {
     for line in ["cnxTimeout=5s", "testingonly.initialZxid=x", "leader.maxConcurrentSnapSyncs=0"] {
@@ -224,8 +227,8 @@ fn sessions_are_local_if_all_servers_say_so() {
 
 #[test]
 fn lines_that_contradict_each_other_are_refused() {
-    is_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: stands twice");
-    is_refused("server.4=zoo1:3888:3889", "zoo.cfg:9: server.4: zoo1:3888 is another server's already");
+    is_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: is listed twice");
+    is_refused("server.4=zoo1:3888:3889", "zoo.cfg:9: server.4: zoo1:3888 is already used by another server");
     is_refused(
         "fastleader.minNotificationInterval=70000",
         "zoo.cfg:9: fastleader.minNotificationInterval: found 70000",
@@ -240,13 +243,14 @@ fn lines_that_contradict_each_other_are_refused() {
 fn what_is_unwise_is_said() {
     let warnings = member(&format!("{THREE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
     let expected = [
-        "zoo.cfg:9: server.300: is above 255: sessions of members with the same last byte may collide",
-        "zoo.cfg:9: server.300: is one of 4 voters, of which no more may fail than of 3",
-        "zoo.cfg:10: peerType: has no effect: the server list says participant",
+        "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the \
+             same low byte",
+        "zoo.cfg:9: server.300: is one of 4 voters, which tolerate no more failures than 3 would",
+        "zoo.cfg:10: peerType: has no effect: the server list sets the role to participant",
     ];
     assert_eq!(warnings, expected);
     let two = "initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2";
-    assert!(member(two, "1").warnings(&[])[0].contains("none of them may fail"));
+    assert!(member(two, "1").warnings(&[])[0].contains("tolerate no failure"));
 }
 
 #[test]
@@ -264,8 +268,8 @@ fn groups_and_weights_make_a_hierarchy() {
     assert!(text.ends_with("group.1=1:2\ngroup.2=3:4\nweight.1=1\nweight.2=1\nweight.3=1\nweight.4=0\nversion=0"));
     for (lines, expected) in [
         ("group.1=1:2\ngroup.2=2:3:4", "zoo.cfg:10: group.2: server 2 is in another group too"),
-        ("group.1=1:2:3", "zoo.cfg:8: server.4: is in no group"),
-        ("group.1=1:2:3:x", "zoo.cfg:9: group.1: found \"1:2:3:x\"; allowed: ids of servers"),
+        ("group.1=1:2:3", "zoo.cfg:8: server.4: is not in a group"),
+        ("group.1=1:2:3:x", "zoo.cfg:9: group.1: found \"1:2:3:x\"; allowed: server ids"),
         ("group.1=1:2:3:4\nweight.1=-1", "zoo.cfg:10: weight.1: found \"-1\""),
     ] {
         let found = of(lines).load(&[]).map(|_| ()).unwrap_err();
@@ -298,5 +302,8 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
         assert!(shown.iter().any(|line| line == expected), "{expected} is not among {shown:#?}");
     }
     let alone = with("initLimit=10").load(&[]).unwrap();
-    assert!(alone.effective.iter().all(|setting| setting.key != "initLimit"), "it has no effect alone");
+    assert!(
+        alone.effective.iter().all(|setting| setting.key != "initLimit"),
+        "initLimit has no effect on a standalone server"
+    );
 }
