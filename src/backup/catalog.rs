@@ -1,7 +1,7 @@
-//! The files of a backup: those that the manifest lists, whether they exist or not, and those that are on disk.
+//! Lists the files of a backup: those in the manifest, whether or not they exist, and those on disk.
 //!
-//! Invariant  reading needs no lock. The manifest is read before the directories, so a running backup can only have added to it,
-//!            except when it prunes: see [`read_consistently`].
+//! Invariant: reading needs no lock. The manifest is read before the directories, so a running backup can only have
+//! added files since. Pruning is the exception, which [`read_consistently`] handles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -17,32 +17,32 @@ use crate::manifest::{self, LogRecord, Manifest, ManifestError, Record, Snapshot
 use crate::store;
 use crate::timeline::{buffered, logs, read_through, snapshots};
 
-/// How often a reader starts again because files were pruned under it.
+/// How many times a reader starts over because files were pruned while it was reading.
 const RETRIES_MAX: usize = 3;
 
-/// A backup directory.
+/// The contents of a backup directory.
 pub struct Catalog {
     pub dir: PathBuf,
-    /// Oldest first.
+    /// The timelines, oldest first.
     pub timelines: Vec<Listing>,
     /// Set if the manifest is missing or damaged. Then the files are listed as if there had never been one.
     pub manifest_problem: Option<String>,
 }
 
-/// One timeline.
+/// The files of one timeline.
 pub struct Listing {
     pub dir: PathBuf,
     pub name: String,
     pub begun_ms: i64,
     pub record: Option<Record>,
-    /// Oldest first, as are the logs.
+    /// Snapshots and logs are both sorted oldest first.
     pub snapshots: Vec<Stored<SnapshotRecord>>,
     pub logs: Vec<Stored<LogRecord>>,
 }
 
-/// A snapshot or a log.
+/// A snapshot or log file, with its manifest record if it has one.
 pub struct Stored<R> {
-    /// From its name: the last transaction of a snapshot, the first of a log.
+    /// The zxid in the file name: the last transaction of a snapshot, or the first of a log.
     pub zxid: Zxid,
     pub path: PathBuf,
     pub record: Option<R>,
@@ -51,7 +51,7 @@ pub struct Stored<R> {
 impl Catalog {
     /// Lists a backup directory, or only one timeline if `path` is the directory of one.
     pub fn read(path: &Path) -> Result<Catalog, Broken> {
-        // The timeline's name is needed also if it is given as `.` or through a link.
+        // Resolve `.` and symbolic links, because the timeline's name is needed.
         let is_unnamed = manifest::begun_ms(&file_name(path)).is_none() && path.join(VERSION_DIR).is_dir();
         let resolved = path.canonicalize().ok().filter(|_| is_unnamed);
         let path = resolved.as_deref().unwrap_or(path);
@@ -75,7 +75,7 @@ impl Catalog {
         };
         let on_disk = store::timelines(dir).map_err(|error| Broken::io(dir, &error))?;
         let is_marked = || on_disk.iter().any(|known| known.dir.join(manifest::MARKER).exists());
-        // A first backup may have written both since the manifest was looked for.
+        // The first run of a backup may have written the manifest and the marker since the manifest was read above.
         if manifest.is_none() && is_marked() && !dir.join(manifest::FILE).exists() {
             manifest_problem = Some("the manifest is missing".to_owned());
         }
@@ -85,14 +85,15 @@ impl Catalog {
         Ok(Catalog { dir: dir.to_owned(), timelines: timelines.collect::<Result<_, _>>()?, manifest_problem })
     }
 
-    /// Fails if the manifest is lost: without it, nothing shows whether the end of the backup is missing.
+    /// Fails if the manifest is missing or damaged, because files missing at the end of the backup are then
+    /// undetectable.
     pub fn check_manifest(&self) -> Result<(), Broken> {
         let Some(problem) = &self.manifest_problem else { return Ok(()) };
         let problem = format!("{problem}, so it is unknown whether the backup is complete");
         Err(Broken::new(&self.dir.join(manifest::FILE), problem))
     }
 
-    /// Fails unless the manifest shows where the backup ends.
+    /// Fails unless the manifest reliably records where the backup ends.
     pub fn check_extent(&self) -> Result<(), Broken> {
         self.check_manifest()?;
         let is_unconfirmed =
@@ -101,7 +102,7 @@ impl Catalog {
         if is_unconfirmed { Err(Broken::new(&self.dir.join(manifest::FILE), problem)) } else { Ok(()) }
     }
 
-    /// The records of all timelines that have one.
+    /// Returns a manifest with the records of all timelines that have one.
     pub fn manifest(&self) -> Manifest {
         let recorded = |listing: &Listing| Some((listing.name.clone(), listing.record.clone()?));
         Manifest(self.timelines.iter().filter_map(recorded).collect())
@@ -112,7 +113,7 @@ impl Catalog {
     }
 }
 
-/// Runs `read` on the catalog of `path`, and again if it failed while a running backup pruned files.
+/// Runs `read` on the catalog of `path`. Retries if it failed while a running backup was pruning files.
 pub fn read_consistently<T, E: From<Broken>>(path: &Path, read: impl Fn(&Catalog) -> Result<T, E>) -> Result<T, E> {
     let mut catalog = Catalog::read(path)?;
     for _ in 0..RETRIES_MAX {
@@ -142,7 +143,7 @@ impl Listing {
         })
     }
 
-    /// The snapshot that the timeline begins with. Fails if the whole timeline is missing.
+    /// Returns the timeline's first snapshot. Fails if the snapshot or the whole timeline is missing.
     pub fn first_snapshot(&self) -> Result<&Stored<SnapshotRecord>, Broken> {
         let files = self.dir.join(VERSION_DIR);
         for dir in [&self.dir, &files] {
@@ -151,18 +152,19 @@ impl Listing {
         self.snapshots.first().ok_or_else(|| Broken::new(&files, "its snapshot is missing"))
     }
 
-    /// The newest state according to the manifest and the names of the snapshots. Unrecorded logs may go further.
+    /// Returns the newest zxid according to the manifest and the snapshot names. Unrecorded logs may contain later
+    /// ones.
     pub fn recorded_end(&self) -> Zxid {
         let recorded = self.record.as_ref().map_or(Zxid::ZERO, |record| Zxid::from_u64(record.last_zxid));
         recorded.max(self.last_snapshot())
     }
 
-    /// The name of its history: see [`Record::history`].
+    /// Returns the name of the history that the timeline belongs to. See [`TimelineRecord::history`].
     pub fn history(&self) -> &str {
         self.record.as_ref().map_or("", |record| &record.history)
     }
 
-    /// The paths of its snapshots and logs.
+    /// Returns the paths of the timeline's snapshots and logs.
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         self.snapshots.iter().map(|file| &file.path).chain(self.logs.iter().map(|file| &file.path))
     }
@@ -185,7 +187,7 @@ impl Stored<SnapshotRecord> {
         if found.crc32 == record.crc32 { Ok(()) } else { Err(Broken::new(&self.path, "its checksum is wrong")) }
     }
 
-    /// The record for the file as it is now.
+    /// Reads the file and computes a manifest record for it.
     pub fn measure(&self) -> io::Result<SnapshotRecord> {
         let (mut file, mut hasher, mut len) = (buffered(&self.path)?, crc32fast::Hasher::new(), 0);
         while let chunk @ [_, ..] = file.fill_buf()? {
@@ -197,7 +199,8 @@ impl Stored<SnapshotRecord> {
         Ok(SnapshotRecord { len, crc32: hasher.finalize(), taken_ms: modified_ms(file.get_ref())? })
     }
 
-    /// When it was taken, ms since 1970. Without a record this is the file's time, which copying can only have made later.
+    /// Returns when the snapshot was taken, in ms since 1970. Without a record, this is the file's modification time,
+    /// which copying can only have made later.
     pub fn taken_ms(&self) -> i64 {
         let modified = || File::open(&self.path).and_then(|file| modified_ms(&file)).unwrap_or(i64::MAX);
         self.record.map_or_else(modified, |record| record.taken_ms)
@@ -232,7 +235,8 @@ pub fn file_name(path: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// `verify` failed when a running backup had pruned a snapshot, and removed its log while that was about to be read.
+    /// Regression test: `verify` failed when a running backup pruned a snapshot and removed its log just before that
+    /// log was read.
     #[test]
     fn a_reader_starts_again_after_a_file_was_pruned() {
         let dir = tempfile::tempdir().unwrap();

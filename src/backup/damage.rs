@@ -1,4 +1,4 @@
-//! The error for a file of a backup that is missing or damaged, and the advice that goes with it.
+//! The error for a missing or damaged backup file, with advice on how to recover.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tuning::shell::quoted;
 pub struct Broken {
     /// The file or directory.
     pub path: PathBuf,
-    /// What is wrong with it, and what to do.
+    /// What is wrong with the file, and what to do about it.
     pub problem: String,
 }
 
@@ -28,7 +28,7 @@ impl Broken {
         }
     }
 
-    /// Appends a sentence.
+    /// Appends a sentence to the message.
     pub(super) fn and(self, sentence: &str) -> Broken {
         Broken { problem: format!("{}. {sentence}", self.problem), ..self }
     }
@@ -43,7 +43,7 @@ impl Broken {
     }
 }
 
-/// The command that restores one exact state. It names the timeline, because a zxid can occur in several.
+/// Returns the command that restores one exact state. It names the timeline, because a zxid can occur in several.
 pub(super) fn restore_command(timeline: &Path, zxid: Zxid) -> String {
     format!("`ringkeeper restore --at {zxid} {} zoo.cfg`", quoted(timeline))
 }

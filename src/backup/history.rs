@@ -1,9 +1,11 @@
-//! Decides from the data whether a new timeline continues the history of an earlier one, or comes from a server that lost its data.
+//! Decides whether a new timeline continues the history of an earlier one, or comes from a server that lost its data.
 //!
-//! Zxids cannot decide that: a wiped server uses them again, and a restore skips them. But a node keeps the zxid and the time of its
-//! creation through every restore, and no other history has the same pair. If any node survives from an earlier timeline, the oldest does.
+//! Zxids cannot decide this: a wiped server reuses them, and a restore skips some. But a znode keeps its creation zxid
+//! and creation time through every restore, and no other history has the same pair. If any znode survives from an
+//! earlier timeline, the oldest znode of the new timeline is such a survivor, so only that one is looked up.
 //!
-//! Invariant  without such evidence the history is a new one. That only stops pruning and adds warnings; it never refuses a server.
+//! Invariant: without such evidence, the timeline starts a new history. This only stops pruning and adds warnings. It
+//! never causes a server to be rejected.
 
 use std::path::Path;
 
@@ -15,14 +17,15 @@ use tree::txn::TxnOp;
 use crate::catalog::Listing;
 use crate::log_reader::LogReader;
 
-/// The transaction that created a node.
+/// The zxid and time of the transaction that created a znode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Creation {
     zxid: i64,
     time: i64,
 }
 
-/// Returns the value for `Record::history` of a timeline, and logs a warning if that history is new. `earlier` is oldest first.
+/// Returns the value of `TimelineRecord::history` for a timeline, and logs a warning if it starts a new history.
+/// `earlier` is sorted oldest first.
 pub fn classify(listing: &Listing, earlier: &[Listing]) -> String {
     let Some(previous) = earlier.last() else { return String::new() };
     let oldest = listing.snapshots.first().and_then(|snapshot| oldest_node(&snapshot.path).ok()?);
@@ -39,7 +42,7 @@ pub fn classify(listing: &Listing, earlier: &[Listing]) -> String {
     listing.name.clone()
 }
 
-/// Whether a timeline has a node from this creation, in a snapshot or in its log.
+/// Returns whether a timeline contains the creation `wanted`, in a snapshot or in its log.
 fn contains(listing: &Listing, wanted: Creation) -> bool {
     let in_snapshot = |path: &Path| {
         let mut is_found = false;
@@ -52,13 +55,13 @@ fn contains(listing: &Listing, wanted: Creation) -> bool {
         let txn = txns.find(|txn| txn.zxid.to_wire() >= wanted.zxid);
         txn.is_some_and(|txn| Creation { zxid: txn.zxid.to_wire(), time: txn.time } == wanted)
     };
-    // A node that outlived the timeline is in the first snapshot after its creation.
+    // A znode that outlived the timeline is in the first snapshot after its creation.
     let snapshot = listing.snapshots.iter().find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid);
     snapshot.is_some_and(|snapshot| in_snapshot(&snapshot.path))
         || listing.logs.iter().rposition(|log| log.zxid.to_wire() <= wanted.zxid).is_some_and(in_log)
 }
 
-/// Whether a timeline is known to end without a persistent node.
+/// Returns whether a timeline is known to end without any persistent znode.
 fn is_empty(listing: &Listing) -> bool {
     let mut reader = LogReader::after(listing, listing.last_snapshot());
     loop {
@@ -77,7 +80,7 @@ fn oldest_node(snapshot: &Path) -> Result<Option<Creation>, FileError> {
     Ok(oldest)
 }
 
-/// Visits the nodes of a snapshot, except ephemeral ones and those that every server starts with.
+/// Visits the znodes of a snapshot, except ephemeral ones and those that every server starts with.
 fn visit_nodes(snapshot: &Path, mut visit: impl FnMut(Creation)) -> Result<(), FileError> {
     let ending = snapshot.extension().map(|ending| format!(".{}", ending.display())).unwrap_or_default();
     read_snapshot(open(snapshot, &ending)?, |item| {

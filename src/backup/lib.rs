@@ -1,22 +1,27 @@
-//! Backups: a copy of a server's snapshots and log, in ZooKeeper's own file formats.
+//! Backups: copies of a server's snapshots and transaction log, in ZooKeeper's file formats.
+//!
+//! A backup consists of timelines. A timeline is a snapshot followed by a log without gaps, plus any later snapshots. A
+//! new timeline begins when no server can continue the last one, because the server's log was purged or the server was
+//! itself restored.
 //!
 //! ```text
-//! <directory>/manifest                                   every timeline and file, and how far each reaches
-//! <directory>/20261221T142233Z/version-2/snapshot.5      a timeline: one history without a gap, and a ZooKeeper dataDir
-//! <directory>/20261221T142233Z/version-2/log.5           from the snapshot's last transaction on
-//! <directory>/20261221T142233Z/in-manifest               empty: tells a lost manifest from a backup that never had one
-//! <directory>/damaged/                                   files that were set aside; never read and never pruned
-//! <directory>/receiving                                  a timeline's first snapshot, until it is complete
-//! <directory>/lock                                       held by the process that writes
-//!
-//! writing    source (the server) -> take (what to fetch, from which server) -> timeline (its files) -> store (the directory)
-//!            repair (checks before a backup is continued), history (whether timelines are related), prune (removes old files),
-//!            private (file modes)
-//! reading    manifest -> catalog (the files that should exist) -> log_reader -> replay (a checked tree), or damage (why not)
-//!            moment (which state is meant) -> state (that state, for restore and past), verify (all states)
+//! <directory>/manifest                                lists every timeline and file, and where each ends
+//! <directory>/20261221T142233Z/                       a timeline, which is also a valid ZooKeeper dataDir
+//! <directory>/20261221T142233Z/version-2/snapshot.5   its first snapshot
+//! <directory>/20261221T142233Z/version-2/log.5        its log, starting with the snapshot's last transaction
+//! <directory>/20261221T142233Z/in-manifest            empty marker: distinguishes a lost manifest from none
+//! <directory>/damaged/                                files that were set aside; never read and never pruned
+//! <directory>/receiving                               a timeline's first snapshot, until it is complete
+//! <directory>/lock                                    held by the process that writes the backup
 //! ```
 //!
-//! A new timeline begins when no server can continue the last one: its log was purged, or it was itself restored.
+//! Writing: `runner` decides what to fetch and from which `source` server. `timeline` writes the files, and `store`
+//! manages the directory. `repair` checks a backup before it is continued, `history` decides whether two timelines are
+//! related, `prune` removes old files, and `private` sets file modes.
+//!
+//! Reading: `catalog` lists the files that should exist according to the `manifest`. `log_reader` and `replay` build a
+//! checked tree from them, or fail with an error from `damage`. `point_in_time` resolves a zxid or time to a state,
+//! `state` loads that state for a restore or for `browse`, and `verify` checks all states.
 
 pub mod admin_client;
 mod catalog;

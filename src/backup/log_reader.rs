@@ -1,7 +1,8 @@
-//! Reads the transactions of a timeline in order, and fails where any are missing.
+//! Reads the transactions of a timeline in order, and fails if any are missing.
 //!
-//! ZooKeeper takes zeros or a broken entry for the end of a log. A backup's logs have no padding, so here both are damage. The only
-//! exception is a torn write: the start of one entry at the end of the last file, after everything that the manifest records.
+//! ZooKeeper treats zeros or a corrupt entry as the end of a log. A backup's logs have no padding, so here both are
+//! reported as damage. The only exception is a torn write: one incomplete entry at the end of the last file, after
+//! everything that the manifest records.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Take};
@@ -18,12 +19,12 @@ use crate::damage::Broken;
 use crate::manifest::{DAMAGED, LogRecord};
 use crate::timeline::buffered;
 
-/// Checksum and length, before each entry.
+/// Length of the checksum and length fields that precede each entry.
 const ENTRY_HEAD_LEN: usize = 12;
-/// No entry is longer, so a longer remainder is not a torn entry.
+/// Upper bound on the length of an entry. A longer remainder of a file cannot be a torn write.
 const TORN_LEN_MAX: u64 = 128 << 20;
 
-/// A position in the logs of a timeline.
+/// Reads the log files of a timeline as one sequence of transactions.
 pub struct LogReader<'l> {
     listing: &'l Listing,
     /// The file being read, or the next one to be opened.
@@ -33,14 +34,14 @@ pub struct LogReader<'l> {
     base: Zxid,
     /// The last transaction that was read, or `base`.
     last: Zxid,
-    /// Bytes at the start of the current file that are known to be good.
+    /// Number of bytes at the start of the current file that are known to be intact.
     intact_len: u64,
     /// Whether the last file ended with a torn write.
     pub is_torn: bool,
 }
 
 struct OpenLog {
-    /// Ends at `len`, although a running backup may append more.
+    /// Stops at `len`, even if a running backup appends more.
     entries: LogFile<Take<BufReader<File>>>,
     len: u64,
     last: Zxid,
@@ -64,17 +65,19 @@ impl<'l> LogReader<'l> {
         LogReader::from_file(listing, index, Zxid::from_u64(first.saturating_sub(1)))
     }
 
-    /// The index of the current file, and how many of its bytes are good. After an error, this is where the damage starts.
+    /// Returns the index of the current file and the number of its intact bytes. After an error, this is where the
+    /// damage starts.
     pub fn position(&self) -> (usize, u64) {
         (self.index, self.intact_len)
     }
 
-    /// The last transaction that was read.
+    /// Returns the zxid of the last transaction that was read.
     pub fn last(&self) -> Zxid {
         self.last
     }
 
-    /// The next transaction, or `None` if all that the manifest records has been read and nothing else follows.
+    /// Returns the next transaction, or `None` at the end of the log. Fails if the log ends earlier than the manifest
+    /// records.
     pub fn next_txn(&mut self) -> Result<Option<Txn>, Broken> {
         while let Some(log) = self.listing.logs.get(self.index) {
             match self.read_from(log)? {
@@ -126,7 +129,7 @@ impl<'l> LogReader<'l> {
         Ok(Some(txn))
     }
 
-    /// Checks a file of `len` bytes whose entries stop at `end`, with the transaction `last`.
+    /// Checks the end of a file of `len` bytes, whose last complete entry has the zxid `last` and ends at offset `end`.
     fn check_end(&mut self, log: &Stored<LogRecord>, end: u64, len: u64, last: Zxid) -> Result<(), Broken> {
         let broken = |problem: String| Err(Broken::new(&log.path, problem));
         let damaged = || broken(format!("it is damaged at byte {end} of {len}"));
@@ -149,7 +152,8 @@ impl<'l> LogReader<'l> {
         self.index + 1 == self.listing.logs.len()
     }
 
-    /// The error for logs that are intact but end before the recorded zxid, because a damaged part was set aside.
+    /// Returns the error for logs that are intact but end before the recorded zxid, because a damaged part was set
+    /// aside.
     fn incomplete(&self, recorded: Zxid) -> Broken {
         let path = self.listing.logs.last().map_or(&self.listing.dir, |log| &log.path);
         let damaged = self.listing.dir.with_file_name(DAMAGED);
@@ -163,7 +167,7 @@ impl<'l> LogReader<'l> {
     }
 }
 
-/// The error for a log that no manifest lists. It names the file that would start after `last`.
+/// Returns the error for a missing log that no manifest lists. It names the file that would start after `last`.
 pub fn missing(listing: &Listing, last: Zxid, next: Zxid) -> Broken {
     let name = format!("{LOG}.{:x}", last.to_u64().saturating_add(1));
     let problem = format!("the log with the transactions between {last} and {next} is missing");
@@ -178,7 +182,7 @@ impl OpenLog {
     }
 }
 
-/// The newest state of a timeline. Damage is not reported here, but when that state is read.
+/// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.
 pub fn end_of(listing: &Listing) -> Zxid {
     let is_recorded = |log: &Stored<LogRecord>| {
         log.record.is_some_and(|record| fs::metadata(&log.path).map_or(true, |file| file.len() <= record.len))
@@ -193,8 +197,10 @@ pub fn end_of(listing: &Listing) -> Zxid {
     unrecorded.into_iter().find_map(last_of).unwrap_or_default().max(listing.recorded_end())
 }
 
-/// Whether the bytes from `end` to `len` can be the start of one entry. A damaged length looks the same, except that complete entries
-/// follow it: `is_suspect` searches for those, which is needed where no record says how far the entries must go.
+/// Returns whether the bytes from `end` to `len` can be the start of a single entry.
+///
+/// A damaged length field looks the same, except that complete entries follow it. With `is_suspect`, the bytes are
+/// searched for such entries. This is needed when no manifest record gives the expected length of the file.
 pub fn is_torn_write(path: &Path, end: u64, len: u64, is_suspect: bool) -> io::Result<bool> {
     if len - end > TORN_LEN_MAX {
         return Ok(false);
@@ -207,7 +213,8 @@ pub fn is_torn_write(path: &Path, end: u64, len: u64, is_suspect: bool) -> io::R
     Ok(is_incomplete && !(is_suspect && (1..rest.len()).any(|start| is_entry(&rest[start..]))))
 }
 
-/// The offset of the end marker, if `bytes` start like an entry: a 32-bit checksum in 64 bits, and a length.
+/// Returns the offset of the end marker, if `bytes` start like an entry: a 32-bit checksum stored in 64 bits, then a
+/// length.
 fn entry_end(bytes: &[u8]) -> Option<usize> {
     let checksum = u64::from_be_bytes(bytes.get(..8)?.try_into().ok()?);
     let len = u32::from_be_bytes(bytes.get(8..ENTRY_HEAD_LEN)?.try_into().ok()?);

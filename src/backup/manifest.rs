@@ -1,13 +1,13 @@
-//! The manifest: which files a backup consists of, and how far it reaches.
+//! The manifest, which lists the files of a backup and the last zxid of each timeline.
 //!
 //! ```text
 //! ringkeeper-backup 1 5e0c1f2a      format version, and the CRC-32 of the rest
-//! { "20261221T142233Z": { ... } }   a `Record` for each timeline, as JSON
+//! { "20261221T142233Z": { ... } }   a `TimelineRecord` for each timeline, as JSON
 //! ```
 //!
-//! Invariant  it is a lower bound. Data is recorded after it is durable, and removed from the manifest before it is deleted. Files
-//!            and bytes that it does not list are left by an interrupted run, and are read as far as they are intact. The one
-//!            exception is pruning on a full disk, which has to delete first.
+//! Invariant: the manifest is a lower bound. Data is recorded after it is durable, and removed from the manifest before
+//! it is deleted. Unlisted files and bytes are left over from an interrupted run, and are read as far as they are
+//! intact. The one exception is pruning on a full disk, which has to delete first.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -22,7 +22,7 @@ use crate::private;
 
 /// The manifest's name in the backup directory.
 pub(super) const FILE: &str = "manifest";
-/// An empty file in each timeline that has been recorded.
+/// The name of an empty file that marks a timeline as recorded in the manifest.
 pub(super) const MARKER: &str = "in-manifest";
 /// The directory for files that were set aside.
 pub(super) const DAMAGED: &str = "damaged";
@@ -31,21 +31,23 @@ pub(super) const TIMELINE_NAME: &str = "%Y%m%dT%H%M%SZ";
 const MAGIC: &str = "ringkeeper-backup";
 const VERSION: u32 = 1;
 
-/// All timelines by name.
+/// The records of all timelines, by name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Manifest(pub BTreeMap<String, Record>);
 
-/// What is known about one timeline.
+/// The manifest's entry for one timeline.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The newest state.
+    /// The zxid of the newest state.
     pub last_zxid: u64,
-    /// Every write that was acknowledged before this time is in the timeline, ms since 1970.
+    /// The timeline contains every write that was acknowledged before this time, in ms since 1970.
     pub complete_until_ms: Option<i64>,
-    /// The record was rebuilt after the manifest was lost, and no server has confirmed since that nothing is missing at its end.
+    /// Set if the record was rebuilt after the manifest was lost, and no server has confirmed since that the timeline
+    /// is complete.
     #[serde(default)]
     pub is_unconfirmed: bool,
-    /// The name of the timeline that began this one's history; empty for the backup's first history. See `history`.
+    /// The name of the first timeline of the history that this one belongs to. Empty for the backup's first history.
+    /// See the `history` module.
     #[serde(default)]
     pub history: String,
     pub snapshots: BTreeMap<String, SnapshotRecord>,
@@ -59,7 +61,7 @@ pub(super) struct SnapshotRecord {
     pub taken_ms: i64,
 }
 
-/// A log needs no checksum here: each of its transactions has one.
+/// The manifest's entry for a log file. It needs no checksum, because each transaction has its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct LogRecord {
     pub len: u64,
@@ -78,7 +80,7 @@ pub(super) enum ManifestError {
 }
 
 impl Manifest {
-    /// Reads the manifest of a backup directory; `None` if there is none.
+    /// Reads the manifest of a backup directory. Returns `None` if there is none.
     pub fn read(dir: &Path) -> Result<Option<Manifest>, ManifestError> {
         match fs::read(dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -111,7 +113,7 @@ impl Manifest {
             return Err(ManifestError::Unsupported(version));
         }
         let manifest = Manifest(serde_json::from_str(body).map_err(|error| damaged(&error.to_string()))?);
-        // The names become paths, and pruning deletes them.
+        // Validate the names, because they are used as paths that pruning deletes.
         let is_valid = |(name, record): (&String, &Record)| {
             begun_ms(name).is_some()
                 && record.snapshots.keys().chain(record.logs.keys()).all(|file| zxid_of(file).is_some())
@@ -121,13 +123,13 @@ impl Manifest {
 }
 
 impl Record {
-    /// The newest state in the recorded files. It is below `last_zxid` after a damaged file has been set aside.
+    /// Returns the newest zxid in the recorded files. It is below `last_zxid` after a damaged file has been set aside.
     pub fn last_in_files(&self) -> u64 {
         let snapshots = self.snapshots.keys().filter_map(|name| zxid_of(name));
         snapshots.chain(self.logs.values().map(|log| log.last_zxid)).max().unwrap_or(0)
     }
 
-    /// Accepts that the timeline ends with its recorded files.
+    /// Lowers `last_zxid` to the end of the recorded files, accepting the loss of any later transactions.
     pub fn end_at_last_file(&mut self) {
         if self.last_in_files() < self.last_zxid {
             (self.last_zxid, self.complete_until_ms) = (self.last_in_files(), None);
@@ -141,29 +143,29 @@ fn split(bytes: &[u8]) -> Option<(u32, u32, &str)> {
     Some((version.parse().ok()?, u32::from_str_radix(crc32, 16).ok()?, body))
 }
 
-/// Covers the version too, so that damage is not mistaken for a newer format.
+/// The checksum also covers the version, so that damage is not mistaken for a newer format.
 fn checksum(version: u32, body: &str) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(version);
     hasher.update(body.as_bytes());
     hasher.finalize()
 }
 
-/// When the timeline of this name began; `None` if it is not the name of a timeline.
+/// Returns when the timeline with this name began, or `None` if `name` is not a timeline name.
 pub(super) fn begun_ms(name: &str) -> Option<i64> {
     let begun = DateTime::strptime(TIMELINE_NAME, name).ok()?.to_zoned(TimeZone::UTC).ok()?;
     Some(begun.timestamp().as_millisecond())
 }
 
-/// The zxid in the name of a snapshot or log.
+/// Parses the zxid in the name of a snapshot or log file.
 pub(super) fn zxid_of(file: &str) -> Option<u64> {
     let zxid = file.split('.').nth(1).filter(|_| !file.contains('/'))?;
     u64::from_str_radix(zxid, 16).ok()
 }
 
-/// Decodes `bytes` as a manifest, and as the body of one with a correct header.
+/// Fuzzing entry point: decodes `bytes` as a manifest, and as the body of a manifest with a correct header.
 ///
 /// # Panics
-/// If what was decoded does not survive being encoded again, which is a bug.
+/// If a decoded manifest changes when it is encoded and decoded again, which is a bug.
 pub fn fuzz_manifest(bytes: &[u8]) {
     let body = String::from_utf8_lossy(bytes);
     let with_header = format!("{MAGIC} {VERSION} {:08x}\n{body}", checksum(VERSION, &body));

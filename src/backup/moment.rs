@@ -1,7 +1,7 @@
-//! Which state is meant: the newest, the one after a transaction, or the one at a time.
+//! Resolves a point in time (newest, a zxid or a timestamp) to a state in a backup.
 //!
-//! Invariant  a time is resolved only if the backup covers it: a later transaction follows in the same timeline, or the server
-//!            confirmed at a later time that nothing else had happened.
+//! Invariant: a timestamp is resolved only if the backup covers it. Either a later transaction follows in the same
+//! timeline, or the server confirmed at a later time that there were no further transactions.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,15 +16,15 @@ use crate::catalog::{Catalog, Listing, Stored, read_consistently};
 use crate::damage::{Broken, restore_command};
 use crate::log_reader::{LogReader, end_of};
 
-/// A state of a backup.
+/// Selects a state of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Moment {
-    /// The last one.
+    /// The newest state.
     #[default]
     Newest,
-    /// After this transaction.
+    /// The state after this transaction.
     Zxid(Zxid),
-    /// At this time, ms since 1970.
+    /// The state at this time, in ms since 1970.
     Time(i64),
 }
 
@@ -56,7 +56,7 @@ fn time(text: &str) -> Option<Timestamp> {
     before(text.parse().ok()?)
 }
 
-/// The time that lies `age` in the past.
+/// Returns the current time minus `age`, or `None` if `age` is negative or out of range.
 pub fn before(age: Span) -> Option<Timestamp> {
     let is_past = !age.is_negative();
     is_past.then(|| Zoned::now().checked_sub(age).ok()).flatten().map(|time| time.timestamp())
@@ -67,7 +67,7 @@ pub fn shown(time_ms: i64) -> String {
     formatted(time_ms, "%Y-%m-%d %H:%M:%S %Z")
 }
 
-/// With milliseconds, and in a form that is accepted as a moment.
+/// Formats a time with milliseconds, in a form that parses as a [`PointInTime`].
 fn shown_exactly(time_ms: i64) -> String {
     formatted(time_ms, "%Y-%m-%dT%H:%M:%S%.3f%:z")
 }
@@ -79,12 +79,12 @@ fn formatted(time_ms: i64, format: &str) -> String {
     }
 }
 
-/// Where a state is.
+/// The location of a state in a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
-    /// The timeline.
+    /// The directory of the timeline.
     pub dir: PathBuf,
-    /// The last transaction that belongs to it.
+    /// The last transaction included in the state.
     pub upto: Zxid,
     /// The last transaction of the whole backup.
     pub last: Zxid,
@@ -97,16 +97,17 @@ pub enum FindError {
     /// The directory cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It holds no backup.
+    /// The directory contains no backup.
     #[error("there is no backup in {}", .0.display())]
     Nothing(PathBuf),
-    /// The backup begins later.
-    #[error("the backup begins later, with {0}")]
+    /// The requested point is before the start of the backup.
+    #[error("the requested point is before the start of the backup, which is {0}")]
     Before(String),
     /// The zxid is after the end of the backup.
     #[error("the backup ends with {0}: use that zxid, or newest")]
     Behind(Zxid),
-    /// The moment is in a gap between two timelines, or later than the backup is known to be complete.
+    /// The requested point is in a gap between two timelines, or after the time up to which the backup is known to be
+    /// complete.
     #[error("{0}")]
     Uncovered(String),
     /// A file that is needed is missing or damaged.
@@ -114,7 +115,7 @@ pub enum FindError {
     Damaged(#[from] Broken),
 }
 
-/// Finds a state in a backup directory. If several timelines have a zxid, the newest is used.
+/// Finds a state in a backup directory. If several timelines contain a zxid, the newest timeline is used.
 ///
 /// # Errors
 /// See [`FindError`].
@@ -130,7 +131,8 @@ pub fn find(backups: &Path, moment: Moment) -> Result<Place, FindError> {
     })
 }
 
-/// The timeline of a moment and its last transaction, which is [`Zxid::MAX`] for the newest state.
+/// Returns the timeline that contains a point in time, and the last transaction to apply. That is [`Zxid::MAX`] for the
+/// newest state.
 pub(super) fn locate(catalog: &Catalog, moment: Moment) -> Result<(&Listing, Zxid), FindError> {
     let Some(newest) = catalog.timelines.last() else {
         catalog.check_manifest().map_err(|broken| broken.with_advice(&catalog.dir, None))?;
@@ -149,13 +151,14 @@ fn locate_zxid(timelines: &[Listing], zxid: Zxid) -> Result<&Listing, FindError>
     for (index, listing) in timelines.iter().enumerate().rev().filter(|(_, listing)| first(listing) <= zxid) {
         let end = end_of(listing);
         if zxid <= end {
-            // A server that was wiped uses the same zxids again.
+            // A wiped server reuses zxids.
             if let Some(other) =
                 timelines[..index].iter().rfind(|other| (first(other)..other.recorded_end()).contains(&zxid))
             {
                 let (used, other) = (listing.dir.display(), other.dir.display());
                 tracing::warn!(
-                    "{zxid} is taken from {used}. {other} also has it: name that directory to use it instead"
+                    "using {zxid} from the timeline {used}. It also occurs in {other}: pass that directory to \
+                         use it instead"
                 );
             }
             return Ok(listing);
@@ -171,7 +174,8 @@ fn locate_zxid(timelines: &[Listing], zxid: Zxid) -> Result<&Listing, FindError>
 
 fn locate_time(timelines: &[Listing], time: i64) -> Result<(&Listing, Zxid), FindError> {
     let begun = timelines.partition_point(|listing| listing.begun_ms <= time);
-    // Names are rounded to seconds and come from another clock, and a first snapshot can be older than its timeline.
+    // Also try the neighboring timelines: names are rounded to seconds and come from another clock, and a first
+    // snapshot can be older than its timeline.
     let candidates = [begun.checked_sub(1), begun.checked_sub(2), Some(begun)];
     let mut damage = None;
     for listing in candidates.into_iter().flatten().filter_map(|index| timelines.get(index)) {
@@ -193,7 +197,7 @@ fn locate_time(timelines: &[Listing], time: i64) -> Result<(&Listing, Zxid), Fin
     }
 }
 
-/// The error for a moment after the end of the timeline at `index`.
+/// Returns the error for a point after the end of the timeline at `index`.
 fn uncovered(timelines: &[Listing], index: usize, moment: &str) -> FindError {
     let (listing, end) = (&timelines[index], end_of(&timelines[index]));
     let place = match timelines.get(index + 1) {
@@ -207,12 +211,12 @@ fn uncovered(timelines: &[Listing], index: usize, moment: &str) -> FindError {
     ))
 }
 
-/// The time until which the last state of a timeline is known to have been current.
+/// Returns the time until which the last state of a timeline is known to have been current.
 fn complete_until(listing: &Listing) -> Option<i64> {
     listing.record.as_ref()?.complete_until_ms
 }
 
-/// The last transaction at a time; `None` unless the timeline shows that no other came before that time.
+/// Returns the last transaction at or before `time`, or `None` if the timeline does not prove that it is the last one.
 fn state_at(listing: &Listing, time: i64) -> Result<Option<Zxid>, Broken> {
     let advised = |broken: Broken, intact| broken.with_advice(&listing.dir, intact);
     let first = listing.first_snapshot().map_err(|broken| advised(broken, None))?;
@@ -221,7 +225,8 @@ fn state_at(listing: &Listing, time: i64) -> Result<Option<Zxid>, Broken> {
     let mut reader = LogReader::at_file(listing, (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0));
     let (mut upto, mut known_until) = ((first.taken_ms() <= time).then_some(first.zxid), None);
     while let Some(txn) = reader.next_txn().map_err(|broken| advised(broken, upto))? {
-        // Clocks can be set back: everything after the first later transaction is later too.
+        // Clocks can be set back. Stop at the first transaction after `time`, even if later ones have earlier
+        // timestamps.
         if txn.time > time {
             return Ok(upto);
         }
@@ -244,7 +249,7 @@ mod tests {
         assert_eq!("2026-12-21T13:00Z".parse(), Ok(Moment::Time(1_797_858_000_000)));
         assert_eq!("2026-12-21T14:00:00+01:00".parse(), Ok(Moment::Time(1_797_858_000_000)));
         assert!(matches!("2026-12-21 14:00".parse(), Ok(Moment::Time(_))));
-        let Ok(Moment::Time(time)) = "90m".parse() else { panic!("it is an age") };
+        let Ok(Moment::Time(time)) = "90m".parse() else { panic!("90m should parse as a time") };
         let age = Timestamp::now().as_millisecond() - time;
         assert!((5_400_000..5_460_000).contains(&age), "{age}");
         for text in ["", "0xg", "yesterday", "-5m", "12"] {

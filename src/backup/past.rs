@@ -1,8 +1,13 @@
-//! The past: states of a backup, each behind a port of this process's own, so that whatever reads an ensemble reads them.
+//! Serves states of a backup read-only on loopback ports, so that any client command can read them like a live
+//! ensemble.
 //!
-//! Flow       moment -> its tree -> a port on the loopback address -> frames are answered as a server does that lets nobody write.
-//! Invariant  only who knows the secret is answered: the host has other users.
-//! Absent     watches, which nothing would fire, and sessions that outlive their connection.
+//! Each state is loaded into a tree and gets its own port, on which this process answers requests like a read-only
+//! server.
+//!
+//! Invariant: only clients that present this process's secret are served, because other users of the host can reach the
+//! port.
+//!
+//! Watches are not supported, since they would never fire. A session ends with its connection.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -27,20 +32,20 @@ use tree::tree::{Tree, TreeOptions};
 use crate::moment::{FindError, Moment};
 use crate::state;
 
-/// The scheme by which the secret is presented.
+/// The authentication scheme with which clients present the secret.
 pub const SCHEME: &str = "past";
-/// No request is longer that reads.
+/// Maximum request length in bytes. No read request is longer.
 const REQUEST_MAX: usize = 1 << 20;
 
-/// Why a state cannot be looked at.
+/// Why a state of a backup cannot be served.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PastError {
-    /// There is none.
+    /// The backup cannot provide the state.
     Find(FindError),
-    /// It cannot be read.
+    /// The state cannot be read.
     Unreadable(Unreadable),
-    /// There is no port.
+    /// The loopback port cannot be opened.
     Io(io::Error),
 }
 
@@ -49,14 +54,14 @@ impl fmt::Display for PastError {
         match self {
             PastError::Find(error) => error.fmt(f),
             PastError::Unreadable(Unreadable { path, problem }) => write!(f, "{}: {problem}", path.display()),
-            PastError::Io(error) => write!(f, "no port for the past: {error}"),
+            PastError::Io(error) => write!(f, "cannot open a loopback port to read the backup: {error}"),
         }
     }
 }
 
 impl std::error::Error for PastError {}
 
-/// What is asked for by all commands of a process.
+/// Serves states of backups within this process. One secret protects all of them.
 pub struct Past {
     secret: String,
 }
@@ -68,15 +73,15 @@ impl Default for Past {
 }
 
 impl Past {
-    /// What clients present, with [`SCHEME`].
+    /// Returns the secret that clients must present with [`SCHEME`].
     pub fn secret(&self) -> &str {
         &self.secret
     }
 
-    /// Makes the tree of a moment, and says where it is answered for as long as the process lives.
+    /// Loads the state at a point in time and serves it until the process exits. Returns the address to connect to.
     ///
     /// # Errors
-    /// See [`PastError`].
+    /// See [`BrowseError`].
     pub fn open(&self, backups: &Path, moment: Moment) -> Result<SocketAddr, PastError> {
         let owners = OwnerRules { extended_types: true, ..OwnerRules::default() };
         let found = state::load(backups, moment, TreeOptions { owners, digest: true }).map_err(PastError::Find)?;
@@ -88,7 +93,7 @@ impl Past {
         let accept = move || {
             for stream in listener.incoming().flatten() {
                 let (tree, secret) = (Arc::clone(&tree), Arc::clone(&secret));
-                // A client that breaks off is no news.
+                // Errors are ignored: it is normal for a client to disconnect.
                 let serve = move || drop(Connection { tree: &tree, secret: &secret, is_known: false }.serve(stream));
                 drop(thread::Builder::new().name("past".to_owned()).spawn(serve));
             }
@@ -101,7 +106,7 @@ impl Past {
 struct Connection<'t> {
     tree: &'t Tree,
     secret: &'t str,
-    /// It has presented the secret.
+    /// Whether the client has presented the secret.
     is_known: bool,
 }
 

@@ -1,11 +1,11 @@
-//! Files and directories that only their owner can read. A backup holds every value, whatever its ACL.
+//! Creates files and directories that only their owner can read, because a backup contains all data regardless of ACLs.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-/// Creates a file, or empties an existing one.
+/// Creates a file, or truncates an existing one.
 pub fn create_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
@@ -25,7 +25,7 @@ pub fn restrict(path: &Path) {
     }
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes its entries durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

@@ -1,7 +1,7 @@
-//! Removes the files that no state since a given time needs.
+//! Removes the files that are not needed to restore any state after a given time, the horizon.
 //!
-//! Invariant  nothing is removed unless the files that replace it have just been checked: those of the newest state, and the snapshot
-//!            that becomes the first of its timeline.
+//! Invariant: nothing is removed unless the files that replace it have just been checked. These are the files of the
+//! newest state, and the snapshot that becomes the first of its timeline.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -10,7 +10,7 @@ use crate::catalog::{Listing, file_name};
 use crate::repair::check_last_state;
 use crate::store::{Store, invalid};
 
-/// Returns the files and timelines that were removed.
+/// Prunes the backup, and returns the paths of the removed files and timelines.
 pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let catalog = store.catalog()?;
     catalog.check_manifest().map_err(invalid)?;
@@ -18,10 +18,11 @@ pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let is_classified = |newest: &&Listing| newest.record.is_some() || catalog.timelines.len() == 1;
     let Some(newest) = catalog.timelines.last().filter(is_classified) else { return Ok(Vec::new()) };
     let mut manifest = catalog.manifest();
-    // A timeline's last state is the latest known one until the next timeline begins.
+    // A timeline expires only when the next one began before the horizon. Until then, its last state is the latest
+    // known one.
     let expired = catalog.timelines.partition_point(|listing| listing.begun_ms <= horizon_ms).saturating_sub(1);
     let (timelines, kept) = catalog.timelines.split_at(expired);
-    // If the history is another one or zxids went backwards, the newer timeline may come from a server that lost its data.
+    // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its data.
     let is_replaced = |old: &&Listing| old.history() == newest.history() && old.recorded_end() <= newest.recorded_end();
     let timelines: Vec<&Listing> = timelines.iter().filter(is_replaced).collect();
     let files = expired_files(&kept[0], horizon_ms);
@@ -38,13 +39,14 @@ pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     }
     // An interrupted prune leaves unlisted files, which the next run records and prunes again.
     let written = if manifest == catalog.manifest() { Ok(()) } else { manifest.write(store.dir()) };
-    // On a full disk the files must go first. If that is interrupted, they are reported as missing until the next prune.
+    // On a full disk, the files must be deleted first. If that is interrupted, they are reported as missing until the
+    // next prune.
     let is_deferred = written.as_ref().is_err_and(is_full);
     if !is_deferred {
         written?;
     }
     for listing in timelines.iter().filter(|listing| listing.dir.exists()) {
-        // Renamed first, so that half a timeline never has a timeline's name.
+        // Rename first, so that a partly deleted timeline never has a valid name.
         fs::rename(&listing.dir, store.receiving()?)?;
         store.receiving()?;
     }
@@ -55,13 +57,13 @@ pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     Ok(timelines.iter().map(|listing| listing.dir.clone()).chain(files).collect())
 }
 
-/// Whether a write failed for lack of space.
+/// Returns whether a write failed for lack of space.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// The files before the newest intact snapshot that is older than the horizon. Snapshots come first: a snapshot without its log would
-/// look like damage.
+/// Returns the files that precede the newest intact snapshot taken before the horizon. Snapshots are listed first,
+/// because a snapshot without its log would look like damage.
 fn expired_files(listing: &Listing, horizon_ms: i64) -> Vec<PathBuf> {
     let is_base = |&index: &usize| {
         let snapshot = &listing.snapshots[index];
@@ -69,7 +71,7 @@ fn expired_files(listing: &Listing, horizon_ms: i64) -> Vec<PathBuf> {
     };
     let base = (1..listing.snapshots.len()).rfind(is_base).unwrap_or(0);
     let Some(begins) = listing.snapshots.get(base).map(|snapshot| snapshot.zxid) else { return Vec::new() };
-    // All transactions of a log come before the first of the next one.
+    // All transactions of a log precede the first transaction of the next log.
     let logs = listing.logs.windows(2).filter(|pair| pair[1].zxid <= begins).map(|pair| &pair[0].path);
     listing.snapshots[..base].iter().map(|snapshot| &snapshot.path).chain(logs).cloned().collect()
 }

@@ -1,8 +1,11 @@
-//! Prepares a backup for being continued: checks the files of its newest state, sets damaged ones aside, and records the rest.
+//! Prepares a backup to be continued: checks the files of its newest state, sets damaged ones aside, and records the
+//! rest.
 //!
-//! Invariant  a damaged file is moved to `damaged/` unchanged; the intact start of a log is copied back. The recorded end of the
-//!            timeline stays, so readers fail until the lost transactions are fetched again or a new timeline begins.
-//! Absent     older files, which would make every run as slow as `verify`.
+//! Invariant: a damaged file is moved to `damaged/` unchanged, and the intact prefix of a damaged log is copied back.
+//! The recorded end of the timeline does not change, so readers fail until the lost transactions are fetched again or a
+//! new timeline begins.
+//!
+//! Older files are not checked, because that would make every run as slow as `verify`.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -18,23 +21,23 @@ use crate::store::{Store, invalid};
 use crate::timeline::{RECEIVING, Timeline, buffered, entries};
 use crate::{history, private};
 
-/// The end of a backup.
+/// The end of a backup, from which the next round continues.
 #[derive(Default)]
 pub struct Tip {
     /// The last timeline, if it can be continued.
     pub timeline: Option<Timeline>,
-    /// The name of the last timeline, if it has no intact snapshot. It is set aside once a new one exists: until then, a restore
-    /// would take the timeline before it for the newest.
+    /// The name of the last timeline, if it has no intact snapshot. It is set aside only after a new timeline exists,
+    /// because a restore would otherwise treat the previous timeline as the newest.
     pub unusable: Option<String>,
-    /// Whether the last snapshot was damaged, so that another is due.
+    /// Whether the last snapshot was damaged, so that a new one is needed.
     pub needs_snapshot: bool,
 }
 
-/// Opens a backup for writing. Damage is added to `found`, also if a later step fails.
+/// Opens a backup for writing. Any damage is added to `found`, even if a later step fails.
 pub fn open(store: &Store, found: &mut Vec<Broken>) -> io::Result<Tip> {
     let mut catalog = store.catalog()?;
     if let Err(broken) = catalog.check_manifest() {
-        // A copy: with no manifest at all, a crash here could make the backup look like one that never had any.
+        // Copy instead of moving: without any manifest, a crash here could make the backup look as if it never had one.
         if broken.path.exists() {
             let copied = fs::copy(&broken.path, place_aside(store.dir(), &broken.path)?);
             copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", broken.path.display())))?;
@@ -77,7 +80,7 @@ pub fn check_last_state(listing: &Listing) -> Result<(), Broken> {
     LogReader::after(listing, snapshot.zxid).finish()
 }
 
-/// Sets aside what is damaged in the timeline's last state. Returns whether the timeline can be continued.
+/// Sets aside the damaged files of the timeline's last state. Returns whether the timeline can be continued.
 fn repair(backups: &Path, listing: &mut Listing, found: &mut Vec<Broken>) -> io::Result<bool> {
     let mut damaged: Vec<Broken> = listing.first_snapshot().err().into_iter().collect();
     let snapshots = if damaged.is_empty() { &listing.snapshots[..] } else { &[] };
@@ -98,18 +101,24 @@ fn repair(backups: &Path, listing: &mut Listing, found: &mut Vec<Broken>) -> io:
     match result {
         Err(broken) if index < listing.logs.len() => {
             check_access(&listing.logs[index].path)?;
-            // How far an unrecorded timeline reached is unknown, but it must not look complete without the damaged part.
+            // The end of an unrecorded timeline is unknown, but the timeline must not look complete without the damaged
+            // part.
             listing.record.get_or_insert_with(|| Record { last_zxid: first_lost, ..Record::default() });
             found.push(cut_at(backups, listing, index, intact_len, broken)?);
         }
         // The log was set aside by an earlier run.
         Err(_) => {}
-        // Without a record, a torn write cannot be told from a truncated file. Opening the timeline will cut it.
+        // Without a record, a torn write is indistinguishable from a truncated file. Keep a copy, because opening the
+        // timeline removes the incomplete entry.
         Ok(()) if is_torn && listing.record.is_none() => {
             let path = &listing.logs.last().expect("a log was torn").path;
             let copy = place_aside(backups, path)?;
             fs::copy(path, &copy)?;
-            tracing::warn!("{} ends within a transaction. A copy is kept as {}", path.display(), copy.display());
+            tracing::warn!(
+                "{} ends with an incomplete transaction. A copy is kept as {}",
+                path.display(),
+                copy.display()
+            );
         }
         Ok(()) => {}
     }
@@ -123,7 +132,7 @@ fn check_access(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Sets aside the logs from `index` on, and puts a copy of the first `intact_len` bytes of that one in its place.
+/// Sets aside the log at `index` and all later ones, then replaces it with a copy of its first `intact_len` bytes.
 fn cut_at(backups: &Path, listing: &mut Listing, index: usize, intact_len: u64, broken: Broken) -> io::Result<Broken> {
     let (path, copy) = (listing.logs[index].path.clone(), listing.dir.join(VERSION_DIR).join(RECEIVING));
     if intact_len > 0 {
@@ -142,7 +151,7 @@ fn cut_at(backups: &Path, listing: &mut Listing, index: usize, intact_len: u64, 
     Ok(Broken { path: broken.path, ..moved })
 }
 
-/// Sets the file of an error aside. Returns the error with a note of where the file is now.
+/// Sets aside the file named in `broken`. Returns the error with the file's new path appended.
 fn set_aside(backups: &Path, listing: &mut Listing, broken: Broken) -> io::Result<Broken> {
     Ok(match forget(backups, listing, &broken.path)? {
         Some(moved) => broken.and(&format!("The file {} was set aside", moved.display())),
@@ -150,13 +159,14 @@ fn set_aside(backups: &Path, listing: &mut Listing, broken: Broken) -> io::Resul
     })
 }
 
-/// Sets aside a damaged file of a timeline whose later states are intact, and with it the older files that are useless without it.
+/// Sets aside a damaged file of a timeline whose later states are intact, along with the older files that are useless
+/// without it.
 pub fn give_up_file(backups: &Path, listing: &mut Listing, name: &str) -> io::Result<Vec<PathBuf>> {
     let is_known = listing.files().any(|path| file_name(path) == name) || is_missing_log(listing, name);
     let Some(zxid) = manifest::zxid_of(name).filter(|_| is_known) else {
         let dir = listing.dir.display();
         return Err(io::Error::other(format!(
-            "{dir} has no file {name:?}: `ringkeeper verify` names the damaged files"
+            "{dir} has no file {name:?}: run `ringkeeper verify` to list the damaged files"
         )));
     };
     let needed = "the last state of the timeline needs that file: run `ringkeeper backup`, or name the whole timeline";
@@ -172,7 +182,8 @@ pub fn give_up_file(backups: &Path, listing: &mut Listing, name: &str) -> io::Re
     files.iter().filter_map(|path| forget(backups, listing, path).transpose()).collect()
 }
 
-/// Whether readers report this log as missing although it is not listed, because it was lost before there was a manifest.
+/// Returns whether readers report this log as missing although it is not listed, because it was lost before a manifest
+/// existed.
 fn is_missing_log(listing: &Listing, name: &str) -> bool {
     listing.snapshots.iter().any(|snapshot| {
         let mut reader = LogReader::after(listing, snapshot.zxid);
@@ -182,10 +193,10 @@ fn is_missing_log(listing: &Listing, name: &str) -> bool {
     })
 }
 
-/// A file and the older files that are useless without it; `None` if no snapshot follows them.
+/// Returns a file and the older files that are useless without it, or `None` if no snapshot follows them.
 fn lost_with(listing: &Listing, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
     let from = match listing.snapshots.iter().position(|snapshot| file_name(&snapshot.path) == name) {
-        // The log connects the snapshots around it.
+        // Only this snapshot is lost: the log still connects the snapshots before and after it.
         Some(index @ 1..) => return Some(vec![listing.snapshots[index].path.clone()]),
         Some(0) => zxid.saturating_add(1),
         None => listing.logs.iter().map(|log| log.zxid.to_u64()).find(|first| *first > zxid)? - 1,
@@ -216,18 +227,19 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     Ok(Some(target))
 }
 
-/// An unused path in `damaged/`. A timeline keeps its name, so that intact states can still be restored from it.
+/// Returns an unused path in `damaged/`. A timeline keeps its name, so that intact states can still be restored from
+/// it.
 fn place_aside(backups: &Path, path: &Path) -> io::Result<PathBuf> {
     let dir = backups.join(DAMAGED);
     private::create_dir(&dir)?;
     private::sync_dir(backups)?;
     let name = path.strip_prefix(backups).unwrap_or(path).to_string_lossy().replace(&format!("/{VERSION_DIR}/"), "-");
     let numbered = (0..).map(|number| dir.join(if number == 0 { name.clone() } else { format!("{name}~{number}") }));
-    Ok(numbered.into_iter().find(|path| !path.exists()).expect("the numbers do not end"))
+    Ok(numbered.into_iter().find(|path| !path.exists()).expect("the range is unbounded"))
 }
 
-/// The timeline's record with the files that are new or have grown. It never shrinks, so that damage stays detectable.
-/// `open_log` is a log whose extent the caller knows.
+/// Returns the timeline's record, updated with the files that are new or have grown. The record never shrinks, so that
+/// damage stays detectable. `open_log` is a log whose length and last zxid the caller already knows.
 pub fn extended_record(listing: &Listing, open_log: Option<(&Path, LogRecord)>) -> io::Result<Record> {
     let mut record = listing.record.clone().unwrap_or_default();
     for snapshot in listing.snapshots.iter().filter(|snapshot| snapshot.record.is_none()) {
@@ -246,7 +258,8 @@ pub fn extended_record(listing: &Listing, open_log: Option<(&Path, LogRecord)>) 
     Ok(record)
 }
 
-/// The last readable transaction of a log. Damage after it is found by readers, as the recorded length goes further.
+/// Returns the last readable zxid of a log. Readers still detect damage after it, because the recorded length includes
+/// the damaged part.
 fn last_zxid(path: &Path) -> io::Result<u64> {
     let mut last = 0;
     _ = entries(buffered(path)?, |entry| {
@@ -256,7 +269,8 @@ fn last_zxid(path: &Path) -> io::Result<u64> {
     Ok(last)
 }
 
-/// Marks a timeline as listed in the manifest, and makes the files of one that had no mark private.
+/// Creates the marker that shows that a timeline is in the manifest. If it had no marker, also restricts its files to
+/// their owner.
 pub fn mark_recorded(listing: &Listing) -> io::Result<()> {
     let marker = listing.dir.join(manifest::MARKER);
     if marker.exists() || !listing.dir.exists() {

@@ -1,6 +1,6 @@
 //! Builds a tree from a snapshot and the log after it, and checks it against the digests that the server recorded.
 //!
-//! Invariant  `verify`, `restore` and `cli --backup` get every tree from here, so they accept the same backups.
+//! Invariant: `verify`, `restore` and `cli --backup` all build their trees here, so they accept the same backups.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -18,26 +18,26 @@ use crate::damage::Broken;
 use crate::log_reader::LogReader;
 use crate::manifest::SnapshotRecord;
 
-/// Timeout for a session that a fuzzy snapshot lacks: ZooKeeper's default maximum.
+/// Timeout for a session that is missing from a fuzzy snapshot: ZooKeeper's default maximum.
 const UNKNOWN_SESSION_TIMEOUT_MS: i32 = 40_000;
 
-/// A tree, and the position in the log from which it continues.
+/// A tree, and the position in the log from which the replay continues.
 pub struct Replay<'l> {
     pub tree: Tree,
     pub snapshot: PathBuf,
-    /// The last transaction that was applied and found correct.
+    /// The last transaction that was applied and passed its check.
     pub reached: Zxid,
-    /// Transactions that were applied.
+    /// Number of transactions applied.
     pub txns: u64,
-    /// Digests that were compared.
+    /// Number of digests compared.
     pub compared: u64,
-    /// The time of the last transaction, ms since 1970.
+    /// The time of the last transaction, in ms since 1970.
     pub last_time: Option<i64>,
     /// While set, the tree may hold parts of the transactions up to this one. ZooKeeper keeps applying writes during a snapshot.
     pub fuzzy_until: Option<Zxid>,
     listing: &'l Listing,
     reader: LogReader<'l>,
-    /// Read, but after the transaction that was asked for.
+    /// A transaction that was read but not applied, because it is after the requested zxid.
     peeked: Option<Txn>,
     effects: Effects,
 }
@@ -57,7 +57,8 @@ impl<'l> Replay<'l> {
         let (tree, noted) = load(path, *zxid, options).map_err(|error| Broken::new(path, error))?;
         let is_exact = |noted: &Noted| noted.zxid == *zxid && noted.digest == tree.digest();
         let fuzzy_until = noted.filter(|noted| !is_exact(noted)).map(|noted| noted.zxid);
-        // Only Ringkeeper provides a log, and its snapshots are exact. ZooKeeper's can hold a part of one more transaction.
+        // Only Ringkeeper provides a log, and its snapshots are exact. A ZooKeeper snapshot can contain part of one
+        // more transaction.
         if fuzzy_until == Some(*zxid) && !listing.logs.is_empty() {
             return Err(Broken::new(path, "its tree does not have the digest that the server recorded"));
         }
@@ -120,7 +121,7 @@ impl<'l> Replay<'l> {
         Ok(())
     }
 
-    /// What an operator must know about the tree in its present state.
+    /// Returns the warnings that an operator should see about the tree in its current state.
     pub fn warnings(&self) -> Vec<String> {
         let (snapshot, mut warnings) = (self.snapshot.display(), Vec::new());
         if let Some(until) = self.fuzzy_until {
@@ -138,13 +139,16 @@ impl<'l> Replay<'l> {
         }
         if self.reader.is_torn && self.listing.record.is_none() {
             let dir = self.listing.dir.display();
-            warnings.push(format!("the log of {dir} ends within a transaction: it was interrupted, or is truncated"));
+            warnings.push(format!(
+                "the log of {dir} ends with an incomplete transaction: the backup was interrupted, or the file is \
+                 truncated"
+            ));
         }
         warnings
     }
 
-    /// Adds the sessions that own ephemeral nodes but are not in the tree. ZooKeeper writes its sessions before its nodes, so a fuzzy
-    /// snapshot can lack them, and their nodes would never expire.
+    /// Adds the sessions that own ephemeral znodes but are not in the tree. ZooKeeper writes sessions before znodes, so
+    /// a fuzzy snapshot can lack them, and their znodes would never expire.
     pub fn add_missing_sessions(&mut self) {
         let known: HashSet<SessionId> = self.tree.sessions().map(|(session, _)| session).collect();
         let owners = self.tree.ephemeral_owners().map(|(session, _)| session);

@@ -1,6 +1,6 @@
-//! The server that is backed up, through its admin port (`server::http::copy`).
+//! Fetches snapshots and the log from the server being backed up, through its admin API.
 //!
-//! Bound      a part of the log is kept in memory. Snapshots go to their file as they come.
+//! One chunk of the log is held in memory at a time. Snapshots are streamed to their file.
 
 use std::io;
 use std::io::Write;
@@ -23,12 +23,12 @@ const SNAPSHOT_SILENCE: Duration = Duration::from_secs(3600);
 /// Pause after a rate-limited request: by default a server allows one snapshot every 0.3 s.
 const PAUSE: Duration = Duration::from_millis(400);
 const PAUSES_MAX: u32 = 10;
-/// Timeout for a part of the log. A frozen server must not delay the failover for long.
+/// Timeout for one chunk of the log. A frozen server must not delay failover for long.
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
-/// Characters of a server's error text that are reported.
+/// Maximum number of characters of a server's error text that are reported.
 const REASON_LEN_MAX: usize = 500;
 
-/// Follows ZooKeeper's "Not authenticated" and "Not authorized". Other denials name their own remedy.
+/// Appended to ZooKeeper's "Not authenticated" and "Not authorized". Other denials include their own advice.
 const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: pass credentials with --auth-file, or as in --auth digest:super:password";
 
 /// Why a request to the server failed.
@@ -36,13 +36,13 @@ const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: 
 #[non_exhaustive]
 pub enum SourceError {
     /// The server is unreachable, or does not speak HTTP.
-    #[error("the server does not answer: {0}")]
+    #[error("the server does not respond: {0}")]
     Away(String),
     /// Authentication or authorization failed.
     #[error("the server denied access: {why}{}", if .0.starts_with("Not auth") { CREDENTIALS_HINT } else { "" }, why = .0)]
     Denied(String),
     /// The server has purged that part of its log.
-    #[error("the server's log does not reach back far enough")]
+    #[error("the server has already purged the requested part of its log")]
     Gone,
     /// The server does not provide its log. ZooKeeper never does.
     #[error("the server does not provide its log: ZooKeeper can only be backed up by snapshots")]
@@ -61,7 +61,7 @@ pub enum SourceError {
     Older {
         /// The server's last transaction.
         server: Zxid,
-        /// The backup's.
+        /// The backup's last transaction.
         backup: Zxid,
     },
     /// The response cannot be written to the backup.
@@ -69,29 +69,30 @@ pub enum SourceError {
     Target(io::Error),
 }
 
-/// Transactions after a known one.
+/// A chunk of the server's log: the transactions after a requested zxid.
 #[derive(Debug)]
 pub struct Part {
-    /// The last transaction that the server had.
+    /// The server's last transaction at the time of the request.
     pub last: Zxid,
-    /// A ZooKeeper log file.
+    /// The transactions, in the format of a ZooKeeper log file.
     pub file: Bytes,
 }
 
-/// A server that is backed up.
+/// A connection to the admin port of a server that is backed up.
 pub struct Source {
     port: Operators,
-    /// Lets the server keep the log for this backup separately from others.
+    /// Identifies this backup, so that the server can retain the log for each backup separately.
     backup_id: u32,
-    /// From the last response with a log.
+    /// The epoch from the last response to a log request.
     epoch: Option<u32>,
 }
 
 impl Source {
-    /// The server whose admin port is at `address`. `proof` is the Authorization header: a scheme, a space and the credentials.
+    /// Creates a source for the admin port at `address`. `proof` is the Authorization header: a scheme, a space and the
+    /// credentials.
     ///
     /// # Errors
-    /// `proof` cannot be sent in a header.
+    /// `proof` is not a valid header value.
     pub fn new(address: &str, proof: &str) -> Result<Source, SourceError> {
         let invalid = |_| SourceError::Denied("the credentials contain a control character".to_owned());
         Ok(Source {
@@ -101,7 +102,7 @@ impl Source {
         })
     }
 
-    /// Whether the connection of the last response is still open.
+    /// Returns whether the connection that delivered the last response is still open.
     pub fn is_connected(&self) -> bool {
         self.port.is_connected()
     }
@@ -110,7 +111,7 @@ impl Source {
         self.port.address()
     }
 
-    /// The current epoch of the member, if the last request for the log returned one.
+    /// Returns the member's current epoch, if the last log response included it.
     pub(super) fn epoch(&self) -> Option<u32> {
         self.epoch
     }
@@ -172,7 +173,7 @@ impl Source {
         }
     }
 
-    /// The transactions after `after`, as many as fit into one response.
+    /// Fetches the transactions after `after`, as many as fit into one response.
     ///
     /// # Errors
     /// See [`SourceError`].
@@ -180,8 +181,8 @@ impl Source {
         Ok(self.request_log(after, false).await?.0)
     }
 
-    /// Like [`log`](Source::log), but fails unless the server is in contact with a leader. Also returns a time, in ms since 1970,
-    /// before which no write after `Part::last` was acknowledged, if the server is able to confirm one.
+    /// Like [`log`](SourceServer::log), but fails unless the server is in contact with a leader. If the server can
+    /// confirm it, also returns a time (ms since 1970) before which no write after `LogChunk::last` was acknowledged.
     pub(super) async fn synced_log(&mut self, after: Zxid) -> Result<(Part, Option<i64>), SourceError> {
         let response = self.request_log(after, true).await;
         if matches!(response, Ok((_, None)) | Err(SourceError::NoLog)) {
@@ -200,7 +201,7 @@ impl Source {
         Ok((Part { last, file: whole(answer).await.map_err(SourceError::Away)? }, synced_at))
     }
 
-    /// The weaker check for servers that cannot sync on request: whether they have noticed the loss of their leader.
+    /// Fails if the server reports that it has no leader. This weaker check is for servers that cannot sync on request.
     async fn check_serving(&mut self) -> Result<(), SourceError> {
         let body = whole(self.get("/commands/isro", LOG_TIMEOUT).await?).await.map_err(SourceError::Away)?;
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -211,7 +212,7 @@ impl Source {
     }
 }
 
-/// The next step, if a new connection may have failed because of TLS.
+/// Returns advice to append to `error`, if a new connection may have failed because of TLS.
 fn tls_hint(error: &str) -> &'static str {
     let has = |texts: &[&str]| texts.iter().any(|text| error.contains(text));
     match secure::settings() {
@@ -236,7 +237,7 @@ fn zxid(answer: &Response<Incoming>, name: &str) -> Result<Zxid, SourceError> {
     })
 }
 
-/// The error text of a response: the field of a JSON body, a plain first line, or else the status.
+/// Extracts the error text of a response: the `error` field of a JSON body, a plain first line, or else the status.
 fn reason(body: &[u8], status: StatusCode) -> String {
     let (fields, text) = (serde_json::from_slice::<Value>(body).unwrap_or_default(), String::from_utf8_lossy(body));
     let plain = text.lines().next().filter(|line| line.starts_with(char::is_alphabetic));

@@ -1,7 +1,9 @@
-//! One state of a backup, as a tree: for `restore` and `cli --backup`.
+//! Loads one state of a backup as a tree, for `restore` and `cli --backup`.
 //!
-//! Flow       moment -> timeline and zxid -> the newest intact snapshot up to there -> the log.
-//! Invariant  the result is the state that was asked for, or an error. It is never an older state.
+//! The point in time is resolved to a timeline and a zxid. The newest intact snapshot up to that zxid is loaded, and
+//! the log is replayed from there.
+//!
+//! Invariant: the result is the requested state or an error, never an older state.
 
 use std::path::Path;
 
@@ -15,10 +17,10 @@ use crate::log_reader::end_of;
 use crate::moment::{FindError, Moment, locate};
 use crate::replay::Replay;
 
-/// Builds the tree of a moment. `backups` is a backup directory, or one of its timelines.
+/// Builds the tree at a point in time. `backups` is a backup directory, or one of its timelines.
 ///
 /// # Errors
-/// The backup does not cover the moment, or a file that is needed for it is missing or damaged.
+/// The backup does not cover that point, or a file that is needed for it is missing or damaged.
 pub fn load(backups: &Path, moment: Moment, options: TreeOptions) -> Result<Found, FindError> {
     read_consistently(backups, |catalog| load_from(catalog, moment, options))
 }
@@ -40,7 +42,8 @@ fn load_from(catalog: &Catalog, moment: Moment, options: TreeOptions) -> Result<
             format!("there was no transaction {upto}: the last one before it is {last}. To use that state: {command}");
         return Err(FindError::Uncovered(text));
     }
-    // Replaying to a zxid proves that state by itself. Only the manifest knows which state is the newest.
+    // A successful replay up to a zxid proves that state. For other targets, only the manifest shows whether the backup
+    // is complete.
     if !matches!(moment, Moment::Zxid(_)) {
         catalog.check_extent().map_err(advised)?;
     }
@@ -49,7 +52,8 @@ fn load_from(catalog: &Catalog, moment: Moment, options: TreeOptions) -> Result<
         warnings.push(unrecorded(listing));
     }
     let further = catalog.timelines.iter().map(|listing| (end_of(listing), listing)).max_by_key(|(end, _)| *end);
-    // Only timelines from before this history began: a restore of the lost data returns to their history, and ends the warning.
+    // Consider only timelines from before this history began. Restoring the lost data returns to their history, which
+    // ends the warning.
     let unrelated = catalog.timelines.iter().rfind(|other| other.name.as_str() < listing.history());
     if let Some(other) = unrelated.filter(|_| !matches!(moment, Moment::Zxid(_))) {
         warnings.push(format!(
@@ -73,7 +77,8 @@ fn load_from(catalog: &Catalog, moment: Moment, options: TreeOptions) -> Result<
     Ok(Found { tree, snapshot, txns, is_digest_right, warnings, epochs: [reached.epoch(); 2], went_on })
 }
 
-/// Loads the newest snapshot up to `upto`. An older one replaces a damaged one if the log connects the two.
+/// Loads the newest snapshot up to `upto`. If it is damaged, an older one is used, provided that the log connects the
+/// two.
 fn newest_snapshot<'l>(
     listing: &'l Listing,
     upto: Zxid,
@@ -98,11 +103,12 @@ fn newest_snapshot<'l>(
         }
         return Ok(replay);
     }
-    let broken = damaged.map_or_else(|| Broken::new(&first.path, "it is newer than that state"), |(_, broken)| broken);
+    let broken =
+        damaged.map_or_else(|| Broken::new(&first.path, "it is newer than the requested state"), |(_, broken)| broken);
     Err(broken.with_advice(&listing.dir, None))
 }
 
-/// The warning for a timeline that the manifest does not list.
+/// Returns the warning for a timeline that the manifest does not list.
 pub(super) fn unrecorded(listing: &Listing) -> String {
     format!(
         "{} is not in a manifest, so files missing at its end cannot be detected. The next `ringkeeper backup` records it",

@@ -1,6 +1,7 @@
-//! The backup directory, for the process that writes to it: its timelines and its manifest.
+//! Write access to a backup directory: its timelines and its manifest.
 //!
-//! Invariant  a timeline gets its name when its first snapshot is complete. Only one process writes at a time.
+//! Invariant: a timeline gets its final name only when its first snapshot is complete. Only one process writes at a
+//! time.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -18,19 +19,19 @@ use crate::manifest::{self, Manifest, Record, TIMELINE_NAME};
 use crate::timeline::{RECEIVING, Timeline};
 use crate::{history, private, prune, repair};
 
-/// A timeline.
+/// The directory and start time of a timeline.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Known {
-    /// Its directory, which is a ZooKeeper dataDir.
+    /// The timeline's directory, which is a ZooKeeper dataDir.
     pub dir: PathBuf,
-    /// When it began, ms since 1970.
+    /// When the timeline began, in ms since 1970.
     pub begun_ms: i64,
 }
 
-/// All timelines that exist in a directory, oldest first.
+/// Lists the timelines in a directory, oldest first.
 ///
 /// # Errors
-/// It cannot be read.
+/// The directory cannot be read.
 pub fn timelines(dir: &Path) -> io::Result<Vec<Known>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -41,7 +42,7 @@ pub fn timelines(dir: &Path) -> io::Result<Vec<Known>> {
     Ok(found)
 }
 
-/// Whether `dir` is the directory of one timeline.
+/// Returns whether `dir` is the directory of a timeline.
 pub fn is_timeline(dir: &Path) -> bool {
     manifest::begun_ms(&file_name(dir)).is_some() && dir.join(VERSION_DIR).is_dir()
 }
@@ -53,22 +54,22 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the directory, and creates it if it is missing.
+    /// Opens and locks the directory, and creates it if it is missing.
     ///
     /// # Errors
-    /// Another process writes to it, or it cannot be used.
+    /// Another process is writing to the directory, or it cannot be used.
     pub fn open(dir: &Path) -> Result<Store, LockError> {
-        // Taking the lock reports why the directory could not be created.
+        // If the directory cannot be created, taking the lock reports the reason.
         _ = private::create_dir(dir);
         let lock = DirLock::take(dir)?;
         private::restrict(&dir.join("lock"));
         Ok(Store { dir: dir.to_owned(), _lock: lock })
     }
 
-    /// The path at which a new timeline is received. What an interrupted run left there is removed.
+    /// Returns the temporary path for a new timeline, after removing anything that an interrupted run left there.
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// The leftover files cannot be removed.
     pub fn receiving(&self) -> io::Result<PathBuf> {
         let dir = self.dir.join(RECEIVING);
         match fs::remove_dir_all(&dir) {
@@ -77,10 +78,10 @@ impl Store {
         }
     }
 
-    /// Renames a received timeline to its final name.
+    /// Renames a received timeline to its final name, and returns the new path.
     ///
     /// # Errors
-    /// It keeps its temporary name.
+    /// The directory cannot be read or changed. The timeline then keeps its temporary name.
     pub fn name(&self, received: &Path) -> io::Result<PathBuf> {
         let recorded = Manifest::read(&self.dir).map_err(io::Error::other)?.unwrap_or_default();
         let recorded = recorded.0.keys().next_back().and_then(|name| manifest::begun_ms(name));
@@ -96,7 +97,7 @@ impl Store {
         Ok(dir)
     }
 
-    /// The last timeline that exists.
+    /// Returns the newest timeline on disk.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -104,17 +105,19 @@ impl Store {
         Ok(timelines(&self.dir)?.pop())
     }
 
-    /// Removes the files that no state since `horizon` needs, and returns their paths. The newest state always stays.
+    /// Removes the files that are not needed for any state since `horizon`, and returns their paths. The newest state
+    /// is always kept.
     ///
     /// # Errors
-    /// The files of the newest state are damaged, in which case nothing is removed; or a file cannot be removed.
+    /// The files of the newest state are damaged, in which case nothing is removed, or a file cannot be removed.
     pub fn prune(&self, horizon: SystemTime) -> io::Result<Vec<PathBuf>> {
         prune::prune(self, Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond))
     }
 
-    /// Moves a timeline, or one of its files, to `damaged/` and removes it from the manifest. The older files that are useless
-    /// without that file are moved too. `path` is `TIMELINE` or `TIMELINE/version-2/FILE`, alone or after this directory.
-    /// Returns the new paths.
+    /// Moves a timeline, or one of its files, to `damaged/` and removes it from the manifest. Older files that are
+    /// useless without that file are moved too. Returns the new paths.
+    ///
+    /// `path` is `TIMELINE` or `TIMELINE/version-2/FILE`, optionally prefixed with the backup directory.
     ///
     /// # Errors
     /// There is no such timeline or file, the timeline's last state needs the file, or it cannot be moved.
@@ -141,7 +144,7 @@ impl Store {
         Ok(moved)
     }
 
-    /// The newest state in the backup; `None` if it has no timeline.
+    /// Returns the zxid of the newest state in the backup, or `None` if there is no timeline.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -157,7 +160,8 @@ impl Store {
         Catalog::read_all(&self.dir).map_err(invalid)
     }
 
-    /// Records what has been written to a timeline. `synced_at` is a time at which it had every acknowledged write.
+    /// Records in the manifest what has been written to a timeline. `synced_at` is a time at which the timeline
+    /// contained every acknowledged write.
     pub(super) fn record(&self, timeline: &Timeline, synced_at: Option<i64>) -> io::Result<()> {
         let missing = || invalid(Broken::new(&self.dir.join(manifest::FILE), "the manifest is missing"));
         let mut manifest = Manifest::read(&self.dir).map_err(io::Error::other)?.ok_or_else(missing)?;

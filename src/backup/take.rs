@@ -1,9 +1,18 @@
-//! Takes a backup: what is fetched, when, and from which server.
+//! Runs a backup: decides what to fetch, when, and from which server.
 //!
-//! Flow       check the end of the backup -> the first server that is up to date and can continue it, or else a new timeline from the
-//!            first that is up to date -> a snapshot if one is due -> the log -> the manifest -> prune. A round that cannot write prunes too.
-//! Invariant  a round succeeds only with a server that is in contact with its leader. A round that fails loses nothing, and the next
-//!            one continues where it ended.
+//! A backup proceeds in rounds. Each round:
+//!
+//! 1. Checks the end of the backup.
+//!
+//! 2. Picks the first up-to-date server that can continue the last timeline. If there is none, it begins a new timeline
+//!    from the first up-to-date server.
+//!
+//! 3. Fetches a snapshot if one is due, then the log, and updates the manifest.
+//!
+//! 4. Prunes old files. This also happens if the round could not write.
+//!
+//! Invariant: a round succeeds only with a server that is in contact with its leader. A failed round loses nothing, and
+//! the next one continues where it stopped.
 
 use std::fs::File;
 use std::io;
@@ -24,20 +33,20 @@ use crate::source::{Source, SourceError};
 use crate::store::Store;
 use crate::timeline::{Entry, Timeline, entries, snapshots};
 
-/// How often a server that is behind the backup, and cannot confirm that it is up to date, is asked again.
+/// How many times to poll a server that lags behind the backup and cannot confirm that it is up to date.
 const LOOKS_MAX: u32 = 30;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Pruning reads whole files. The pause after it is this many times as long as it took.
+/// Pruning reads whole files, so the next prune waits this many times as long as the last one took.
 const PRUNE_PAUSE_FACTOR: u32 = 20;
 
 /// Why a round failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TakeError {
-    /// The only server failed.
+    /// The only configured server failed.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The backup directory failed.
+    /// The backup directory cannot be read or written.
     #[error("cannot write the backup: {0}")]
     Io(#[from] io::Error),
     /// All servers failed. Holds the address and the error of each.
@@ -54,26 +63,26 @@ fn list(failures: &[(String, SourceError)]) -> String {
 pub struct Round {
     /// The snapshot that was taken.
     pub snapshot: Option<Zxid>,
-    /// Whether a timeline was begun although there was one.
+    /// Whether the round began a new timeline although the backup already had one.
     pub is_new_timeline: bool,
-    /// Transactions that were fetched.
+    /// Number of transactions fetched.
     pub txns: u64,
     /// The last transaction in the backup.
     pub last: Zxid,
-    /// Files and timelines that were pruned.
+    /// Number of files and timelines pruned.
     pub pruned: usize,
     /// Whether the server provides no log.
     pub has_no_log: bool,
 }
 
-/// A backup in progress.
+/// Runs the rounds of one backup.
 pub struct Taker {
     /// Members of one ensemble. The one that worked last is first.
     sources: Vec<Source>,
     store: Store,
     /// `None` if the directory has to be checked before it is written to.
     tip: Option<Tip>,
-    /// Whether the first source is known to continue the timeline, as long as its connection lasts.
+    /// Whether the first source is known to continue the timeline. Valid only while its connection stays open.
     is_matched: bool,
     /// Whether this process began the last timeline from a server without a log.
     is_snapshot_only: bool,
@@ -85,7 +94,8 @@ pub struct Taker {
 }
 
 impl Taker {
-    /// Backs up a server to a directory. Every state of the last `keep` is kept.
+    /// Creates a runner that backs up `source` to `store`. With `keep`, only the states within that period are
+    /// retained.
     pub fn new(source: Source, store: Store, snapshot_every: Span, keep: Option<Span>) -> Taker {
         let mut taker = Taker {
             sources: Vec::new(),
@@ -105,7 +115,7 @@ impl Taker {
 
     /// Adds another member of the same ensemble, which is used if the earlier ones fail.
     pub fn add_source(&mut self, mut source: Source) {
-        // The same for each run of one job, and different for other jobs.
+        // The id is the same for every run of one backup job, and differs between jobs.
         let dir = self.store.dir().canonicalize().unwrap_or_default();
         let host = rustix::system::uname();
         source.set_backup_id(crc32fast::hash(&[host.nodename().to_bytes(), dir.as_os_str().as_bytes()].concat()));
@@ -122,13 +132,13 @@ impl Taker {
         std::mem::take(&mut self.damage)
     }
 
-    /// Fetches what is new.
+    /// Runs one round, which fetches everything that is new.
     ///
     /// # Errors
     /// No server could be used, or the directory cannot be written. Nothing is lost, and a later round may succeed.
     pub async fn round(&mut self) -> Result<Round, TakeError> {
         let mut round = self.check_and_fetch().await;
-        // Pruning may free the space that was lacking. If it fails too, the first error is the one to report.
+        // Pruning may free enough space for a retry. If it fails too, the first error is reported.
         let pruned = match round {
             Ok(_) => self.prune().map_err(|error| self.explain(&error))?,
             Err(TakeError::Io(_)) => self.prune().unwrap_or(0),
@@ -143,7 +153,7 @@ impl Taker {
         }
     }
 
-    /// Adds the directory and the next step to an error of the backup's disk.
+    /// Adds the backup directory and advice to an I/O error.
     fn explain(&self, error: &io::Error) -> TakeError {
         let step = if is_full(error) {
             "Free space there, or set a shorter --keep"
@@ -169,7 +179,8 @@ impl Taker {
         round
     }
 
-    /// Tries all servers for continuing the timeline before it tries any for a new one, which leaves a gap.
+    /// Tries to continue the timeline from every server before it begins a new one, because a new timeline leaves a
+    /// gap.
     async fn fetch(&mut self, tip: &mut Tip) -> Result<Round, TakeError> {
         let (mut failures, mut working) = (Vec::new(), Vec::new());
         for index in 0..self.sources.len() {
@@ -200,7 +211,8 @@ impl Taker {
         round
     }
 
-    /// Returns a server's address with its failure. Errors of the directory are passed on, as another server would not help.
+    /// Disconnects from a failed server, and returns its address and error. Errors of the backup directory are
+    /// propagated, because another server would not help.
     fn drop_source(&mut self, index: usize, error: TakeError) -> Result<(String, SourceError), TakeError> {
         self.sources[index].disconnect();
         match error {
@@ -216,7 +228,7 @@ impl Taker {
         let Some(timeline) = &mut tip.timeline else { return Ok(None) };
         let due = before(self.snapshot_every).map(SystemTime::from);
         let is_due = timeline.snapshot_written()?.zip(due).is_some_and(|(written, due)| written <= due);
-        // Another connection may lead to another server.
+        // A new connection may lead to a different server, so check again.
         if !(is_matched && source.is_connected()) {
             match continues(source, timeline).await {
                 Ok(true) => {}
@@ -231,13 +243,13 @@ impl Taker {
         if is_due || tip.needs_snapshot {
             match timeline.add_snapshot(async |file| snapshot(source, file).await).await {
                 Ok(zxid) => (round.snapshot, tip.needs_snapshot) = (Some(zxid), false),
-                // The log may still fit.
+                // There may still be enough space for the log.
                 Err(TakeError::Io(error) | TakeError::Source(SourceError::Target(error))) => unwritten = Some(error),
                 Err(error) => return Err(error),
             }
         }
         if let Some(error) = unwritten {
-            // The connection may hold the rest of the snapshot, and the next one may lead to another server.
+            // The connection may still carry the rest of the snapshot, and a new one may lead to a different server.
             source.disconnect();
             if continues(source, timeline).await? {
                 catch_up(source, timeline, &self.store).await?;
@@ -256,13 +268,14 @@ impl Taker {
         let source = &mut self.sources[index];
         let received = self.store.receiving()?;
         let end = self.store.end()?;
-        // Also makes the server keep the log while the snapshot is transferred.
+        // This request also makes the server retain its log while the snapshot is transferred.
         let last = match source.synced_log(Zxid::MAX).await {
             Ok((part, _)) => Some(part.last),
             Err(SourceError::NoLog) => None,
             Err(error) => return Err(error.into()),
         };
-        // A restore continues at a higher zxid. A lower one would make an empty or foreign tree the newest state.
+        // A restored server continues at a higher zxid. Accepting a lower one would make an empty or unrelated tree the
+        // newest state.
         let epoch = source.epoch();
         let is_older = |server: Zxid, backup: Zxid| server < backup && !is_just_restored(server, epoch);
         let check = |server: Zxid| match end.filter(|backup| is_older(server, *backup) && !self.allows_older) {
@@ -303,7 +316,7 @@ async fn snapshot(source: &mut Source, file: &mut File) -> Result<Zxid, TakeErro
     Ok(source.snapshot(file).await?)
 }
 
-/// Whether a member at `last` has had no write since a restore, which skips epochs.
+/// Returns whether a member whose last zxid is `last` has had no write since a restore. A restore skips epochs.
 fn is_just_restored(last: Zxid, epoch: Option<u32>) -> bool {
     epoch.is_some_and(|epoch| epoch.saturating_sub(last.epoch().to_u32()) > EPOCH_GAP / 2)
 }
@@ -312,7 +325,7 @@ fn previous(zxid: Zxid) -> Zxid {
     Zxid::from_u64(zxid.to_u64().saturating_sub(1))
 }
 
-/// Whether the server has the transaction that the timeline ends with, byte for byte.
+/// Returns whether the server has the timeline's last transaction, byte for byte.
 async fn continues(source: &mut Source, timeline: &Timeline) -> Result<bool, TakeError> {
     let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
     let mut looks = 0;
@@ -333,14 +346,15 @@ async fn continues(source: &mut Source, timeline: &Timeline) -> Result<bool, Tak
         Some(last) => first.as_ref() == Some(last) && part.last >= timeline.end(),
         // Every history that starts with transaction 1 continues the empty tree.
         None if after == Zxid::ZERO && first.as_ref().is_some_and(|first| first.zxid.to_u64() == 1) => true,
-        // There is nothing to compare, so nothing may have happened since the only snapshot.
+        // There is no transaction to compare, so the server must be unchanged since the only snapshot.
         None => first.is_none() && part.last == after && snapshots(&timeline.root().join(VERSION_DIR))?.len() == 1,
     })
 }
 
-/// Fetches the log up to the leader's present end, and records it. Returns the number of transactions.
+/// Fetches the log up to the leader's current end, and records it. Returns the number of transactions.
 ///
-/// A timeline's log starts with the last transaction of its first snapshot, by which [`continues`] recognizes the history.
+/// A timeline's log starts with the last transaction of its first snapshot, so that [`can_continue`] has a transaction
+/// to compare.
 async fn catch_up(source: &mut Source, timeline: &mut Timeline, store: &Store) -> Result<u64, TakeError> {
     let after = timeline.last().map_or(previous(timeline.snapshot()), |last| last.zxid);
     let (mut part, synced_at) = match source.synced_log(after).await {

@@ -1,8 +1,9 @@
-//! Writes the files of one timeline: snapshots, and the log from the first one on.
+//! Writes the files of one timeline: its snapshots, and the log from the first snapshot on.
 //!
-//! Invariant  a snapshot gets its name when all of it is on disk, and is never replaced. Only an incomplete last transaction is ever
-//!            cut from a log: when the timeline is opened, or at once if a write fails.
-//! Absent     the manifest (`store`), and what to do about damage (`repair`).
+//! Invariant: a snapshot gets its final name only when it is complete on disk, and is never replaced. A log is only
+//! ever truncated to remove an incomplete write, either when the timeline is opened or right after a write fails.
+//!
+//! The manifest is maintained by `store`, and damage is handled by `repair`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -18,7 +19,7 @@ use crate::log_reader::is_torn_write;
 use crate::manifest::LogRecord;
 use crate::private::{self, sync_dir};
 
-/// The name of a file or timeline until it is complete.
+/// The temporary name of a file or timeline until it is complete.
 pub(super) const RECEIVING: &str = "receiving";
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -26,14 +27,14 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub struct Timeline {
     /// The subdirectory that holds the files.
     dir: PathBuf,
-    /// The last snapshot.
+    /// The zxid of the last snapshot.
     snapshot: Zxid,
     tail: Option<Tail>,
     /// Whether the next append starts a new log file.
     is_turning: bool,
 }
 
-/// The end of the log.
+/// The log file that is being appended to.
 struct Tail {
     path: PathBuf,
     file: File,
@@ -44,20 +45,21 @@ struct Tail {
 /// A transaction as it is stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// Its zxid.
+    /// The transaction's zxid.
     pub zxid: Zxid,
-    /// When it was made, ms since 1970.
+    /// The transaction's time, in ms since 1970.
     pub time: i64,
     /// The encoded transaction.
     pub bytes: Vec<u8>,
 }
 
-/// The error for data that cannot be decoded.
+/// Returns the error for data that cannot be decoded.
 fn damaged(error: impl Into<FileError>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.into().to_string())
 }
 
-/// Visits the entries of a log file. Returns where the last complete one ends, and whether an incomplete one follows.
+/// Visits the entries of a log file. Returns the offset at which the last complete entry ends, and whether an
+/// incomplete one follows.
 ///
 /// # Errors
 /// An entry is damaged, or `visit` fails.
@@ -70,7 +72,10 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(Entry) -> io::Result<()>
     while let Some(bytes) = log.next_entry().map_err(damaged)? {
         let txn = txn::decode(bytes, None).map_err(damaged)?;
         if txn.zxid <= before {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} follows {before}", txn.zxid)));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("transaction {} is out of order: it follows {before}", txn.zxid),
+            ));
         }
         before = txn.zxid;
         visit(Entry { zxid: txn.zxid, time: txn.time, bytes: bytes.to_vec() })?;
@@ -78,7 +83,7 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(Entry) -> io::Result<()>
     Ok((log.end(), log.is_torn))
 }
 
-/// The log files of a timeline, oldest first.
+/// Lists the log files of a timeline, oldest first.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -86,7 +91,7 @@ pub fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     files(dir, LOG)
 }
 
-/// Its snapshots, oldest first.
+/// Lists the snapshots of a timeline, oldest first.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -102,14 +107,14 @@ pub fn buffered(path: &Path) -> io::Result<BufReader<File>> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, File::open(path)?))
 }
 
-/// Reads the snapshot at `path` to check its own checksums. The ending of `name` determines the compression.
+/// Reads the snapshot at `path` to verify its embedded checksums. The extension of `name` determines the compression.
 pub(super) fn read_through(path: &Path, name: &Path) -> Result<(), FileError> {
     let ending = name.extension().map(|ending| format!(".{}", ending.display())).unwrap_or_default();
     read_snapshot(open(path, &ending)?, |_| Ok(())).map(drop)
 }
 
 impl Timeline {
-    /// Creates a timeline in `dir`, which does not exist, with a first snapshot that `fetch` writes.
+    /// Creates a timeline in the new directory `dir`. `fetch` writes its first snapshot.
     ///
     /// # Errors
     /// The snapshot cannot be fetched or written.
@@ -144,29 +149,29 @@ impl Timeline {
         Ok(timeline)
     }
 
-    /// Returns the timeline with the path that it was renamed to.
+    /// Updates the timeline's path after its directory was renamed to `dir`.
     #[must_use]
     pub fn moved(self, dir: &Path) -> Timeline {
         Timeline { dir: dir.join(VERSION_DIR), ..self }
     }
 
-    /// The last transaction in the log.
+    /// Returns the last transaction in the log.
     pub fn last(&self) -> Option<&Entry> {
         self.tail.as_ref().map(|tail| &tail.last)
     }
 
-    /// The timeline's directory.
+    /// Returns the timeline's directory.
     pub(super) fn root(&self) -> &Path {
         self.dir.parent().expect("the files are in a subdirectory")
     }
 
-    /// The log that is being appended to, and how far it is durable.
+    /// Returns the log file that is being appended to, with its durable length and last zxid.
     pub(super) fn open_log(&self) -> Option<(&Path, LogRecord)> {
         let tail = self.tail.as_ref()?;
         Some((&tail.path, LogRecord { len: tail.len, last_zxid: tail.last.zxid.to_u64() }))
     }
 
-    /// Whether the last snapshot still exists, and the open log has the length that was written.
+    /// Returns whether the last snapshot still exists and the open log still has the length that was written.
     pub(super) fn is_in_place(&self) -> bool {
         let has_len =
             |(path, record): (&Path, LogRecord)| fs::metadata(path).is_ok_and(|file| file.len() == record.len);
@@ -175,17 +180,17 @@ impl Timeline {
         has_snapshot && self.open_log().is_none_or(has_len)
     }
 
-    /// The last state.
+    /// Returns the zxid of the last state.
     pub fn end(&self) -> Zxid {
         self.last().map_or(Zxid::ZERO, |last| last.zxid).max(self.snapshot)
     }
 
-    /// The zxid of the last snapshot.
+    /// Returns the zxid of the last snapshot.
     pub fn snapshot(&self) -> Zxid {
         self.snapshot
     }
 
-    /// When the last snapshot was written.
+    /// Returns when the last snapshot was written.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -224,7 +229,7 @@ impl Timeline {
             Ok(())
         })?;
         if is_torn || end != file.len() as u64 {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a part of the log came incomplete"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a chunk of the log arrived incomplete"));
         }
         let Some((first, newest)) = first.zip(newest) else { return Ok(0) };
         let new = &file[old_len as usize..];
@@ -234,7 +239,7 @@ impl Timeline {
                 let path = self.dir.join(format!("{LOG}.{:x}", first.to_u64()));
                 let tail = begin_tail(&path, &file[..HEADER_LEN], new, newest);
                 if tail.is_err() {
-                    // Without a transaction it would be removed when it is opened.
+                    // A file without a transaction would be removed by the next `open` anyway.
                     let _ = fs::remove_file(&path);
                 }
                 self.tail = Some(tail?);
@@ -250,7 +255,7 @@ impl Tail {
     fn add(&mut self, bytes: &[u8], last: Entry) -> io::Result<()> {
         let written = self.file.write_all(bytes).and_then(|()| self.file.sync_data());
         if let Err(error) = written {
-            // After a failed sync the content is unknown, so it is written again.
+            // After a failed sync, the file's content is unknown. Truncate it, so that the data is written again.
             self.file.set_len(self.len)?;
             self.file.seek(SeekFrom::Start(self.len))?;
             return Err(error);
@@ -269,7 +274,7 @@ fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: Entry) -> io::Resu
     Ok(Tail { path: path.to_owned(), file, len: (header.len() + bytes.len()) as u64, last })
 }
 
-/// Opens a log for appending, and cuts off a torn write; `None` if it has no transaction.
+/// Opens a log for appending, and truncates a torn write. Returns `None` if the log has no transaction.
 fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
     let mut last = None;
     let (end, _) = entries(buffered(path)?, |entry| {
@@ -317,7 +322,8 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     };
     let name = dir.join(format!("{SNAPSHOT}.{:x}{ending}", zxid.to_u64()));
     read_through(path, &name).map_err(damaged)?;
-    // Nothing has changed since the last snapshot. The manifest has the checksum of that file, so only its age is reset.
+    // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
+    // update its modification time.
     if let Some((_, same)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
         OpenOptions::new().write(true).open(same)?.set_modified(SystemTime::now())?;
         return fs::remove_file(path);

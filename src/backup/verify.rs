@@ -1,7 +1,8 @@
 //! Checks that every state of a backup can be restored.
 //!
-//! Flow       each timeline: its first snapshot -> every transaction, whose digest must be the tree's -> each later snapshot, which
-//!            must hold the same tree as the log produces. After damage, the check continues from the next intact snapshot.
+//! For each timeline, the first snapshot is loaded and every transaction is replayed. Each transaction's digest must
+//! match the tree, and each later snapshot must contain the same tree that the log produces. After damage, the check
+//! continues from the next intact snapshot.
 
 use std::path::{Path, PathBuf};
 
@@ -18,21 +19,21 @@ use crate::state::unrecorded;
 /// A range of states that can be restored: a whole timeline, or a part of one between damaged files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Proven {
-    /// Its directory.
+    /// The directory of the timeline.
     pub dir: PathBuf,
     /// The first state that can be restored.
     pub first: Zxid,
-    /// The last one.
+    /// The last state that can be restored.
     pub last: Zxid,
-    /// The time up to which states can be restored, ms since 1970; `None` without a log.
+    /// The time up to which states can be restored, in ms since 1970. `None` if there is no log.
     pub last_time: Option<i64>,
-    /// Snapshots in it.
+    /// Number of snapshots in the range.
     pub snapshots: usize,
-    /// Transactions that were applied.
+    /// Number of transactions applied.
     pub txns: u64,
-    /// Nodes at the end.
+    /// Number of znodes in the last state.
     pub nodes: usize,
-    /// States whose digest was compared.
+    /// Number of states whose digest was compared.
     pub compared: u64,
 }
 
@@ -87,7 +88,7 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<Report, Report> 
     if report.broken.is_empty() { Ok(report) } else { Err(report) }
 }
 
-/// Appends the next steps. `intact` is the last state of the timeline that passed.
+/// Appends recovery advice to an error. `intact` is the last state of the timeline that passed the check.
 fn advise(broken: Broken, catalog: &Catalog, listing: &Listing, intact: Option<Zxid>, is_end_intact: bool) -> Broken {
     let set_aside = |path: &Path| format!("`ringkeeper backup --set-aside {} {}`", quoted(path), quoted(&catalog.dir));
     if is_end_intact {
@@ -149,11 +150,13 @@ impl<'l> Check<'l> {
         true
     }
 
-    /// Extends a range to a snapshot's zxid, or to the end. Ends the range if the log does not get there.
+    /// Extends a range to a snapshot's zxid, or to the end of the log. Closes the range if the log does not reach that
+    /// far.
     fn advance(&mut self, (mut replay, proven): (Replay<'l>, Proven), upto: Zxid) -> Option<(Replay<'l>, Proven)> {
         match replay.advance(upto) {
             Ok(is_reached) if is_reached || upto == Zxid::MAX => return Some((replay, proven)),
-            // The server had no log to give, or the backup was interrupted after a snapshot. Only a manifest rules out a lost log.
+            // The server provided no log, or the backup was interrupted after a snapshot. Only a manifest rules out a
+            // lost log.
             Ok(_) if self.listing.record.is_some() || self.listing.logs.is_empty() => {}
             Ok(_) => self.fail(log_reader::missing(self.listing, replay.reached, upto)),
             Err(broken) => self.fail(broken),
@@ -174,7 +177,7 @@ impl<'l> Check<'l> {
         });
     }
 
-    /// A log that spans a snapshot is read twice, but reported once.
+    /// Records damage, once per file: a log that spans a snapshot is read twice.
     fn fail(&mut self, broken: Broken) {
         if self.report.broken.iter().all(|known| known.path != broken.path) {
             self.report.broken.push(broken);

@@ -1,4 +1,4 @@
-//! Who may do what: access lists, and who we are.
+//! Commands for ACLs and authentication: `getAcl`, `setAcl`, `addauth` and `whoami`.
 
 use client::znodes::decoded;
 use output::{errln, outln};
@@ -52,17 +52,17 @@ pub(super) async fn set_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
         let path = format!("{base}{}", visit.path);
         let path = if path.is_empty() { "/" } else { &path };
         if let Err(problem) = cli.ask(&request(path), cli.shown(path)).await {
-            // The others are to have it all the same.
+            // Report the error, and continue with the remaining znodes.
             errln!("{}", problem.text);
             failed = Some(problem);
         }
     }
-    failed.map_or(Ok(()), |_| Err("some nodes keep their access lists".into()))
+    failed.map_or(Ok(()), |_| Err("the ACL of some znodes could not be set".into()))
 }
 
 pub(super) fn add_auth(cli: &mut Cli, given: &Given) {
     let proof = given.words.get(1).map_or(&[][..], |proof| proof.as_bytes());
-    // Sessions with other ensembles are to be the same.
+    // Sessions that are opened later, with other ensembles, use the same credentials.
     cli.wishes.identities.push((given.words[0].as_str().into(), proof.into()));
     cli.client.authenticate(&given.words[0], proof);
 }

@@ -1,4 +1,4 @@
-//! What there is to type, and who does it.
+//! The table of `cli` commands with their help texts, and the dispatch to their implementations.
 
 use output::outln;
 
@@ -7,16 +7,16 @@ use crate::options::{Given, Known};
 use crate::session::Cli;
 use crate::{access, copying, difference, ensemble, listing, moving, nodes, quota, top, transfer, watches};
 
-/// A command, as `help` shows it.
+/// A command's name, help text and accepted arguments.
 pub struct Command {
-    /// Its name.
+    /// The command's name.
     pub name: &'static str,
-    /// What stands behind it.
+    /// The synopsis of its options and arguments.
     pub usage: &'static str,
-    /// What it does.
+    /// A one-line description.
     pub about: &'static str,
     options: &'static [Known],
-    /// Words that it needs at least.
+    /// The minimum number of positional arguments.
     least: usize,
 }
 
@@ -34,149 +34,198 @@ const S: Known = ("s", false);
 const W: Known = ("w", false);
 const V: Known = ("v", true);
 
-/// Commands that refuse extra arguments, which zkCli's commands ignore. `mv /a /b /c` must not move `/a` to `/b`.
+/// The maximum number of arguments, for commands that reject extra ones. zkCli's commands ignore them, but `mv /a /b
+/// /c` must not move `/a` to `/b`.
 const WORDS_MAX: [(&str, usize); 6] = [("cp", 2), ("diff", 2), ("export", 2), ("import", 2), ("mv", 2), ("rm", 1)];
 
-/// All of them: first ZooKeeper's, by name, then ours.
+/// All commands: first zkCli's, then Ringkeeper's own, each sorted by name.
 pub const COMMANDS: &[Command] = &[
-    command("addWatch", "[-m PERSISTENT|PERSISTENT_RECURSIVE] path", "watches until removewatches", &[("m", true)], 1),
-    command("addauth", "scheme auth", "says who we are, too", &[], 1),
-    command("close", "", "ends the session", &[], 0),
-    command("config", "[-c] [-w] [-s]", "the members; -c as connect string", &[("c", false), W, S], 0),
-    command("connect", "host:port", "goes to another ensemble", &[], 0),
+    command(
+        "addWatch",
+        "[-m PERSISTENT|PERSISTENT_RECURSIVE] path",
+        "set a persistent watch, which stays until removewatches; recursive by default",
+        &[("m", true)],
+        1,
+    ),
+    command("addauth", "scheme auth", "add credentials to the session, as in addauth digest user:password", &[], 1),
+    command("close", "", "close the session", &[], 0),
+    command(
+        "config",
+        "[-c] [-w] [-s]",
+        "show the ensemble's members; -c as a connect string, -w sets a watch, -s adds the stat",
+        &[("c", false), W, S],
+        0,
+    ),
+    command("connect", "host:port", "connect to another ensemble", &[], 0),
     command(
         "create",
         "[-s] [-e] [-c] [-t ttl] path [data] [acl]",
-        "makes a node: sequential, ephemeral, container, or with a time to live in ms",
+        "create a znode; -s sequential, -e ephemeral, -c container, -t with a TTL in ms",
         &[S, ("e", false), ("c", false), ("t", true)],
         1,
     ),
-    command("delete", "[-v version] path", "deletes a node without children", &[V], 1),
-    command("deleteall", "path [-b batch size]", "deletes a node and everything below it", &[("b", true)], 1),
+    command(
+        "delete",
+        "[-v version] path",
+        "delete a znode that has no children; -v only if it has this version",
+        &[V],
+        1,
+    ),
+    command("deleteall", "path [-b batch size]", "delete a znode and all its descendants", &[("b", true)], 1),
     command(
         "delquota",
         "[-n|-b|-N|-B] path",
-        "takes limits back",
+        "remove a quota, or only the given limits",
         &[("n", false), ("b", false), ("N", false), ("B", false)],
         1,
     ),
     command(
         "get",
         "[-s] [-w] [-b] [-x] path",
-        "shows a node's data; -b in base64, -x in hexadecimal",
+        "print a znode's data; -s adds the stat, -w sets a watch, -b as base64, -x as a hex dump",
         &[S, W, ("b", false), ("x", false)],
         1,
     ),
-    command("getAcl", "[-s] path", "who may do what", &[S], 1),
-    command("getAllChildrenNumber", "path", "how many nodes are below one", &[], 1),
-    command("getEphemerals", "[path]", "the session's ephemeral nodes", &[], 0),
-    command("history", "", "what was typed last", &[], 0),
-    command("listquota", "path", "limits, and what is used", &[], 1),
-    command("ls", "[-s] [-w] [-R] path", "the children; -R everything below", &[S, W, ("R", false)], 1),
-    command("printwatches", "on|off", "whether events are shown", &[], 0),
-    command("quit", "", "ends", &[], 0),
+    command("getAcl", "[-s] path", "print a znode's ACL; -s adds the stat", &[S], 1),
+    command("getAllChildrenNumber", "path", "count a znode's descendants", &[], 1),
+    command("getEphemerals", "[path]", "list the ephemeral znodes of this session", &[], 0),
+    command("history", "", "list the most recent commands", &[], 0),
+    command("listquota", "path", "show a quota's limits and current usage", &[], 1),
+    command(
+        "ls",
+        "[-s] [-w] [-R] path",
+        "list a znode's children; -s adds the stat, -w sets a watch, -R lists all descendants",
+        &[S, W, ("R", false)],
+        1,
+    ),
+    command("printwatches", "on|off", "turn the printing of watch events on or off", &[], 0),
+    command("quit", "", "exit the shell", &[], 0),
     command(
         "reconfig",
         "[-s] [-v version] [-file path | -members list | -add list -remove ids]",
-        "changes the members",
+        "change the ensemble's members; -v only if the configuration has this version",
         &[S, V, ("file", true), ("members", true), ("add", true), ("remove", true)],
         0,
     ),
-    command("redo", "number", "does again what history shows", &[], 1),
+    command("redo", "number", "repeat the command with this number in the history", &[], 1),
     command(
         "removewatches",
         "path [-c|-d|-p|-r|-a] [-l]",
-        "watches no longer",
+        "remove watches; -c child, -d data, -p persistent, -r recursive, -a all (the default)",
         &[("c", false), ("d", false), ("p", false), ("r", false), ("a", false), ("l", false)],
         1,
     ),
     command(
         "set",
         "path data [-s] [-v version] [-b]",
-        "writes a node's data; -b from base64",
+        "set a znode's data; -v only if it has this version, -b from base64, -s prints the stat",
         &[S, V, ("b", false)],
         2,
     ),
     command(
         "setAcl",
         "[-s] [-v version] [-R] path acl",
-        "says who may do what, as in world:anyone:cdrwa",
+        "set a znode's ACL, as in world:anyone:cdrwa; -R also for all descendants",
         &[S, V, ("R", false)],
         2,
     ),
     command(
         "setquota",
         "-n|-b|-N|-B val path",
-        "limits nodes or bytes; capitals for good",
+        "set a quota on the number of znodes (-n) or bytes (-b); -N and -B set hard limits",
         &[("n", true), ("b", true), ("N", true), ("B", true)],
         1,
     ),
-    command("stat", "[-w] path", "a node's statistics", &[W], 1),
-    command("sync", "path", "waits until this server knows everything", &[], 1),
-    command("version", "", "the version", &[], 0),
-    command("whoami", "", "who we are", &[], 0),
+    command("stat", "[-w] path", "print a znode's metadata; -w sets a watch", &[W], 1),
+    command("sync", "path", "wait until the server has caught up with the leader", &[], 1),
+    command("version", "", "print the client version", &[], 0),
+    command("whoami", "", "list the identities that this session is authenticated as", &[], 0),
     command(
         "cp",
-        "[-r] [-f] from to",
-        "copies; -r everything below, -f over what is there. Other ensembles: host:port/path",
+        "[-r] [-f] source target",
+        "copy a znode; -r with descendants, -f overwrites. Use host:port/path for another ensemble",
         &[("r", false), ("f", false)],
         2,
     ),
-    command("diff", "one other", "what differs between two subtrees", &[], 2),
-    command("du", "[-d depth] [path]", "bytes and nodes", &[("d", true)], 0),
-    command("export", "[-c] path [file]", "a subtree as lines of JSON; -c goes on with a file", &[("c", false)], 1),
+    command(
+        "diff",
+        "path1 path2",
+        "compare two subtrees: - only in the first, + only in the second, ~ different",
+        &[],
+        2,
+    ),
+    command(
+        "du",
+        "[-d depth] [path]",
+        "show the bytes and znodes in each subtree, down to depth -d (default 1)",
+        &[("d", true)],
+        0,
+    ),
+    command(
+        "export",
+        "[-c] path [file]",
+        "write a subtree as JSON lines; -c resumes an interrupted export to a file",
+        &[("c", false)],
+        1,
+    ),
     command(
         "find",
         "[-name pattern] [-size +N] [-e] [-empty] [path]",
-        "nodes by name, size, or because they are ephemeral",
+        "find znodes by name pattern or data size; -e only ephemeral ones, -empty only empty ones",
         &[("name", true), ("size", true), ("e", false), ("empty", false)],
         0,
     ),
     command(
         "grep",
         "[-i] [-l] pattern [path]",
-        "nodes whose data fits a regular expression",
+        "search znode data for a regular expression; -i ignores case, -l prints only paths",
         &[("i", false), ("l", false)],
         1,
     ),
-    command("help", "[command]", "this", &[], 0),
+    command("help", "[command]", "list the commands, or show the usage of one", &[], 0),
     command(
         "import",
         "[-f] file path",
-        "what was exported; - is standard input, -f over what is there",
+        "create znodes from an exported file (- for standard input); -f overwrites",
         &[("f", false)],
         2,
     ),
     command(
         "mv",
-        "[-f] from to",
-        "moves a subtree; -f merges it into an existing target",
+        "[-f] source target",
+        "move a subtree; -f merges it into an existing target",
         &[("f", false), ("r", false)],
         2,
     ),
     command(
         "rm",
         "[-r] [-n] path",
-        "deletes; -r everything below, -n only says what would go",
+        "delete a znode; -r with descendants, -n only lists what would be deleted",
         &[("r", false), ("n", false), V],
         1,
     ),
-    command("sessions", "", "the clients of the servers that were named", &[], 0),
+    command("sessions", "", "list the client sessions on the servers in the connect string", &[], 0),
     command(
         "top",
         "[-d seconds] [-n rounds] [-p]",
-        "who does how much; -p counts changes by path, too",
+        "show the load per server and the busiest clients; -p also counts changes by path",
         &[("d", true), ("n", true), ("p", false)],
         0,
     ),
-    command("tree", "[-d depth] [-a] [path]", "a subtree, indented; -a all of it", &[("d", true), ("a", false)], 0),
-    command("watch", "[path]", "shows everything that happens below a node", &[], 0),
+    command(
+        "tree",
+        "[-d depth] [-a] [path]",
+        "print a subtree, indented; -a shows more than 100 children per znode on a terminal",
+        &[("d", true), ("a", false)],
+        0,
+    ),
+    command("watch", "[path]", "print every change in a subtree until interrupted", &[], 0),
 ];
 
-/// Does what the words say. Those that are about the command line itself are not for here.
+/// Runs one command. `history`, `redo` and `quit` are handled by the shell instead.
 ///
 /// # Errors
-/// What was wrong.
+/// The command is unknown, its arguments are invalid, or it failed.
 pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
     let Some((name, rest)) = words.split_first() else { return Ok(()) };
     let command = find(name)?;
@@ -218,7 +267,7 @@ pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
     }
 }
 
-/// Those that ask the ensemble.
+/// Runs a command that sends requests to the ensemble.
 async fn ask(cli: &Cli, name: &str, given: &Given) -> Result<(), CliError> {
     match name {
         "create" => nodes::create(cli, given).await,
@@ -254,8 +303,8 @@ async fn ask(cli: &Cli, name: &str, given: &Given) -> Result<(), CliError> {
         "diff" => difference::diff(cli, given).await,
         "top" => top::top(cli, given).await,
         "sessions" => top::sessions(cli).await,
-        // History and its like, which a single command has none of.
-        other => Err(format!("{other} is for the interactive command line").into()),
+        // `history`, `redo` and `quit` have no meaning as a single command.
+        other => Err(format!("{other} is only available in the shell").into()),
     }
 }
 
@@ -273,7 +322,7 @@ fn help(name: Option<&String>) -> Result<(), CliError> {
     for command in COMMANDS {
         outln!("{:22}{}", command.name, command.about);
     }
-    outln!("\nhelp COMMAND shows what stands behind it.");
+    outln!("\nRun `help COMMAND` to see the options and arguments of a command.");
     Ok(())
 }
 

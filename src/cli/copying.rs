@@ -13,14 +13,14 @@ use crate::records::{Record, Written, write};
 use crate::session::{Cli, Place};
 use crate::walk::{Step, Walk, Want};
 
-/// Nodes that are written or deleted together.
+/// Number of znodes that are written or deleted in one batch.
 const BATCH: usize = 100;
 
 /// Creates a progress counter, which is visible only on a terminal.
 pub(super) fn progress(what: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_message(what);
-    bar.set_style(indicatif::ProgressStyle::with_template("{msg} {pos}").expect("it is a template"));
+    bar.set_style(indicatif::ProgressStyle::with_template("{msg} {pos}").expect("the template is valid"));
     bar
 }
 
@@ -94,7 +94,7 @@ async fn copy(from: &Place, to: &Place, is_recursive: bool, force: bool) -> Resu
     let mut walk = Walk::new(&from.client, &from.path, Want::All).await.map_err(|error| from.problem(error))?;
     let root = walk.next_node().await.map_err(|error| from.problem(error))?.ok_or_else(|| from.missing())?;
     if !is_recursive && !root.children.is_empty() {
-        return Err(format!("{source} has children: -r copies them, too").into());
+        return Err(format!("{source} has children: use -r to copy them too").into());
     }
     let root = Record::of(root)?.ok_or_else(|| format!("{source} is ephemeral and cannot be copied"))?;
     let (mut copier, mut ephemerals) = (Copier::start(to, force).await?, 0);
@@ -144,7 +144,8 @@ pub(super) async fn deleteall(cli: &Cli, given: &Given) -> Result<(), CliError> 
     delete_all(&cli.own(&cli.path(shown)?, shown)).await.map(drop)
 }
 
-/// Looks whether everything can be seen before anything is deleted, then begins below.
+/// Deletes a subtree, children first, and returns the number of deleted znodes. It first checks that the whole subtree
+/// can be listed.
 async fn delete_all(place: &Place) -> Result<u64, CliError> {
     let mut walk = Walk::new(&place.client, &place.path, Want::Names).await.map_err(|error| place.problem(error))?;
     let mut total = 0;
@@ -162,7 +163,7 @@ async fn delete_all(place: &Place) -> Result<u64, CliError> {
         let step = walk.next().await.map_err(|error| place.problem(error))?;
         let is_over = step.is_none();
         if let Some(Step::Leave(below)) = step {
-            // The root of the tree cannot be deleted, and neither can what servers keep there.
+            // The server rejects the deletion of the root and of its own znodes, which fails the batch.
             batch.push(format!("{base}{below}"));
         }
         if batch.len() == BATCH || is_over && !batch.is_empty() {

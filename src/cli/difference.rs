@@ -1,4 +1,4 @@
-//! What differs between two subtrees, of one ensemble or of two.
+//! `diff`: compares two subtrees, on the same ensemble or on different ones.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,7 @@ use crate::show::acl_text;
 use crate::transfer::order;
 use crate::walk::{Visit, Walk, Want};
 
-/// One side.
+/// The traversal of one of the two subtrees.
 struct Side<'p> {
     walk: Walk,
     place: &'p Place,
@@ -33,7 +33,8 @@ impl<'p> Side<'p> {
     }
 }
 
-/// `-` is only in the first, `+` only in the second, with everything below; `~` is in both, and says what differs.
+/// Prints one line per difference: `-` for a subtree that is only in the first tree, `+` for one that is only in the
+/// second, and `~` for a znode that differs, followed by what differs.
 pub(super) async fn diff(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let (one, other) = (cli.place(&given.words[0]).await?, cli.place(&given.words[1]).await?);
     one.while_served(other.while_served(Box::pin(print_differences(&one, &other)))).await
@@ -71,7 +72,7 @@ async fn print_differences(one: &Place, other: &Place) -> Result<(), CliError> {
 }
 
 async fn alone(sign: &str, side: &mut Side<'_>) -> Result<Option<String>, CliError> {
-    let visit = side.next.take().expect("it was looked at");
+    let visit = side.next.take().expect("the caller checked that this side has a znode");
     side.walk.skip();
     side.step().await?;
     let below = if visit.children.is_empty() { "" } else { "/…" };

@@ -1,4 +1,4 @@
-//! The ensemble itself: its members, and what this program is.
+//! The `config`, `reconfig` and `version` commands.
 
 use std::fs;
 
@@ -26,9 +26,9 @@ pub(super) async fn config(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The version, and where clients find the members.
+/// Returns the configuration's version, followed by the client addresses of its members.
 fn connect_string(text: &str) -> String {
-    // A server alone has neither.
+    // A standalone server has neither a version nor members.
     let Some(config) = EnsembleConfig::parse(text).ok().filter(|_| !text.is_empty()) else { return " ".to_owned() };
     let addresses = config.members().values().filter_map(|spec| spec.client.as_ref());
     let addresses: Vec<String> = addresses.map(|(host, port)| format!("{host}:{port}")).collect();
@@ -38,18 +38,20 @@ fn connect_string(text: &str) -> String {
 pub(super) async fn reconfig(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let file = given.value("file").map(fs::read_to_string).transpose();
     let file = file.map_err(|error| format!("{}: {error}", given.value("file").unwrap_or_default()))?;
-    // One member a line in files, commas elsewhere: servers take both.
+    // Members are separated by newlines in a file and by commas otherwise. Servers accept both.
     let members = file.as_deref().or(given.value("members"));
     let (joining, leaving) = (given.value("add"), given.value("remove"));
     if members.is_some() == (joining.is_some() || leaving.is_some()) {
-        return Err("say -file or -members, with all members; or -add and -remove, with those that change".into());
+        return Err(
+            "use either -file or -members with the full member list, or -add and -remove with the changes".into()
+        );
     }
     let version = given.value("v").map(|text| i64::from_str_radix(text, 16)).transpose();
     let request = ReconfigRequest {
         joining_servers: joining.map(Into::into),
         leaving_servers: leaving.map(Into::into),
         new_members: members.map(Into::into),
-        cur_config_id: version.map_err(|_| "-v: expected a version, in hex, as config shows it")?.unwrap_or(-1),
+        cur_config_id: version.map_err(|_| "-v: expected a version in hex, as printed by config")?.unwrap_or(-1),
     };
     let reply = cli.ask(&Request::Reconfig(request), "").await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.problem(error))?;

@@ -1,21 +1,21 @@
-//! Why a command has failed, in the words that scripts around zkCli look for.
+//! Errors of `cli` commands. Server errors use zkCli's wording, which existing scripts depend on.
 
 use client::core::Failure;
 use client::error::ClientError;
 use tree::code::Code;
 
-/// See the head of the file.
+/// Why a `cli` command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CliError {
-    /// For the exit code.
+    /// The exit code.
     pub code: u8,
-    /// What was wrong.
+    /// The error message.
     pub text: String,
-    /// What to do about it, for people.
+    /// Advice on what to do next. It is printed only on a terminal.
     pub hint: Option<&'static str>,
 }
 
-/// zkCli's exit code where a command is not known.
+/// zkCli's exit code for an unknown command.
 const NOT_FOUND: u8 = 127;
 
 impl From<String> for CliError {
@@ -30,7 +30,7 @@ impl From<&str> for CliError {
     }
 }
 
-/// What zkCli says of a code, before the path.
+/// zkCli's message for each error code. The path is appended to it.
 const SAYINGS: [(Code, &str); 10] = [
     (Code::NoNode, "Node does not exist: "),
     (Code::NoChildrenForEphemerals, "Ephemerals cannot have children: "),
@@ -44,7 +44,7 @@ const SAYINGS: [(Code, &str); 10] = [
     (Code::QuotaExceeded, "Quota has exceeded : "),
 ];
 
-/// What the Java client calls the others.
+/// The Java client's names for the other error codes.
 const NAMES: [(Code, &str); 10] = [
     (Code::SystemError, "SystemError"),
     (Code::RuntimeInconsistency, "RuntimeInconsistency"),
@@ -59,13 +59,13 @@ const NAMES: [(Code, &str); 10] = [
 ];
 
 const HINTS: [(Code, &str); 7] = [
-    (Code::NotEmpty, "deleteall deletes what is below it, too"),
-    (Code::NoAuth, "addauth digest user:password says who you are; getAcl shows who may do what"),
-    (Code::BadVersion, "stat shows the version"),
-    (Code::SessionClosedRequireSaslAuth, "--auth sasl:user:password says who you are"),
-    (Code::QuotaExceeded, "listquota shows the limits"),
+    (Code::NotEmpty, "use deleteall to delete the znode with its descendants"),
+    (Code::NoAuth, "authenticate with addauth digest user:password; getAcl shows the znode's permissions"),
+    (Code::BadVersion, "use stat to see the current version"),
+    (Code::SessionClosedRequireSaslAuth, "authenticate with --auth sasl:user:password"),
+    (Code::QuotaExceeded, "use listquota to see the limits"),
     (Code::ReconfigDisabled, "the servers need reconfigEnabled=true"),
-    (Code::Unimplemented, "the server cannot do that, or it is not enabled there"),
+    (Code::Unimplemented, "the server does not support this operation, or it is disabled"),
 ];
 
 fn of(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
@@ -73,7 +73,7 @@ fn of(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
 }
 
 impl CliError {
-    /// A server's refusal, about a path as the user has typed it.
+    /// Creates the error for a server's error code. `path` is the path as the user typed it.
     pub fn refused(code: i32, path: &str) -> CliError {
         let text = match (of(code, &SAYINGS), of(code, &NAMES)) {
             (Some(saying), _) => format!("{saying}{path}"),
@@ -86,7 +86,7 @@ impl CliError {
         CliError { code: 1, text, hint: of(code, &HINTS) }
     }
 
-    /// A request that was not done, as far as is known.
+    /// Creates the error for a request that failed, or whose outcome is unknown.
     pub fn failed(failure: Failure, path: &str) -> CliError {
         match failure {
             Failure::Code(code) => CliError::refused(code, path),
@@ -95,7 +95,7 @@ impl CliError {
         }
     }
 
-    /// Anything that went wrong below, about a path as the user has typed it.
+    /// Converts a client error. `path` is the path as the user typed it.
     pub fn about(error: ClientError, path: &str) -> CliError {
         match error {
             ClientError::Refused { code, .. } => CliError::refused(code, path),
@@ -103,14 +103,14 @@ impl CliError {
         }
     }
 
-    /// Appends a line about the state that the failure leaves, and the next step.
+    /// Appends a line that describes the state after the failure, and the next step.
     pub(super) fn followed_by(self, outcome: &str) -> CliError {
         CliError { text: format!("{}\n{outcome}", self.text), ..self }
     }
 
-    /// No such command.
+    /// Creates the error for an unknown command.
     pub fn unknown(name: &str) -> CliError {
         let text = format!("Command not found: Command not found {name}");
-        CliError { code: NOT_FOUND, text, hint: Some("help lists the commands") }
+        CliError { code: NOT_FOUND, text, hint: Some("run help to list the commands") }
     }
 }

@@ -1,15 +1,12 @@
-//! The command line on a tree: ZooKeeper's commands as zkCli has them, and more.
+//! The commands of `ringkeeper cli`: those of ZooKeeper's zkCli, plus commands for whole subtrees and for monitoring.
 //!
-//! ```text
-//! words.rs     a line -> words             commands.rs  what there is, and who does it
-//! options.rs   words -> options            session.rs   what commands share
-//! shell.rs     a person types              show.rs      data, statistics, access lists as text
-//! failure.rs   what went wrong             walk.rs      through a subtree, in bounded memory
+//! `shell` reads lines, `words` splits them, `options` parses the arguments, and `commands` dispatches them. Commands
+//! share the state in `session`, format their output with `show`, report errors with `failure`, and traverse subtrees
+//! with `walk`.
 //!
-//! nodes.rs  access.rs  quota.rs  watches.rs  ensemble.rs        zkCli's commands
-//! listing.rs  copying.rs  moving.rs  transfer.rs  difference.rs  top.rs    the others
-//! records.rs  nodes in transit         overlap.rs   whether a source and a target are the same nodes
-//! ```
+//! zkCli's commands are in `nodes`, `access`, `quota`, `watches` and `ensemble`. The additional ones are in `listing`,
+//! `copying`, `moving`, `transfer`, `difference` and `top`. These use `records` to carry znodes between trees, and
+//! `overlap` to detect that a source and a target are the same znodes.
 
 mod access;
 pub mod command;

@@ -1,4 +1,4 @@
-//! Subtrees at a glance: tree, du, find, grep.
+//! Commands that list and search subtrees: `tree`, `du`, `find` and `grep`.
 
 use output::outln;
 use regex::bytes::RegexBuilder;
@@ -10,10 +10,10 @@ use crate::session::Cli;
 use crate::show::SCREEN_NAMES;
 use crate::walk::{Step, Visit, Walk, Want};
 
-/// Of each node's children, what is shown on a screen.
+/// How many children of each znode `tree` shows on a terminal.
 const SCREEN_CHILDREN: usize = 100;
 
-/// Through a subtree, as the user calls it.
+/// Starts a traversal of the subtree at `shown`, the path as the user typed it. Fails if the znode does not exist.
 async fn walk(cli: &Cli, shown: &str, want: Want) -> Result<Walk, CliError> {
     let path = cli.path(shown)?;
     if cli.client.stat(&path, false).await.map_err(|error| cli.problem(error))?.is_none() {
@@ -22,7 +22,7 @@ async fn walk(cli: &Cli, shown: &str, want: Want) -> Result<Walk, CliError> {
     Walk::new(&cli.client, &path, want).await.map_err(|error| cli.problem(error))
 }
 
-/// What kind of node it is, where it is not an ordinary one.
+/// Returns the label for a znode's kind, which is empty for a persistent znode.
 fn kind(visit: &Visit) -> &'static str {
     match (OwnerRules { extended_types: true, emulate_353: false }).classify(visit.stat.ephemeral_owner) {
         Owner::None => "",
@@ -75,7 +75,7 @@ pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = given.words.first().map_or("/", String::as_str);
     let max: usize = given.number("d")?.unwrap_or(1);
     let mut walk = walk(cli, shown, Want::Stat).await?;
-    // Bytes and nodes of each level that is open.
+    // The byte and znode totals of each ancestor of the current znode.
     let mut sums: Vec<(u64, u64)> = Vec::new();
     outln!("{:>14} {:>10}  path", "bytes", "nodes");
     let base = shown.trim_end_matches('/');
@@ -83,7 +83,7 @@ pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
         match step {
             Step::Enter(visit) => sums.push((u64::from(visit.stat.data_length.max(0).unsigned_abs()), 1)),
             Step::Leave(path) => {
-                let (bytes, nodes) = sums.pop().expect("it was entered");
+                let (bytes, nodes) = sums.pop().expect("every Leave follows an Enter");
                 if depth(&path) <= max {
                     let full = format!("{base}{path}");
                     outln!("{bytes:>14} {nodes:>10}  {}", if full.is_empty() { "/" } else { &full });
@@ -97,7 +97,7 @@ pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether a name is what `*` and `?` stand for.
+/// Returns whether `name` matches a glob pattern with `*` and `?`.
 fn fits(pattern: &str, name: &str) -> bool {
     match pattern.chars().next() {
         None => name.is_empty(),
@@ -114,7 +114,7 @@ fn fits(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// A size as `+100` (more), `-100` (less) or `100`.
+/// Parses a size filter: `+100` (more than), `-100` (less than) or `100` (exactly).
 fn size(text: &str) -> Result<impl Fn(i64) -> bool, String> {
     let number = text.trim_start_matches(['+', '-']);
     let number: i64 = number.parse().map_err(|_| format!("-size: expected +N, -N or N, found {text:?}"))?;
@@ -167,11 +167,11 @@ pub(super) async fn grep(cli: &Cli, given: &Given) -> Result<(), CliError> {
             }
         }
     }
-    // As the program of that name.
+    // Like grep(1), exit with 1 and no message if nothing matches.
     if has_found { Ok(()) } else { Err(CliError { code: 1, text: String::new(), hint: None }) }
 }
 
-/// Of a long line its beginning, on a screen.
+/// Truncates a long line when the output is a terminal.
 fn short<'l>(cli: &Cli, line: &'l str) -> &'l str {
     let end = line.char_indices().nth(SCREEN_NAMES).map_or(line.len(), |(at, _)| at);
     if cli.is_terminal { &line[..end] } else { line }

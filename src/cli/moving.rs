@@ -1,11 +1,13 @@
 //! `mv`: moves a subtree, within an ensemble or to another one.
 //!
-//! Flow       small, one session:  read -> check the source -> one transaction creates and deletes.
-//!            otherwise:           copy -> check the source -> delete in batches, children first.
-//! Invariant  a node is deleted only if it was copied, and only at the version that was copied. The server enforces the data version
-//!            and that the node has no children. The protocol has no such condition for the ACL version or for a node that was deleted
-//!            and created again, so those are checked one round trip before the delete.
-//! Bound      memory holds the path and the `Stat` of each node, but not its data.
+//! A small subtree within one session is read, checked for changes, and then created and deleted in a single
+//! transaction. Any other subtree is copied, checked for changes, and then deleted in batches, children first.
+//!
+//! Invariant: a znode is deleted only if it was copied, and only at the version that was copied. The server enforces
+//! the data version and that the znode has no children. The protocol has no such condition for the ACL version, or for
+//! a znode that was deleted and created again, so those are checked one round trip before the delete.
+//!
+//! The path and the `Stat` of every znode are kept in memory, but not its data.
 
 use client::error::ClientError;
 use client::znodes::{CommitError, Life, decoded, parent};
@@ -21,17 +23,17 @@ use crate::session::{Cli, Place};
 use crate::show::acl_text;
 use crate::walk::{Walk, Want};
 
-/// Nodes that are checked or deleted together.
+/// Number of znodes that are checked or deleted in one batch.
 const BATCH: usize = 100;
 /// Limits of a move in one transaction, which must fit the servers' `jute.maxbuffer`.
 const ATOMIC_NODES_MAX: usize = 500;
 const ATOMIC_BYTES_MAX: usize = 512 << 10;
-/// The servers' own subtree.
+/// The subtree that is reserved for the servers.
 const RESERVED: &str = "/zookeeper";
 
 /// A source node as it was when it was read.
 struct Original {
-    /// Relative to the source.
+    /// The path relative to the source.
     path: String,
     stat: Stat,
 }
@@ -130,7 +132,7 @@ impl Original {
         MultiOp::Delete(DeleteRequest { path, version: self.stat.version })
     }
 
-    /// Whether it is still the same node, with the same data and ACL.
+    /// Returns whether `now` describes the same znode, with the same data and ACL.
     fn matches(&self, now: &Stat) -> bool {
         (now.czxid, now.mzxid, now.aversion) == (self.stat.czxid, self.stat.mzxid, self.stat.aversion)
     }
@@ -139,7 +141,7 @@ impl Original {
         format!("another client changed {} or its children during the move", from.name(&self.path)).into()
     }
 
-    /// Explains why the server refused to delete it.
+    /// Returns the error for a delete of this znode that the server rejected.
     fn refused(&self, from: &Place, code: i32) -> CliError {
         let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode].iter().any(|known| known.to_i32() == code);
         if is_conflict { self.changed(from) } else { CliError::refused(code, &from.name(&self.path)) }

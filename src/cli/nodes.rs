@@ -1,4 +1,4 @@
-//! One node: create, get, set, delete, ls, stat, and what belongs to a session.
+//! Commands on a single znode, such as `create`, `get`, `set`, `delete`, `ls` and `stat`, and `getEphemerals`.
 
 use std::borrow::Cow;
 
@@ -20,16 +20,16 @@ use crate::session::{Cli, data_json};
 use crate::show::{SCREEN_NAMES, base64, dump, from_base64, on_screen, parse_acl, stat_json, stat_text};
 use crate::walk::{Walk, Want};
 
-/// Flags of nodes that vanish when they have not changed for a time.
+/// The create flags of a TTL znode and of a sequential TTL znode.
 const TTL_FLAGS: (i32, i32) = (5, 6);
 
 impl Cli {
-    /// Asks once, and says what was wrong in the user's words.
+    /// Sends a request once. Errors name `shown`, the path as the user typed it.
     pub(super) async fn ask(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
         self.client.ask(request).await.map_err(|failure| CliError::failed(failure, shown))
     }
 
-    /// Asks until there is an answer.
+    /// Sends a read request, and retries it until there is a response.
     pub(super) async fn read(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
         let reply = self.client.read(request, shown).await.map_err(|error| self.problem(error))?;
         reply.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))
@@ -41,11 +41,11 @@ fn show_stat(cli: &Cli, stat: &Stat) {
 }
 
 pub(super) async fn create(cli: &Cli, given: &Given) -> Result<(), CliError> {
-    let [shown, rest @ ..] = &given.words[..] else { unreachable!("there is one") };
+    let [shown, rest @ ..] = &given.words[..] else { unreachable!("create requires one argument") };
     let (ephemeral, sequential, container) = (given.has("e"), given.has("s"), given.has("c"));
     let ttl_ms: Option<i64> = given.number("t")?;
     if container && (ephemeral || sequential) || ttl_ms.is_some() && (ephemeral || container) {
-        return Err("-c stands alone, and -t goes with -s only".into());
+        return Err("-c cannot be combined with -s, -e or -t, and -t cannot be combined with -e".into());
     }
     let path = Some(cli.path(shown)?.into());
     let data = rest.first().map(|data| data.as_bytes());
@@ -76,7 +76,7 @@ pub(super) async fn create(cli: &Cli, given: &Given) -> Result<(), CliError> {
 
 pub(super) async fn get(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = &given.words[0];
-    // Habits from long ago: `get path watch`.
+    // Also accept zkCli's deprecated form, `get path watch`.
     let watch = given.has("w") || given.words.len() > 1;
     let request = Request::GetData(GetDataRequest { path: cli.path(shown)?.into(), watch });
     let reply = cli.read(&request, shown).await?;
@@ -86,7 +86,7 @@ pub(super) async fn get(cli: &Cli, given: &Given) -> Result<(), CliError> {
         outln!("{}", json!({ "path": shown, key: data, "stat": stat_json(&response.stat) }));
         return Ok(());
     }
-    // What has no data says so.
+    // Like zkCli, print `null` for a znode without data.
     let data = response.data.unwrap_or(b"null");
     if given.has("x") {
         outln!("{}", dump(data));
@@ -106,7 +106,7 @@ pub(super) async fn get(cli: &Cli, given: &Given) -> Result<(), CliError> {
 pub(super) async fn set(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let (shown, data) = (&given.words[0], &given.words[1]);
     let data = match given.has("b") {
-        true => Cow::Owned(from_base64(data).ok_or("the data is not in base64")?),
+        true => Cow::Owned(from_base64(data).ok_or("the data is not valid base64")?),
         false => Cow::Borrowed(data.as_bytes()),
     };
     let version = given.number("v")?.unwrap_or(-1);
@@ -156,12 +156,12 @@ pub(super) async fn ls(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-/// In brackets, as Java shows lists. On a screen the first of them.
+/// Prints names in brackets, as Java prints a list. On a terminal, a long list is truncated.
 fn show_names(cli: &Cli, names: &[Cow<'_, str>]) {
     let seen = if cli.is_terminal { names.len().min(SCREEN_NAMES) } else { names.len() };
     outln!("[{}]", names[..seen].join(", "));
     if seen < names.len() {
-        errln!("… {} in all; through a pager they are all shown", names.len());
+        errln!("… {} in total; pipe the output to a pager or a file to see them all", names.len());
     }
 }
 

@@ -1,21 +1,21 @@
-//! Options among a command's words, as zkCli reads them: `-s`, several in one as `-sw`, and with a value as `-v 3` or `-v3`.
+//! Parses a command's options as zkCli does: `-s`, combined flags as in `-sw`, and values as in `-v 3` or `-v3`.
 
 /// An option's name, and whether it takes a value.
 pub type Known = (&'static str, bool);
 
-/// What was typed behind a command.
+/// The parsed options and arguments of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Given {
     options: Vec<(&'static str, String)>,
-    /// Everything that is no option.
+    /// The positional arguments.
     pub words: Vec<String>,
 }
 
 impl Given {
-    /// Reads the words behind a command that knows these options.
+    /// Parses the words after a command's name. `known` lists the options that the command accepts.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// An option is unknown, or its value is missing.
     pub fn read(words: &[String], known: &[Known]) -> Result<Given, String> {
         let mut given = Given::default();
         let mut words = words.iter();
@@ -48,20 +48,20 @@ impl Given {
         Ok(given)
     }
 
-    /// Whether an option was given.
+    /// Returns whether an option was given.
     pub fn has(&self, name: &str) -> bool {
         self.value(name).is_some()
     }
 
-    /// An option's value.
+    /// Returns an option's value. If the option was repeated, the last value is used.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.options.iter().rev().find(|(option, _)| *option == name).map(|(_, value)| value.as_str())
     }
 
-    /// An option's value as a number.
+    /// Returns an option's value as a number.
     ///
     /// # Errors
-    /// When it is none.
+    /// The value is not a valid number.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         let parse = |value: &str| value.parse().map_err(|_| format!("-{name}: expected a number, found {value:?}"));
         self.value(name).map(parse).transpose()

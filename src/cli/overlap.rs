@@ -33,7 +33,8 @@ pub(super) fn relative<'p>(path: &'p str, root: &str) -> Option<&'p str> {
     path.strip_prefix(root).filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns true in case of doubt, because that only refuses the command.
+/// Returns whether two sessions are on the same ensemble. In case of doubt it returns true, which only makes the
+/// command fail.
 async fn is_same_ensemble(from: &Place, to: &Place) -> Result<bool, CliError> {
     if from.client.is_same(&to.client) {
         return Ok(true);
@@ -44,7 +45,8 @@ async fn is_same_ensemble(from: &Place, to: &Place) -> Result<bool, CliError> {
         // The source may have been replaced between the two reads.
         return Ok(creation(from, path).await? != Some(created));
     }
-    // On one ensemble these zxids ascend. With two transactions in the middle, an idle copy cannot match by being one ahead.
+    // On a single ensemble, these zxids increase. With two transactions in the middle, an idle copy cannot match by
+    // being one ahead.
     let before = position(from, path).await?;
     let (Some(first), Some(second)) = (next_zxid(to, path).await, next_zxid(to, path).await) else { return Ok(true) };
     Ok(before < first && second <= position(from, path).await?)
@@ -57,7 +59,8 @@ async fn creation(place: &Place, path: &str) -> Result<Option<(i64, i64)>, CliEr
     Ok(stat.map(|stat| (stat.czxid, stat.ctime)))
 }
 
-/// Returns the ensemble's newest zxid. A transaction proves it with a quorum; a read-only source can only be asked.
+/// Returns the ensemble's newest zxid. A transaction confirms it with a quorum. If the source is read-only, a `sync` is
+/// used instead.
 async fn position(place: &Place, path: &str) -> Result<i64, CliError> {
     if let Some(zxid) = next_zxid(place, path).await {
         return Ok(zxid);

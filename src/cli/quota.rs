@@ -1,4 +1,4 @@
-//! Quotas: limits of a subtree, kept where servers look for them.
+//! The `setquota`, `listquota` and `delquota` commands. Quotas are stored as znodes below `/zookeeper/quota`.
 
 use client::core::Failure;
 use client::znodes::parent;
@@ -12,10 +12,10 @@ use crate::options::Given;
 use crate::session::Cli;
 use crate::walk::{Walk, Want};
 
-/// Options, and the limits that they stand for: nodes and bytes, as warnings and for good.
+/// The options for the four limits: soft znode count, soft bytes, hard znode count and hard bytes.
 const KINDS: [&str; 4] = ["n", "b", "N", "B"];
 
-/// Nodes, bytes, nodes for good, bytes for good; -1 for none.
+/// Parses the four limits, in the order of [`KINDS`]. A limit that is not set is -1.
 fn limits(data: &[u8]) -> [i64; 4] {
     let text = QuotaText::parse(data).unwrap_or_default();
     [text.count(), text.bytes(), text.count_hard_limit(), text.byte_hard_limit()]
@@ -33,7 +33,7 @@ pub(super) async fn set(cli: &Cli, given: &Given) -> Result<(), CliError> {
         *limit = given.number(kind)?.unwrap_or(-1);
     }
     if !KINDS.iter().any(|kind| given.has(kind)) {
-        return Err("say -n, -b, -N or -B, with the limit".into());
+        return Err("specify a limit with -n, -b, -N or -B".into());
     }
     if path.starts_with(ROOT) {
         return Err(format!("cannot set a quota under the path: {ROOT}").into());
@@ -62,7 +62,7 @@ async fn put(cli: &Cli, path: &str, text: &str) -> Result<(), CliError> {
     cli.client.set(path, text.as_bytes(), -1).await.map(drop).map_err(|failure| CliError::failed(failure, path))
 }
 
-/// Makes a node that may be there.
+/// Creates a znode unless it already exists.
 async fn make(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError> {
     let acl = Some(vec![proto::record::Acl::open()]);
     let request = CreateRequest { path: Some(path.into()), data: text.map(str::as_bytes), acl, flags: 0 };
@@ -72,7 +72,7 @@ async fn make(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError>
     }
 }
 
-/// Quotas do not stand within each other.
+/// Fails if an ancestor or a descendant has a quota, because quotas cannot be nested.
 async fn check_neighbours(cli: &Cli, path: &str, shown: &str) -> Result<(), CliError> {
     let mut above = parent(path);
     while !above.is_empty() {
@@ -134,7 +134,7 @@ pub(super) async fn delete(cli: &Cli, given: &Given) -> Result<(), CliError> {
     for name in [LIMITS, STATS] {
         cli.client.remove(&format!("{node}/{name}")).await.map_err(|error| cli.problem(error))?;
     }
-    // Whatever has nothing below it any more goes, too.
+    // Also remove the ancestors in the quota tree that are now empty.
     let mut above = node.as_str();
     while above != ROOT && cli.client.remove(above).await.is_ok() {
         above = parent(above);

@@ -1,6 +1,7 @@
-//! Nodes in transit, as `cp`, `mv`, `export` and `import` carry them: data, ACL and kind.
+//! The form in which `cp`, `mv`, `export` and `import` transfer a znode: its relative path, data, ACL and kind.
 //!
-//! Invariant  a node that already exists with the same data and ACL is left alone, so an interrupted command can be repeated.
+//! Invariant: a znode that already exists with the same data and ACL is left unchanged, so an interrupted command can
+//! be repeated.
 
 use std::fmt;
 
@@ -21,51 +22,52 @@ use crate::session::data_json;
 use crate::show::{acl_text, from_base64, parse_acl, parse_acl_entry};
 use crate::walk::{Visit, owned};
 
-/// How often a write is attempted. A server closes the connection on an oversized request, so retries must end.
+/// How many times a write is attempted. A server closes the connection on an oversized request, so retries must be
+/// bounded.
 pub(super) const ATTEMPTS_MAX: usize = 5;
 /// The keys of a line in an exported file.
 const KEYS: [&str; 6] = ["path", "data", "base64", "acl", "kind", "ttl_ms"];
 
-/// How a node comes to its end by itself.
+/// The kind of a znode, which determines when the server deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It does not.
+    /// Never deleted automatically.
     Persistent,
-    /// When its last child has gone.
+    /// Deleted after its last child is deleted.
     Container,
-    /// When it has not changed for so many ms.
+    /// Deleted when it has no children and has not changed for this many ms.
     Ttl(i64),
 }
 
-/// A node, independent of its place in a tree.
+/// A znode, independent of its location in a tree.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// Below the root, with a slash in front; empty for the root.
+    /// The path relative to the subtree's root, with a leading slash. Empty for the root itself.
     pub path: String,
-    /// `None` where there is none.
+    /// The data, or `None` if it is null.
     pub data: Option<Vec<u8>>,
-    /// Who may do what.
+    /// The znode's ACL.
     pub acl: Vec<Acl<'static>>,
-    /// See there.
+    /// Whether the znode is persistent, a container or has a TTL.
     pub kind: Kind,
 }
 
-/// What has come of writing records.
+/// Counts of what happened to the records that were written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Nodes that were not there.
+    /// Number of znodes that were created.
     pub created: u64,
-    /// Nodes that were other.
+    /// Number of existing znodes that differed and were overwritten.
     pub replaced: u64,
-    /// Nodes that were the same.
+    /// Number of existing znodes that were already identical.
     pub same: u64,
 }
 
 impl Record {
-    /// `None` for an ephemeral node, which belongs to its session.
+    /// Converts a visited znode to a record. Returns `None` for an ephemeral znode, which belongs to its session.
     ///
     /// # Errors
-    /// When some of its access list is hidden from us.
+    /// The server has masked part of the ACL.
     pub fn of(visit: Visit) -> Result<Option<Record>, CliError> {
         let rules = OwnerRules { extended_types: true, emulate_353: false };
         let kind = match rules.classify(visit.stat.ephemeral_owner) {
@@ -74,7 +76,7 @@ impl Record {
             Owner::Ttl(ttl_ms) => Kind::Ttl(ttl_ms),
             Owner::Session(_) => return Ok(None),
         };
-        // Servers show hashes of passwords to those only who may change the list.
+        // Servers reveal password hashes only to clients that may change the ACL.
         let is_hidden = |acl: &Acl<'_>| {
             acl.id.scheme.as_deref() == Some("digest") && acl.id.id.as_deref().is_some_and(|id| id.ends_with(":x"))
         };
@@ -85,12 +87,12 @@ impl Record {
         Ok(Some(Record { path: visit.path, data: visit.data, acl: visit.acl, kind }))
     }
 
-    /// For a file.
+    /// Returns the record as a line of an exported file.
     pub fn to_json(&self) -> Value {
         let (key, data) = data_json(self.data.as_deref());
         let acl: Vec<String> = self.acl.iter().map(acl_text).collect();
         let mut json = json!({ "path": self.path, key: data, "acl": acl });
-        let fields = json.as_object_mut().expect("just made");
+        let fields = json.as_object_mut().expect("the value is an object");
         match self.kind {
             Kind::Persistent => {}
             Kind::Container => drop(fields.insert("kind".to_owned(), json!("container"))),
@@ -102,7 +104,7 @@ impl Record {
     /// Parses a line of an exported file.
     ///
     /// # Errors
-    /// If a key is unknown, repeated or has an invalid value. Ignoring one could leave a node without its ACL or its data.
+    /// A key is unknown, repeated or has an invalid value. Ignoring it could leave a znode without its ACL or its data.
     pub fn from_json(line: &str) -> Result<Record, String> {
         let mut parser = serde_json::Deserializer::from_str(line);
         let fields = parser.deserialize_map(KnownKeys).and_then(|fields| parser.end().map(|()| fields));
@@ -143,7 +145,7 @@ impl Record {
         }
     }
 
-    /// As a part of a transaction that makes it below `root`.
+    /// Returns the operation that creates this znode below `root` in a multi.
     pub fn op(&self, root: &str) -> MultiOp<'_> {
         self.create(format!("{root}{}", self.path))
     }
@@ -191,7 +193,7 @@ fn request(op: MultiOp<'_>) -> Request<'_> {
         MultiOp::CreateContainer(create) => Request::CreateContainer(create),
         MultiOp::CreateTtl(create) => Request::CreateTtl(create),
         MultiOp::Create(create) => Request::Create(create),
-        _ => unreachable!("records are created only"),
+        _ => unreachable!("records only produce create operations"),
     }
 }
 
@@ -255,7 +257,7 @@ async fn recover(
 
 impl fmt::Display for Written {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} created, {} replaced, {} the same", self.created, self.replaced, self.same)
+        write!(f, "{} created, {} replaced, {} unchanged", self.created, self.replaced, self.same)
     }
 }
 
@@ -264,7 +266,7 @@ impl Written {
         Written { created: 0, replaced: is_replaced.into(), same: (!is_replaced).into() }
     }
 
-    /// Both together.
+    /// Adds the counts of `other` to these.
     pub fn add(&mut self, other: Written) {
         self.created += other.created;
         self.replaced += other.replaced;
@@ -302,10 +304,10 @@ async fn replace(client: &Client, path: &str, record: &Record, force: bool) -> R
     Ok(Some(true))
 }
 
-/// Takes `bytes` as a line of an exported file.
+/// Fuzzing entry point: parses `bytes` as a line of an exported file.
 ///
 /// # Panics
-/// When a record that was read cannot be read again, which is a bug.
+/// If a parsed record changes when it is written and parsed again, which is a bug.
 pub fn fuzz_exported(bytes: &[u8]) {
     if let Ok(line) = std::str::from_utf8(bytes)
         && let Ok(record) = Record::from_json(line)

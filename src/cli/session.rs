@@ -1,4 +1,4 @@
-//! What the commands of a command line share: a session, and how their answers are shown.
+//! The state that `cli` commands share: the session, the chroot and the output settings.
 
 use std::io::{self, IsTerminal};
 
@@ -13,39 +13,39 @@ use tree::code::Code;
 
 use crate::failure::CliError;
 
-/// How long a command waits for an ensemble that does not answer.
+/// How long a command waits for an ensemble that does not respond.
 const ANSWER_MS: i64 = 5_000;
 
-/// See the head of the file.
+/// The session and settings with which commands run.
 pub struct Cli {
-    /// All sessions that are open.
+    /// All open sessions, including those with other ensembles.
     pub sessions: Sessions,
-    /// The one that commands use.
+    /// The session that commands use.
     pub client: Client,
-    /// Where it is, and the node below which everything is meant.
+    /// The servers of that session, and the chroot that paths are relative to.
     pub target: ConnectString,
-    /// For other sessions.
+    /// The configuration for new sessions.
     pub wishes: Wishes,
-    /// Whether events are shown.
+    /// Whether watch events are printed.
     pub prints_watches: bool,
-    /// Answers are for programs.
+    /// Whether output is printed as JSON.
     pub as_json: bool,
-    /// Answers are for people, who see a screen at once.
+    /// Whether output is text on a terminal, where long values and lists are truncated.
     pub is_terminal: bool,
 }
 
-/// A node, in this ensemble or in another.
+/// The location of a znode, on the current ensemble or on another one.
 pub struct Place {
-    /// The session there.
+    /// The session with the znode's ensemble.
     pub client: Client,
-    /// The node's full path; empty for the whole tree.
+    /// The znode's absolute path, including any chroot. Empty for the root.
     pub path: String,
-    /// As it was typed.
+    /// The location as the user typed it.
     pub text: String,
 }
 
 impl Place {
-    /// What went wrong there, about a path as the user would type it.
+    /// Converts a client error, and rewrites its path as the user would type it.
     pub fn problem(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => {
@@ -78,19 +78,19 @@ impl Place {
         self.client.sync("/").await.map_err(|error| CliError::about(error, "/"))
     }
 
-    /// Runs `work`, and fails if this ensemble stops answering meanwhile.
+    /// Runs `work`, and fails if this ensemble stops responding in the meantime.
     pub(super) async fn while_served<T>(&self, work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
         let silence = async {
             self.client.unserved_for(ANSWER_MS).await;
             let why = self.client.complaint().map_or_else(String::new, |why| format!(" ({why})"));
-            Err(format!("no member answers at {}{why}", self.name("")).into())
+            Err(format!("no server responds at {}{why}", self.name("")).into())
         };
         future::or(work, silence).await
     }
 }
 
 impl Cli {
-    /// A session that is still to be had.
+    /// Creates a client that is not yet connected.
     pub fn new(target: ConnectString, wishes: Wishes, as_json: bool) -> Cli {
         let sessions = Sessions::default();
         let client = sockets::client(target.servers.clone(), wishes.clone());
@@ -99,13 +99,16 @@ impl Cli {
         Cli { sessions, client, target, wishes, prints_watches: true, as_json, is_terminal }
     }
 
-    /// A node's path in the whole tree, from one as a user types it.
+    /// Converts a path that the user typed to an absolute path, by prepending the chroot.
     ///
     /// # Errors
-    /// When it is none.
+    /// `text` is not a valid path.
     pub fn path(&self, text: &str) -> Result<String, CliError> {
         if tree::path::validate(text).is_err() {
-            return Err(format!("{text:?} is no path: it begins with a slash, and has no empty part, . or ..").into());
+            return Err(format!(
+                "{text:?} is not a valid path: it must start with a slash and have no empty, . or .. components"
+            )
+            .into());
         }
         if self.target.chroot.is_empty() {
             return Ok(text.to_owned());
@@ -113,7 +116,7 @@ impl Cli {
         Ok(format!("{}{}", self.target.chroot, text.trim_end_matches('/')))
     }
 
-    /// A path in the whole tree, as the user knows it.
+    /// Converts an absolute path to the one that the user sees, by removing the chroot.
     pub fn shown<'p>(&self, path: &'p str) -> &'p str {
         match path.strip_prefix(&*self.target.chroot) {
             Some("") => "/",
@@ -122,7 +125,7 @@ impl Cli {
         }
     }
 
-    /// What went wrong, about a path as the user knows it.
+    /// Converts a client error, and removes the chroot from its path.
     pub fn problem(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => CliError::refused(code, self.shown(&path)),
@@ -130,15 +133,17 @@ impl Cli {
         }
     }
 
-    /// A node here, as `/a/b`, or in another ensemble, as `host:port/a/b`.
+    /// Resolves `/a/b` to a znode on the current ensemble, or `host:port/a/b` to one on another ensemble, which it
+    /// connects to.
     ///
     /// # Errors
-    /// When it is no such text, or nobody answers there.
+    /// `text` has neither form, or no server responds at that address.
     pub async fn place(&self, text: &str) -> Result<Place, CliError> {
         if text.starts_with('/') {
             return Ok(self.own(&self.path(text)?, text));
         }
-        let target: ConnectString = text.parse().map_err(|error| format!("{error}; or a path, as in /a/b"))?;
+        let target: ConnectString =
+            text.parse().map_err(|error| format!("{error}; a path such as /a/b is also accepted"))?;
         let client = sockets::client(target.servers, self.wishes.clone());
         self.sessions.add(&client);
         let place = Place { client, path: target.chroot.into(), text: text.to_owned() };
@@ -146,13 +151,13 @@ impl Cli {
         Ok(place)
     }
 
-    /// A node of this ensemble, by its full path.
+    /// Returns the location of an absolute path on the current ensemble. `text` is how the user typed it.
     pub fn own(&self, path: &str, text: &str) -> Place {
         let path = path.trim_end_matches('/').to_owned();
         Place { client: self.client.clone(), path, text: text.trim_end_matches('/').to_owned() }
     }
 
-    /// Leaves the ensemble for another.
+    /// Closes the session, and opens one with another ensemble.
     pub async fn connect(&mut self, target: ConnectString) {
         self.client.close().await;
         self.client = sockets::client(target.servers.clone(), self.wishes.clone());
@@ -160,7 +165,7 @@ impl Cli {
         self.target = target;
     }
 
-    /// How the session is, in ZooKeeper's words.
+    /// Returns ZooKeeper's name for the state of the session.
     pub fn state(&self) -> &'static str {
         match self.client.state() {
             State::Connected { is_read_only: false } => "CONNECTED",
@@ -172,7 +177,7 @@ impl Cli {
     }
 }
 
-/// Data for programs: as text, or in base64 where it is none.
+/// Returns the JSON key and value for znode data: `data` for UTF-8 text or null, and `base64` otherwise.
 pub fn data_json(data: Option<&[u8]>) -> (&'static str, Value) {
     match data.map(std::str::from_utf8) {
         None => ("data", Value::Null),

@@ -1,7 +1,10 @@
-//! Lines, one after the other: from a person, from a script, or one from the command line.
+//! Runs `cli` commands interactively, from a script, or singly from the command line.
 //!
-//! Flow       a line -> words -> `commands` -> what was wrong, and events that came meanwhile -> the next line.
-//! Threads    a person types on one of his own ([`editor`]), so that the session goes on living while he thinks.
+//! Each line is split into words and executed. Then any error is printed, followed by the watch events that arrived in
+//! the meantime.
+//!
+//! Interactive input is read on a separate thread ([`editor`]), so that the session stays alive while the shell waits
+//! for the user.
 
 mod editor;
 
@@ -21,27 +24,27 @@ use editor::{Editor, Typed};
 
 /// How long a command waits for a server.
 const ANSWER_MS: i64 = 5_000;
-/// How long the first prompt waits for one, so that it can say that we are connected.
+/// How long the first prompt waits for the connection, so that it can show CONNECTED.
 const FIRST_MS: i64 = 20;
-/// Commands that go on when nobody answers.
+/// Commands that keep running while no server responds.
 const PATIENT: [&str; 2] = ["watch", "top"];
-/// Lines that `history` shows.
+/// Number of earlier commands that `history` lists.
 const HISTORY: usize = 10;
-/// The exit code of what was interrupted.
+/// The exit code of a command that a signal interrupted.
 const INTERRUPTED: u8 = 130;
 
-/// See the head of the file.
+/// Executes commands on a session, and keeps their history.
 pub struct Shell {
     cli: Cli,
     events: Events,
     history: Vec<String>,
-    /// Of the last command.
+    /// The exit code of the last command.
     code: u8,
-    /// Signals that end a command.
+    /// Signals that interrupt the running command.
     signals: mpsc::UnboundedReceiver<i32>,
 }
 
-/// Whether there is more to do.
+/// Whether the shell reads another line or exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Line,
@@ -49,20 +52,20 @@ enum Next {
 }
 
 impl Shell {
-    /// A shell on a session.
+    /// Creates a shell for a session.
     pub fn new(cli: Cli, signals: mpsc::UnboundedReceiver<i32>) -> Shell {
         let events = cli.client.events();
         Shell { cli, events, history: Vec::new(), code: 0, signals }
     }
 
-    /// Does what one command says, and gives the exit code.
+    /// Runs a single command, closes the session, and returns the exit code.
     pub async fn one(&mut self, words: &[String]) -> u8 {
         self.run(words).await;
         self.cli.client.close().await;
         self.code
     }
 
-    /// Does what lines say, and gives the exit code of the last command.
+    /// Runs one command per line, and returns the exit code of the last one.
     pub async fn script(&mut self, mut lines: mpsc::Receiver<String>) -> u8 {
         while let Some(line) = lines.next().await {
             if self.line(&line).await == Next::End {
@@ -73,10 +76,10 @@ impl Shell {
         self.code
     }
 
-    /// Does what a person types.
+    /// Runs an interactive shell on the terminal, and returns the exit code of the last command.
     ///
     /// # Errors
-    /// When the terminal cannot be used.
+    /// The terminal cannot be used.
     pub async fn interactive(&mut self) -> io::Result<u8> {
         let editor = Editor::start()?;
         let first = self.cli.client.now().plus(FIRST_MS);
@@ -102,7 +105,7 @@ impl Shell {
         format!("[zk: {host}({}) {}] ", self.cli.state(), self.history.len())
     }
 
-    /// What comes next from the person; completes paths and shows events meanwhile.
+    /// Waits for the user's next input. Meanwhile, it serves path completion and prints watch events.
     async fn typed(&self, editor: &Editor) -> Typed {
         loop {
             let event = async {
@@ -120,7 +123,7 @@ impl Shell {
                         self.cli.client.sleep_until(self.cli.client.now().plus(editor::COMPLETION_MS)).await;
                         None
                     };
-                    // Whoever does not wait any longer has dropped the other end.
+                    // The editor may have timed out and dropped the receiver.
                     let _ = answer.send(future::or(names, late).await.unwrap_or_default());
                 }
                 Some(typed) => return typed,
@@ -140,7 +143,7 @@ impl Shell {
             let Some(before) =
                 number.and_then(|number| self.history.get(number)).filter(|line| !line.starts_with("redo"))
             else {
-                self.fail(&"redo: history shows the numbers that there are".into());
+                self.fail(&"redo: expected a command number from history".into());
                 return Next::Line;
             };
             line = before.clone();
@@ -173,7 +176,7 @@ impl Shell {
             }
             client.unserved_for(ANSWER_MS).await;
             let why = client.complaint().map_or_else(String::new, |why| format!(" ({why})"));
-            Err(format!("no member answers at {target}{why}").into())
+            Err(format!("no server responds at {target}{why}").into())
         };
         let interrupted = async {
             self.signals.next().await;
@@ -186,7 +189,7 @@ impl Shell {
         if !self.cli.client.is_same(&client) {
             self.events = self.cli.client.events();
         }
-        // The next prompt comes behind what was said.
+        // Flush error messages, so that they appear before the next prompt.
         output::logging::flush();
     }
 

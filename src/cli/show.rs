@@ -1,4 +1,4 @@
-//! How data, statistics and access lists look: as zkCli writes them, and on a screen no more than a person reads.
+//! Formats znode data, stats and ACLs as zkCli does. Long output is truncated on a terminal.
 
 use std::fmt::Write as _;
 
@@ -9,27 +9,27 @@ use proto::record::{Acl, Stat};
 use serde_json::{Value, json};
 use tree::acl::{letters, perms};
 
-/// Of a value, what is shown on a screen.
+/// Maximum number of bytes of a value that are shown on a terminal.
 const SCREEN_BYTES: usize = 8 << 10;
-/// Of a list.
+/// Maximum number of names in a list, or of characters in a `grep` line, that are shown on a terminal.
 pub const SCREEN_NAMES: usize = 1_000;
-/// Bytes in a line of a dump.
+/// Bytes per line of a hex dump.
 const DUMP_WIDTH: usize = 16;
 
-/// As base64.
+/// Encodes `data` as base64.
 pub fn base64(data: &[u8]) -> String {
     STANDARD.encode(data)
 }
 
-/// From base64; `None` if it is none.
+/// Decodes base64. Returns `None` if `text` is invalid.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }
 
-/// For a screen: text as it is, anything else as a dump, and of long values the beginning.
+/// Formats a value for a terminal: text unchanged, and binary data as a hex dump. Long values are truncated.
 pub fn on_screen(data: &[u8]) -> String {
     let begin = &data[..data.len().min(SCREEN_BYTES)];
-    // A character may be cut in two.
+    // Truncation may have split a UTF-8 character.
     let text = std::str::from_utf8(begin).or_else(|error| match error.error_len() {
         None if begin.len() < data.len() => Ok(std::str::from_utf8(&begin[..error.valid_up_to()]).unwrap_or_default()),
         _ => Err(error),
@@ -37,28 +37,28 @@ pub fn on_screen(data: &[u8]) -> String {
     let is_plain = |text: &&str| !text.chars().any(|one| one.is_control() && !matches!(one, '\n' | '\t' | '\r'));
     let mut shown = text.ok().filter(is_plain).map_or_else(|| dump(begin), str::to_owned);
     if begin.len() < data.len() {
-        write!(shown, "\n… {} bytes in all; write it to a file, or through a pager, to see the rest", data.len())
-            .expect("a String takes everything");
+        write!(shown, "\n… {} bytes in total; pipe the output to a pager or a file to see the rest", data.len())
+            .expect("writing to a String cannot fail");
     }
     shown
 }
 
-/// In hexadecimal, with the letters beside it.
+/// Formats `data` as a hex dump with an ASCII column.
 pub fn dump(data: &[u8]) -> String {
     let rule = "+--------+-------------------------------------------------+----------------+";
     let mut out = "         +-------------------------------------------------+\n         |".to_owned();
-    (0..DUMP_WIDTH).for_each(|column| write!(out, "  {column:x}").expect("a String takes everything"));
-    write!(out, " |\n{rule}").expect("a String takes everything");
+    (0..DUMP_WIDTH).for_each(|column| write!(out, "  {column:x}").expect("writing to a String cannot fail"));
+    write!(out, " |\n{rule}").expect("writing to a String cannot fail");
     for (line, bytes) in data.chunks(DUMP_WIDTH).enumerate() {
         let hex: String = bytes.iter().map(|byte| format!(" {byte:02x}")).collect();
         let letter = |byte: &u8| if (0x20..0x7f).contains(byte) { *byte as char } else { '.' };
         let letters: String = bytes.iter().map(letter).collect();
-        write!(out, "\n|{:08x}|{hex:<48} |{letters:<16}|", line * DUMP_WIDTH).expect("a String takes everything");
+        write!(out, "\n|{:08x}|{hex:<48} |{letters:<16}|", line * DUMP_WIDTH).expect("writing to a String cannot fail");
     }
     out + "\n" + rule
 }
 
-/// A node's statistics, one a line.
+/// Formats a stat with one field per line.
 pub fn stat_text(stat: &Stat) -> String {
     format!(
         "cZxid = {:#x}\nctime = {}\nmZxid = {:#x}\nmtime = {}\npZxid = {:#x}\ncversion = {}\ndataVersion = {}\n\
@@ -77,7 +77,7 @@ pub fn stat_text(stat: &Stat) -> String {
     )
 }
 
-/// The same for programs.
+/// Formats a stat as JSON.
 pub fn stat_json(stat: &Stat) -> Value {
     json!({
         "czxid": stat.czxid, "ctime": stat.ctime, "mzxid": stat.mzxid, "mtime": stat.mtime, "pzxid": stat.pzxid,
@@ -86,7 +86,7 @@ pub fn stat_json(stat: &Stat) -> Value {
     })
 }
 
-/// As `scheme:id:rights`.
+/// Formats an ACL entry as `scheme:id:perms`.
 pub fn acl_text(acl: &Acl<'_>) -> String {
     let id = &acl.id;
     format!(
@@ -97,22 +97,22 @@ pub fn acl_text(acl: &Acl<'_>) -> String {
     )
 }
 
-/// From `scheme:id:rights,…`, where an id may have colons.
+/// Parses a comma-separated list of `scheme:id:perms`. An id may contain colons.
 ///
 /// # Errors
-/// What is wrong with it.
+/// An entry is malformed, or has an unknown permission.
 pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, String> {
     text.split(',').map(parse_acl_entry).collect()
 }
 
-/// Parses one `scheme:id:rights`, whose id may contain colons and commas.
+/// Parses one `scheme:id:perms`, whose id may contain colons and commas.
 pub(super) fn parse_acl_entry(text: &str) -> Result<Acl<'_>, String> {
     let parts = text.split_once(':').and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
     let (scheme, (id, rights)) = parts.ok_or_else(|| format!("{text} does not have the form scheme:id:perm"))?;
     let mut perms = 0;
     for letter in rights.chars() {
         let known = perms::LETTERS.iter().find(|(_, one)| *one == letter);
-        perms |= known.ok_or_else(|| format!("Unknown perm type: {letter}; known are c, d, r, w and a"))?.0;
+        perms |= known.ok_or_else(|| format!("Unknown perm type: {letter}; expected c, d, r, w or a"))?.0;
     }
     Ok(Acl::new(perms, scheme, id))
 }
@@ -135,6 +135,6 @@ mod tests {
         assert_eq!(on_screen(b"one\ntwo"), "one\ntwo");
         assert!(on_screen(b"\x1b[2J").contains("|00000000| 1b 5b 32 4a"));
         let long = on_screen("é".repeat(100_000).as_bytes());
-        assert!(long.len() < 2 * SCREEN_BYTES && long.contains("200000 bytes in all"), "{}", long.len());
+        assert!(long.len() < 2 * SCREEN_BYTES && long.contains("200000 bytes in total"), "{}", long.len());
     }
 }

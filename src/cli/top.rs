@@ -1,4 +1,4 @@
-//! Who does how much: servers, clients and paths, as they are and every few seconds.
+//! The `top` and `sessions` commands, which report the load by server, client and path.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use crate::failure::CliError;
 use crate::options::Given;
 use crate::session::Cli;
 
-/// Between two looks, s.
+/// Default refresh interval, in seconds.
 const PAUSE_S: i64 = 2;
-/// Lines of clients and of paths.
+/// Number of rows in the client and path tables.
 const LINES: usize = 10;
-/// Clears a screen, and goes to its beginning.
+/// The escape sequence that clears the screen and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
-/// Number of persistent recursive watches on the wire.
+/// The `addWatch` mode of a persistent recursive watch.
 const RECURSIVE: i32 = 1;
 
-/// A table without lines, whose columns are numbers from the second on.
+/// Formats a borderless table. All columns but the first are right-aligned.
 pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(head).add_rows(rows);
@@ -56,7 +56,7 @@ pub(super) async fn top(cli: &Cli, given: &Given) -> Result<(), CliError> {
         }
         let rows = servers.iter().enumerate().map(|(at, server)| {
             let name = cli.target.servers[at].to_string();
-            let Ok(server) = server else { return vec![name, "does not answer".to_owned()] };
+            let Ok(server) = server else { return vec![name, "not responding".to_owned()] };
             let last = before.insert(at, server.received);
             let rate = last.map_or_else(String::new, |last| {
                 (server.received.saturating_sub(last) * 1000 / pause_ms.unsigned_abs()).to_string()
@@ -81,7 +81,7 @@ pub(super) async fn top(cli: &Cli, given: &Given) -> Result<(), CliError> {
 }
 
 fn row(name: String, server: &ServerFacts, rate: String) -> Vec<String> {
-    let mode = if server.mode.is_empty() { "does not serve" } else { &server.mode };
+    let mode = if server.mode.is_empty() { "not serving" } else { &server.mode };
     let (average, longest) = server.latency_ms;
     vec![
         name,
@@ -95,13 +95,13 @@ fn row(name: String, server: &ServerFacts, rate: String) -> Vec<String> {
     ]
 }
 
-/// The clients that have sent most.
+/// Formats a table of the clients that have sent the most requests.
 fn busiest(mut all: Vec<ClientFacts>) -> String {
     if all.is_empty() {
-        return "\n\nclients: none is told of; cons must be in the servers' 4lw.commands.whitelist".to_owned();
+        return "\n\nno clients reported; check that cons is in the servers' 4lw.commands.whitelist".to_owned();
     }
     all.sort_unstable_by_key(|client| std::cmp::Reverse(client.received));
-    let head = ["client", "session", "requests", "queued", "longest ms", "last"];
+    let head = ["client", "session", "requests", "queued", "max latency ms", "last"];
     format!("\n\n{}", table(&head, all.iter().take(LINES).map(client_row).collect()))
 }
 
@@ -116,7 +116,7 @@ fn client_row(client: &ClientFacts) -> Vec<String> {
     ]
 }
 
-/// Clients of all servers that were named.
+/// Lists the client sessions on all servers in the connect string.
 pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
     let mut all = Vec::new();
     for (server, answer) in cli.target.servers.iter().zip(survey(&cli.target.servers, clients).await) {
@@ -134,7 +134,7 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
             );
         }
     } else {
-        let head = ["client", "session", "requests", "queued", "longest ms", "last"];
+        let head = ["client", "session", "requests", "queued", "max latency ms", "last"];
         outln!("{}", table(&head, all.iter().map(client_row).collect()));
     }
     Ok(())

@@ -1,7 +1,10 @@
-//! `export` and `import`: a subtree as a file with one line of JSON per node, parents first.
+//! `export` and `import`: a subtree as a file with one line of JSON per znode, parents first.
 //!
-//! Invariant  both can be interrupted and resumed. Nodes come in a fixed order, so the last line marks an export's progress.
-//! Invariant  `import` validates the whole file before its first write. For that it keeps the paths in memory, but no data.
+//! Both commands can be interrupted and resumed. Znodes are written in a fixed order, so the last line marks an
+//! export's progress.
+//!
+//! Invariant: `import` validates the whole file before its first write. To do so, it keeps the paths in memory, but not
+//! the data.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashSet};
@@ -20,10 +23,10 @@ use crate::records::{Record, Written};
 use crate::session::{Cli, Place};
 use crate::walk::{Walk, Want};
 
-/// Longest line: a value of the greatest `jute.maxbuffer` that anybody uses, in base64.
+/// Maximum line length: enough for a base64 value at the largest `jute.maxbuffer` in practical use.
 const LINE_MAX: usize = 96 << 20;
 
-/// The order in which a walk comes by two paths.
+/// Compares two paths by the order in which a [`Walk`] visits them.
 pub(super) fn order(one: &str, other: &str) -> Ordering {
     one.split('/').cmp(other.split('/'))
 }
@@ -37,7 +40,7 @@ pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
         None => None,
         Some(name) => Some(open(name, given.has("c")).map_err(|problem| format!("{name}: {problem}"))?),
     };
-    // Everything up to here is in the file.
+    // When resuming, the file already contains every znode up to this path.
     let last = file.as_mut().and_then(|(_, last)| last.take());
     let (bar, mut count, mut ephemerals) = (progress("exported"), 0u64, 0);
     while let Some(visit) = match root.take() {
@@ -69,18 +72,18 @@ pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
     if let Some((file, _)) = file {
         file.sync_all().map_err(|error| format!("cannot write: {error}"))?;
     }
-    errln!("{count} nodes exported, {ephemerals} ephemeral ones left out");
+    errln!("{count} nodes exported, {ephemerals} ephemeral nodes skipped");
     Ok(())
 }
 
-/// The file to write to, and the path in its last whole line if it is to be continued.
+/// Opens the export file. When resuming, also returns the path in its last complete line.
 fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
     let say = |error: std::io::Error| error.to_string();
     if !goes_on {
         let made = OpenOptions::new().write(true).create_new(true).open(name);
         return made.map(|file| (file, None)).map_err(|error| match error.kind() {
             std::io::ErrorKind::AlreadyExists => {
-                "it exists; -c goes on with it, if an export was interrupted".to_owned()
+                "the file already exists; use -c to resume an interrupted export".to_owned()
             }
             _ => error.to_string(),
         });
@@ -89,7 +92,7 @@ fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
     let (mut whole, mut last) = (0, None);
     let mut lines = Lines::new(&file);
     while let Some(line) = lines.next()? {
-        // What was cut off is written again.
+        // An incomplete last line is discarded and written again.
         let Some(text) = line.strip_suffix('\n') else { break };
         last = Some(Record::from_json(text)?.path);
         whole += line.len() as u64;
@@ -99,7 +102,7 @@ fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
     Ok((file, last))
 }
 
-/// Lines of a bounded length, with their ends.
+/// Reads lines of bounded length, including their line endings.
 struct Lines<R>(BufReader<R>);
 
 impl<R: Read> Lines<R> {
@@ -184,12 +187,16 @@ async fn write_all(mut records: Records<'_, File>, to: &Place, force: bool) -> R
     copier.finish().await
 }
 
-/// A pipe can be slow. The session must stay alive meanwhile, and a signal must end the command.
+/// Validates the file on another thread. A pipe can be slow, and meanwhile the session must stay alive and a signal
+/// must be able to interrupt the command.
 async fn validate_in_background(name: &str) -> Result<Validated, String> {
     let (name, (sender, validated)) = (name.to_owned(), oneshot::channel());
     // The receiver is gone if the command was interrupted.
     let work = move || drop(sender.send(validate(&name)));
-    thread::Builder::new().name("import".to_owned()).spawn(work).map_err(|error| format!("no thread: {error}"))?;
+    thread::Builder::new()
+        .name("import".to_owned())
+        .spawn(work)
+        .map_err(|error| format!("cannot start a thread: {error}"))?;
     validated.await.expect("the thread sends its result")
 }
 

@@ -1,8 +1,13 @@
-//! Goes through a subtree, each node before what is below it, and siblings by name.
+//! Traverses a subtree depth-first, with parents before their children and siblings sorted by name.
 //!
-//! Flow       [`Walk::next`] -> [`Step::Enter`] for a node -> everything below -> [`Step::Leave`] for the same node.
-//! Invariant  two walks over equal trees come by equal paths in equal order. What goes while we walk is passed over.
-//! Bound      of each level some nodes are read ahead; no list is longer than the children of one node.
+//! [`Walk::next`] yields [`WalkStep::Enter`] for a znode, then the steps for its descendants, then [`WalkStep::Leave`]
+//! for the same znode.
+//!
+//! Invariant: two walks over equal trees visit the same paths in the same order. Znodes that are deleted during the
+//! walk are skipped.
+//!
+//! Memory use is bounded: for each level, the walk holds the child names of one znode and one batch of znodes that were
+//! read ahead.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -16,49 +21,49 @@ use proto::record::{
     GetDataRequest, GetDataResponse, Id, Request, Stat,
 };
 
-/// What is to be known of each node, beside the names of its children.
+/// What to fetch for each znode, in addition to the names of its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Want {
-    /// Nothing.
+    /// Nothing else.
     Names,
-    /// How long it is, who owns it, and when it changed.
+    /// The stat.
     Stat,
-    /// What it holds.
+    /// The stat and the data.
     Data,
-    /// That, and who may do what.
+    /// The stat, the data and the ACL.
     All,
 }
 
 impl Want {
-    /// Nodes that are read together: a value may be a megabyte.
+    /// Returns how many znodes are read in one batch. Batches with data are small, because a value can be a megabyte.
     fn at_once(self) -> usize {
         if self >= Want::Data { 16 } else { 200 }
     }
 }
 
-/// A node.
+/// A znode that the walk has read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Visit {
-    /// Below the root of the walk, with a slash in front; empty for the root.
+    /// The path relative to the walk's root, with a leading slash. Empty for the root itself.
     pub path: String,
-    /// Its data, if that was wanted and there is some.
+    /// The data, if it was requested and is not null.
     pub data: Option<Vec<u8>>,
-    /// If that was wanted.
+    /// The stat, if it was requested.
     pub stat: Stat,
-    /// If that was wanted.
+    /// The ACL, if it was requested.
     pub acl: Vec<Acl<'static>>,
-    /// By name.
+    /// The names of the children, sorted.
     pub children: Vec<String>,
-    /// Why the server does not tell all that. A walk ends there.
+    /// Set if the server rejected a request for this znode. The walk fails when it reaches the znode.
     refused: Option<ClientError>,
 }
 
-/// See the head of the file.
+/// One step of a [`Walk`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A node. What is below it comes next.
+    /// The walk has reached a znode. Its descendants follow.
     Enter(Visit),
-    /// Everything below this one has come.
+    /// All descendants of the znode at this path have been visited.
     Leave(String),
 }
 
@@ -68,10 +73,10 @@ struct Level {
     ready: VecDeque<Visit>,
 }
 
-/// See the head of the file.
+/// A depth-first traversal of a subtree.
 pub struct Walk {
     client: Client,
-    /// The full path of the root; empty for the whole tree.
+    /// The absolute path of the walk's root. Empty for the whole tree.
     root: String,
     want: Want,
     levels: Vec<Level>,
@@ -80,10 +85,10 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// Through everything at and below a node, by its full path.
+    /// Starts a walk of the subtree at the absolute path `root`. If that znode does not exist, the walk is empty.
     ///
     /// # Errors
-    /// When the server refuses. A root that is not there is no node.
+    /// The server rejects a request.
     pub async fn new(client: &Client, root: &str, want: Want) -> Result<Walk, ClientError> {
         let mut walk = Walk {
             client: client.clone(),
@@ -98,24 +103,24 @@ impl Walk {
         Ok(walk)
     }
 
-    /// Sets a watch for the children of each node.
+    /// Sets a child watch on each znode that is read from now on.
     #[must_use]
     pub fn watching(mut self) -> Walk {
         self.watches = true;
         self
     }
 
-    /// Goes to the first children of each node only.
+    /// Visits only the first `children` children of each znode.
     #[must_use]
     pub fn at_most(mut self, children: usize) -> Walk {
         self.children_max = children;
         self
     }
 
-    /// The next step; `None` at the end.
+    /// Returns the next step, or `None` at the end.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// The server rejects a request.
     pub async fn next(&mut self) -> Result<Option<Step>, ClientError> {
         loop {
             let Some(level) = self.levels.last_mut() else { return Ok(None) };
@@ -131,21 +136,21 @@ impl Walk {
             let below = |name| format!("{}/{name}", level.parent);
             let next: Vec<String> = level.names.by_ref().take(self.want.at_once()).map(below).collect();
             if next.is_empty() {
-                let left = self.levels.pop().expect("it was just there");
+                let left = self.levels.pop().expect("the level was checked above");
                 if self.levels.is_empty() {
                     return Ok(None);
                 }
                 return Ok(Some(Step::Leave(left.parent)));
             }
             let ready = self.read(next).await?;
-            self.levels.last_mut().expect("it is still there").ready = ready;
+            self.levels.last_mut().expect("reading does not remove levels").ready = ready;
         }
     }
 
-    /// The next node; `None` at the end.
+    /// Returns the next znode, or `None` at the end.
     ///
     /// # Errors
-    /// As [`next`](Walk::next).
+    /// See [`next`](Walk::next).
     pub async fn next_node(&mut self) -> Result<Option<Visit>, ClientError> {
         loop {
             match self.next().await? {
@@ -156,7 +161,7 @@ impl Walk {
         }
     }
 
-    /// Leaves out what is below the node that was entered last.
+    /// Skips the descendants of the znode that was entered last.
     pub fn skip(&mut self) {
         if let Some(level) = self.levels.last_mut() {
             level.names = Vec::new().into_iter();
@@ -213,7 +218,8 @@ impl Walk {
         Ok(all.into())
     }
 
-    /// Asks something of each node. Those that are gone meanwhile are left out.
+    /// Sends one request per znode, and passes each response to `take`. Znodes that no longer exist are removed from
+    /// `visits`.
     async fn ask(
         &self,
         visits: &mut Vec<Visit>,
@@ -232,7 +238,8 @@ impl Walk {
             match reply {
                 Ok(Some(reply)) => take(&mut visit, &reply.record, path)?,
                 Ok(None) => continue,
-                // It is told when its turn comes, behind what can be seen.
+                // Defer the error until the walk reaches this znode, so that the readable znodes before it are still
+                // visited.
                 Err(refused) => visit.refused = Some(refused),
             }
             there.push(visit);
@@ -242,7 +249,7 @@ impl Walk {
     }
 }
 
-/// One that lives by itself.
+/// Converts an ACL entry to one that owns its strings.
 pub fn owned(acl: Acl<'_>) -> Acl<'static> {
     let own = |text: Option<Cow<'_, str>>| text.map(|text| Cow::Owned(text.into_owned()));
     Acl { perms: acl.perms, id: Id { scheme: own(acl.id.scheme), id: own(acl.id.id) } }

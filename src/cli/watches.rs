@@ -1,4 +1,4 @@
-//! What changes: watches as zkCli has them, and a stream of everything that happens.
+//! zkCli's `addWatch` and `removewatches` commands, and `watch`, which streams the changes in a subtree.
 
 use client::core::{Event, State};
 use client::watches::Change;
@@ -12,12 +12,12 @@ use crate::failure::CliError;
 use crate::options::Given;
 use crate::session::Cli;
 
-/// Modes of addWatch, with their numbers on the wire.
+/// The modes of `addWatch`, with their protocol values.
 const MODES: [(&str, i32); 2] = [("PERSISTENT", 0), ("PERSISTENT_RECURSIVE", 1)];
-/// Which watches are meant, with their numbers on the wire.
+/// The options of `removewatches`, with the protocol values of their watcher types.
 const KINDS: [(&str, i32); 5] = [("c", 1), ("d", 2), ("a", 3), ("p", 4), ("r", 5)];
 
-/// ZooKeeper's word for a change.
+/// Returns ZooKeeper's name for an event type.
 fn name(change: Change) -> &'static str {
     match change {
         Change::Created => "NodeCreated",
@@ -27,7 +27,7 @@ fn name(change: Change) -> &'static str {
     }
 }
 
-/// As zkCli shows it, between two commands.
+/// Formats a watch event as zkCli prints it between commands.
 pub(super) fn event_text(cli: &Cli, event: &Event) -> String {
     let (kind, path) = (name(event.change), cli.shown(&event.path));
     format!("\nWATCHER::\n\nWatchedEvent state:SyncConnected type:{kind} path:{path} zxid: {}", event.zxid)
@@ -36,7 +36,7 @@ pub(super) fn event_text(cli: &Cli, event: &Event) -> String {
 pub(super) async fn add(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let mode = given.value("m").unwrap_or(MODES[1].0);
     let known = MODES.iter().find(|(name, _)| name.eq_ignore_ascii_case(mode)).map(|(_, number)| *number);
-    let mode = known.ok_or_else(|| format!("no such mode: {mode}; it is {} or {}", MODES[0].0, MODES[1].0))?;
+    let mode = known.ok_or_else(|| format!("unknown mode {mode}: expected {} or {}", MODES[0].0, MODES[1].0))?;
     let shown = &given.words[0];
     let request = AddWatchRequest { path: Some(cli.path(shown)?.into()), mode };
     cli.ask(&Request::AddWatch(request), shown).await.map(drop)
@@ -49,7 +49,7 @@ pub(super) async fn remove(cli: &Cli, given: &Given) -> Result<(), CliError> {
     cli.ask(&Request::RemoveWatches(request), shown).await.map(drop)
 }
 
-/// A line for everything that happens at and below a node, until somebody ends it.
+/// Prints a line for every change in a subtree, until the command is interrupted or stdout is closed.
 pub(super) async fn follow(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let shown = &given.words[0];
     let root = cli.path(shown)?;
@@ -58,17 +58,17 @@ pub(super) async fn follow(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let base = root.trim_end_matches('/');
     while !is_reader_gone() {
         if !matches!(cli.client.state(), State::Connected { .. }) {
-            errln!("the connection is lost: what happens until it is back may be missing here");
+            errln!("connection lost: changes made before it is restored may not be shown");
         }
         let connected = cli.client.connected().await.map_err(|error| cli.problem(error))?;
-        // A watch goes with its session.
+        // Watches end with their session, so a new session needs a new watch.
         if session.replace(connected) != Some(connected) {
             let request = AddWatchRequest { path: Some(root.clone().into()), mode: MODES[1].1 };
             cli.ask(&Request::AddWatch(request), shown).await?;
         }
         let happened = cli.client.happened();
         while let Some(event) = events.take() {
-            // Others may be watched, too.
+            // The session may also have watches on other paths.
             if event.path.strip_prefix(base).is_some_and(|below| below.is_empty() || below.starts_with('/')) {
                 show_change(cli, &event);
             }

@@ -1,7 +1,7 @@
-//! A typed line as words, with ZooKeeper's rules for quotes.
+//! Splits a command line into words, using zkCli's quoting rules.
 
-/// Words stand between blanks. One that begins with a quotation mark goes to the next such mark, and may have blanks in it; where
-/// there is no next one, the mark counts for nothing.
+/// Splits `line` at whitespace. A word that starts with a quote extends to the next matching quote, and may contain
+/// whitespace. A quote without a match is ignored.
 pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
@@ -22,7 +22,8 @@ pub fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// A word so that it is read again as it is; in double quotes where it has blanks or single ones.
+/// Quotes `word` if necessary, so that [`words`] parses it back unchanged. Double quotes are used unless the word
+/// contains one.
 pub fn quoted(word: &str) -> String {
     let is_plain = !word.is_empty() && !word.contains(char::is_whitespace) && !word.starts_with(['"', '\'']);
     match is_plain {

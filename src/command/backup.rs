@@ -1,4 +1,4 @@
-//! `backup`: a copy of a running server's data, and of every change.
+//! `backup`: backs up a running server's snapshots and transaction log.
 
 use std::fmt::Display;
 use std::io;
@@ -23,55 +23,62 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a failure that needs an operator, such as a full disk.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Copies a running server's data to a directory.
+/// Back up a running server to a directory.
 ///
-/// The first run takes a snapshot. Later runs fetch the log since then, so that every state in between can be restored. It uses the
-/// server's admin port (admin.serverPort). ZooKeeper 3.9 does not provide its log, so each run takes a snapshot of it.
+/// The first run takes a snapshot. Later runs fetch the transaction log since the previous run, so that any state in
+/// between can be restored. The data is fetched through the server's admin port (admin.serverPort).
+///
+/// ZooKeeper 3.9 can be backed up too. It does not provide its log, so each run takes a new snapshot.
 #[derive(Debug, Args)]
 #[command(after_help = "Exits with 1 if no server is in contact with a leader, or if damage was found in the backup.
 
 Examples:
   ringkeeper backup /backup/zookeeper
-      once, from the server on this host
+      Back up the server on this host once
   ringkeeper backup --follow --keep 30d --auth-file /etc/ringkeeper/backup.auth --server one.example:8080,two.example:8080 /backup/zookeeper
-      continuously, from whichever member works; every state of the last 30 days can be restored
+      Back up continuously from any available member, and keep every state of the last 30 days
   ringkeeper verify /backup/zookeeper
-  ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg")]
+      Check that the backup can be restored
+  ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
+      Restore the state at a point in time")]
 pub(super) struct Arguments {
-    /// The backup directory. It is created if it is missing.
+    /// Backup directory. It is created if it does not exist.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Admin ports of members of one ensemble. If one fails or has no leader, the next is used.
+    /// Admin addresses of members of one ensemble. If one fails or has no leader, the next is used.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]", value_delimiter = ',', default_value = "127.0.0.1:8080")]
     server: Vec<String>,
-    /// Credentials with all permissions on the node /, as in digest:super:password or sasl:user:password. By default the IP address
-    /// is the identity, which a server that requires authentication refuses.
-    #[arg(long, value_name = "SCHEME:PROOF", value_parser = AuthParser, env = "RINGKEEPER_BACKUP_AUTH", hide_env_values = true)]
+    /// Credentials with all permissions on the root znode, as in digest:super:password or sasl:user:password. By
+    /// default, the client is identified by its IP address, which a server that requires authentication rejects.
+    #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser, env = "RINGKEEPER_BACKUP_AUTH", hide_env_values = true)]
     auth: Option<(String, String)>,
-    /// File that contains SCHEME:PROOF, which keeps the password out of the process list. It takes precedence over --auth.
+    /// File that contains SCHEME:CREDENTIALS, which keeps the password out of the process list. Takes precedence over
+    /// --auth.
     #[arg(long, value_name = "FILE", value_parser = AuthFileParser)]
     auth_file: Option<(String, String)>,
     /// Keep running, and fetch new transactions every second.
     #[arg(long)]
     follow: bool,
-    /// Remove files that no state of this period needs, as in 30d or 12h. By default nothing is removed.
+    /// Retention period, as in 30d or 12h. Files that are only needed for older states are removed. By default, nothing
+    /// is removed.
     #[arg(long, value_name = "TIME", value_parser = age)]
     keep: Option<Span>,
-    /// Interval between snapshots. A restore replays the log since the last one.
+    /// Interval between snapshots. A restore replays the log from the preceding snapshot.
     #[arg(long, value_name = "TIME", value_parser = age, default_value = "1d")]
     snapshot_every: Span,
-    /// Back up a server whose last zxid is below the backup's. By default that is refused, as the server may have lost its data.
+    /// Back up a server even if its last zxid is lower than the backup's. By default this is an error, because the
+    /// server may have lost its data.
     #[arg(long)]
     allow_older: bool,
-    /// Instead of taking a backup, give up a damaged or missing timeline, or a file and the older states that need it: move them to
-    /// DIR/damaged and remove them from the manifest.
+    /// Instead of taking a backup, discard a damaged or missing timeline, or a file and the older states that depend on
+    /// it. They are moved to DIR/damaged and removed from the manifest.
     #[arg(long, value_name = "TIMELINE|FILE", conflicts_with_all = ["follow", "keep"])]
     set_aside: Option<PathBuf>,
 }
 
 fn age(text: &str) -> Result<Span, String> {
     let span = text.parse().ok().filter(|span| before(*span).is_some());
-    span.ok_or_else(|| "expected a time, as 30d, 12h or 90m".to_owned())
+    span.ok_or_else(|| "expected a duration, such as 30d, 12h or 90m".to_owned())
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
@@ -122,7 +129,8 @@ async fn take(arguments: &Arguments) -> ExitCode {
     if damage.is_empty() { Exit::Success.into() } else { fail(&AFTER_DAMAGE, Exit::Unexpected) }
 }
 
-/// Runs before the directory is opened, which creates it and its lock file.
+/// Validates the backup directory. This runs before the directory is opened, because opening creates it and its lock
+/// file.
 fn check_dir(arguments: &Arguments) -> Result<(), String> {
     let dir = arguments.dir.display();
     match arguments.dir.canonicalize() {
@@ -142,7 +150,7 @@ fn set_aside(store: &Store, path: &Path) -> io::Result<()> {
     let after = store.end()?;
     outln!("newest     {}", after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}")));
     if after != before {
-        errln!("warning: the newest state was given up: run `ringkeeper backup` now");
+        errln!("warning: the newest state was discarded: run `ringkeeper backup` now");
     }
     Ok(())
 }
@@ -160,7 +168,8 @@ fn taker(arguments: &Arguments, store: Store) -> Result<Taker, SourceError> {
     Ok(taker)
 }
 
-/// Runs until the process is ended, which loses nothing that was fetched. An error is logged once, and so is its end.
+/// Runs rounds until the process is killed, which loses nothing that was fetched. A repeated error is logged once, and
+/// so is the recovery from it.
 async fn follow(taker: &mut Taker) -> ! {
     let mut complaint = None;
     loop {

@@ -1,5 +1,5 @@
-//! `check-config`: what a server would run with, and where each value comes from; or what is wrong with that, with the host or
-//! with the data.
+//! `check-config`: prints the effective settings with their origins, and reports problems with the configuration, the
+//! host or the data directories.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -16,18 +16,21 @@ use tuning::host::Severity;
 use super::defines::Defines;
 use super::refusal;
 
-/// Shows every setting of a configuration with its origin, and says whether a server would start with them here.
+/// Validate a configuration, and show every setting with its origin.
 ///
-/// Exits with 0 if so, with 2 if a setting is wrong, with 3 if a data directory cannot be used, and with 1 if the host lacks
-/// something. Changes nothing, and a server may run.
+/// Also checks whether a server with these settings could start on this host. Nothing is changed, so it is safe to use
+/// while the server is running.
+///
+/// Exits with 0 if the server could start, 1 if the host does not meet a requirement, 2 if a setting is invalid, and 3
+/// if a data directory cannot be used.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   ringkeeper check-config -Djute.maxbuffer=4194304 /etc/zookeeper/zoo.cfg
-      lists one setting per line, as in: tickTime=2000  (/etc/zookeeper/zoo.cfg:1)")]
+      Print one setting per line, as in: tickTime=2000  (/etc/zookeeper/zoo.cfg:1)")]
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// The configuration.
+    /// Configuration file to check.
     #[arg(value_name = "zoo.cfg")]
     path: PathBuf,
 }
@@ -41,7 +44,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             let shown = show(&effective);
             let would_start = judge(&config, &plan);
-            // Settings that nobody can read are the lesser trouble.
+            // A failed check takes precedence over a failure to print the settings.
             would_start.and(shown).map_or_else(ExitCode::from, |()| Exit::Success.into())
         }
         Err(LoadError { problems, warnings }) => {
@@ -52,7 +55,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// Whether a server would start here; what it would say else.
+/// Checks whether a server would start on this host, and prints the errors and warnings that it would log.
 fn judge(config: &Config, plan: &Plan) -> Result<(), Exit> {
     let findings = refusal::lacks(config, plan);
     for finding in &findings {
@@ -72,7 +75,7 @@ fn judge(config: &Config, plan: &Plan) -> Result<(), Exit> {
 
 fn show(effective: &[Effective]) -> Result<(), Exit> {
     match print(effective) {
-        // Whoever read it has seen enough, as `head` does; the configuration is right nonetheless.
+        // A closed pipe, as with `head`, is not an error: the configuration is still valid.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             errln!("error: cannot write the settings: {error}");
             Err(Exit::Unexpected)

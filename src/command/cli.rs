@@ -1,4 +1,4 @@
-//! `cli`: looks at a tree, and changes it.
+//! `cli`: reads and changes znodes, like zkCli.
 
 mod moments;
 
@@ -14,41 +14,45 @@ use cli::command::signals::signals;
 use cli::session::Cli;
 use cli::shell::Shell;
 
-/// Looks at a tree and changes it, with the commands of ZooKeeper's zkCli and more.
+/// Read and change znodes, with the commands of ZooKeeper's zkCli and more.
 ///
-/// Without a command it is interactive; from a pipe it reads a command from each line. `ringkeeper cli help` lists the commands.
+/// Without a command, starts an interactive shell. If standard input is not a terminal, runs one command per line. Run
+/// `ringkeeper cli help` to list the commands.
 #[derive(Debug, Args)]
-#[command(after_help = "Exit codes are zkCli's: 1 if the command has failed, 127 if there is no such command.
+#[command(after_help = "As with zkCli, the exit code is 1 if the command fails, and 127 if the command is unknown.
 
 Examples:
   ringkeeper cli --server one.example:2181
-      [zk: one.example:2181(CONNECTED) 0] ls /
+      Start an interactive shell
   ringkeeper cli get -s /config/shop
+      Print a znode's data and stat
   ringkeeper cli --json ls /services
+      List a znode's children as JSON
   ringkeeper cli cp -r /config/shop two.example:2181/config/shop
-      copies a subtree to another ensemble
+      Copy a subtree to another ensemble
   ringkeeper cli --backup /backup/zookeeper get /config/shop @2026-12-21T14:00
-      what it was then; moments are zxids, times, and ages as 90m
+      Print a znode as it was at that time; a zxid or an age such as @90m also works
   ringkeeper cli --backup /backup/zookeeper diff /config @2h @newest
-      what has changed since")]
+      Show what has changed in the last two hours")]
 pub(super) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
-    /// Answers of one command as JSON.
+    /// Print the command's output as JSON.
     #[arg(long)]
     json: bool,
     /// Allow connecting to a read-only server that has lost its quorum.
     #[arg(long, short = 'r')]
     read_only: bool,
-    /// Read a backup instead of a server: its newest state, or the state named by a last word @ZXID, @TIME or @AGE.
+    /// Read from a backup instead of a server. Uses the newest state, unless the command ends with @ZXID, @TIME or
+    /// @AGE.
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
-    /// One command, and what stands behind it. Options of ours stand before it.
+    /// Command to run, with its arguments. Options such as --server must come before it.
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }
 
-/// Options of zkCli itself, which scripts put before the command.
+/// Parses zkCli's own options, such as `-server`, which existing scripts put before the command.
 fn take_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[String]), String> {
     let (mut client, mut read_only, mut words) = (arguments.client.clone(), arguments.read_only, &arguments.words[..]);
     while let [option, rest @ ..] = words
@@ -69,9 +73,9 @@ fn take_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[Strin
                 read_only = true;
                 0
             }
-            // We always wait for it.
+            // Commands always wait for the connection.
             "-waitforconnection" => 0,
-            other => return Err(format!("no such option: {other}")),
+            other => return Err(format!("unknown option: {other}")),
         };
         words = &rest[used..];
     }
@@ -94,7 +98,7 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
     let wishes = client::core::Wishes { is_read_enough, ..client.wishes() };
     let cli = Cli::new(client.server.clone(), wishes, arguments.json);
     let sessions = cli.sessions.clone();
-    let signals = signals().map_err(|error| format!("no thread for signals: {error}"))?;
+    let signals = signals().map_err(|error| format!("cannot set up signal handling: {error}"))?;
     let mut shell = Shell::new(cli, signals);
     let ended = sessions.run(async {
         if !words.is_empty() {

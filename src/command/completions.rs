@@ -1,4 +1,4 @@
-//! `completions`: what a shell needs to complete our command lines.
+//! `completions`: generates shell completion scripts.
 
 use std::process::ExitCode;
 
@@ -8,22 +8,22 @@ use cli::command::exit::Exit;
 use output::answer::print;
 use output::errln;
 
-/// Writes what a shell needs to complete commands and options.
+/// Print a shell completion script.
 ///
-/// Packages install it for bash, zsh and fish.
+/// The Ringkeeper packages already install completions for bash, zsh and fish.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper completions bash > ~/.local/share/bash-completion/completions/ringkeeper
   ringkeeper completions fish > ~/.config/fish/completions/ringkeeper.fish
   ringkeeper completions zsh > ~/.zfunc/_ringkeeper
-      needs `fpath+=~/.zfunc` before `compinit` in ~/.zshrc")]
+      For zsh, also add `fpath+=~/.zfunc` before `compinit` in ~/.zshrc")]
 pub(super) struct Arguments {
-    /// The shell.
+    /// Shell to generate the script for.
     #[arg(value_name = "SHELL")]
     shell: Shell,
 }
 
-/// Prints it to standard output.
+/// Prints the completion script to stdout.
 pub(super) fn run(arguments: &Arguments, line: Command) -> ExitCode {
     match print(script(arguments.shell, line)) {
         Ok(()) => Exit::Success.into(),
@@ -34,13 +34,14 @@ pub(super) fn run(arguments: &Arguments, line: Command) -> ExitCode {
     }
 }
 
-/// What `shell` reads. It would be offered hidden commands, too, so these are left out.
+/// Returns the completion script for `shell`. Hidden subcommands are removed first, because the script would offer them
+/// too.
 pub(super) fn script(shell: Shell, line: Command) -> String {
     let subcommands = line.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
     let mut shown = Command::new("ringkeeper").args(line.get_arguments().cloned()).subcommands(subcommands);
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut shown, "ringkeeper", &mut text);
-    String::from_utf8(text).expect("names and helps are text")
+    String::from_utf8(text).expect("names and help texts are UTF-8")
 }
 
 #[cfg(test)]

@@ -1,28 +1,28 @@
-//! `-Dname=value` and other things that start scripts write for a JVM.
+//! JVM-style options that ZooKeeper's start scripts pass: `-Dname=value` and `-X...`.
 
 use clap::Args;
 use config::Define;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct Defines {
-    /// Sets a Java system property, as start scripts for ZooKeeper do: -Dzookeeper.snapCount=50000,
-    /// -Djute.maxbuffer=4194304, and settings of our own: -Dringkeeper.layout=single. A line of zoo.cfg beats it.
+    /// Set a property, like a Java system property for ZooKeeper: -Dzookeeper.snapCount=50000, -Djute.maxbuffer=4194304
+    /// or -Dringkeeper.layout=single. A setting in zoo.cfg takes precedence. May be repeated.
     #[arg(short = 'D', value_name = "NAME=VALUE", allow_hyphen_values = true)]
     define: Vec<String>,
-    /// Options of the JVM itself (-Xmx1g, -XX:+UseG1GC), so that existing scripts carry over; they do nothing.
+    /// JVM options such as -Xmx1g or -XX:+UseG1GC. They are accepted so that existing scripts work, and have no effect.
     #[arg(short = 'X', hide = true, allow_hyphen_values = true)]
     jvm: Vec<String>,
 }
 
 impl Defines {
-    /// The properties, in the order of the command line.
+    /// Returns the properties in command-line order.
     pub fn properties(&self) -> Vec<Define> {
         self.define.iter().map(|text| Define::parse(text)).collect()
     }
 
-    /// What is to be said about options that do nothing.
+    /// Returns a warning for each JVM option.
     pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
-        self.jvm.iter().map(|text| format!("-X{text}: has no effect here: there is no JVM"))
+        self.jvm.iter().map(|text| format!("-X{text}: has no effect, because Ringkeeper does not use a JVM"))
     }
 }
 

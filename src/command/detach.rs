@@ -1,4 +1,4 @@
-//! `detach`: makes a file copy of a server's directories independent of its original.
+//! `detach`: makes a file copy of a server's data directories independent of the original.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,16 +10,16 @@ use server::log::recovery::detach::{Detached, detach};
 use super::defines::Defines;
 use super::offline;
 
-/// Makes a file copy of a server's directories independent of its original.
+/// Make a copy of a server's data directories independent of the original ensemble.
 ///
-/// The copy gets a new ensemble identity and takes its members from its own configuration. The original may keep running. For a
-/// new ensemble, give every member the same copy and detach each.
+/// The copy gets a new ensemble id and takes its member list from its own configuration, so the original can keep
+/// running. To clone a whole ensemble, give every new member the same copy and run detach on each.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   ringkeeper detach /etc/ringkeeper/copy.cfg
-      after the original's directories were copied to the dataDir and dataLogDir of copy.cfg")]
+      Run this after copying the original's directories to the dataDir and dataLogDir of copy.cfg")]
 pub(super) struct Arguments {
-    /// The configuration of the server that will use the copy.
+    /// Configuration file of the server that will use the copy.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
     #[command(flatten)]

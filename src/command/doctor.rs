@@ -1,6 +1,7 @@
-//! `doctor`: everything that somebody needs to know who is to help, in one file.
+//! `doctor`: collects diagnostics for a support request into one file.
 //!
-//! Invariant  no secrets and no data of nodes. Each part stands by itself: what cannot be had says why, and the rest is there.
+//! Invariant: the report contains no secrets and no znode data. Sections are independent: if one cannot be collected,
+//! it states why, and the others are still written.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -28,24 +29,29 @@ use tokio::runtime;
 use super::defines::Defines;
 use super::{refusal, tune};
 
-/// Writes down how a server, its host and its ensemble are, for whoever is to help.
+/// Write a diagnostic report about a server, its host and its ensemble.
 ///
-/// One file, to be read and sent: the settings, what the server says of itself, its last warnings, its files, the other members, and what
-/// `tune` finds. It has no secrets and no data of nodes; names of nodes may stand in warnings. The server may run, or not start.
+/// The report is one text file to attach to a bug report or support request. It contains the settings, the server's
+/// metrics and recent warnings, a listing of its files, the status of the other members, and the findings of
+/// `ringkeeper tune`.
+///
+/// It contains no secrets and no znode data, but warnings may include znode paths. The command works whether or not the
+/// server is running.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper doctor /etc/ringkeeper/zoo.cfg
-      writes ./ringkeeper-doctor.txt
-  ringkeeper doctor --output - /etc/ringkeeper/zoo.cfg | less")]
+      Write the report to ./ringkeeper-doctor.txt
+  ringkeeper doctor --output - /etc/ringkeeper/zoo.cfg | less
+      Read the report without saving it")]
 pub(super) struct Arguments {
-    /// The file; - is the standard output.
+    /// File to write the report to, or - for standard output.
     #[arg(long, value_name = "FILE", default_value = "ringkeeper-doctor.txt")]
     output: PathBuf,
     #[command(flatten)]
     defines: Defines,
     #[command(flatten)]
     credentials: Credentials,
-    /// The server's configuration.
+    /// Configuration file of the server.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
 }
@@ -81,31 +87,32 @@ fn gather(arguments: &Arguments) -> String {
     let (plan, loaded) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok(both) => both,
         Err(LoadError { problems, .. }) => {
-            part("settings are wrong", &lines(&mut problems.iter().map(ToString::to_string)));
+            part("configuration errors", &lines(&mut problems.iter().map(ToString::to_string)));
             return text;
         }
     };
     let Loaded { config, warnings, effective } = &loaded;
     part("settings", &lines(&mut effective.iter().map(ToString::to_string)));
-    part("warnings about them", &lines(&mut warnings.iter().map(ToString::to_string)));
-    let started = refusal::inspect(config).map_or_else(|error| with_cause(&error), |()| "fit together".to_owned());
+    part("configuration warnings", &lines(&mut warnings.iter().map(ToString::to_string)));
+    let started = refusal::inspect(config).map_or_else(|error| with_cause(&error), |()| "no problems found".to_owned());
     part("data directories", &started);
     for dir in directories(config) {
         part(&format!("files in {}", dir.display()), &files(&dir));
     }
     match config.local.operators.admin {
         Some(address) => {
-            for (name, path) in
-                [("the server", "/commands/monitor"), ("its last warnings, ms since 1970", "/page/warnings")]
-            {
+            for (name, path) in [
+                ("server metrics", "/commands/monitor"),
+                ("recent warnings (times in ms since 1970)", "/page/warnings"),
+            ] {
                 part(name, &asked(address, path, &arguments.credentials));
             }
         }
-        None => part("the server", "admin.enableServer=false: it cannot be asked"),
+        None => part("server metrics", "not available, because admin.enableServer=false"),
     }
-    part("members, by srvr", &members(config));
+    part("members (srvr output)", &members(config));
     let lacks = refusal::lacks(config, &plan);
-    part("what tune finds", &tune::look(config, &plan, lacks).1);
+    part("host check (ringkeeper tune)", &tune::look(config, &plan, lacks).1);
     text
 }
 
@@ -123,7 +130,7 @@ fn directories(config: &Config) -> Vec<PathBuf> {
     all
 }
 
-/// Names, sizes and times, whoever wrote them.
+/// Lists the size, modification time and path of every file below `dir`.
 fn files(dir: &Path) -> String {
     let mut found = Vec::new();
     let mut unseen = vec![dir.to_owned()];
@@ -163,10 +170,10 @@ fn asked(address: SocketAddr, path: &str, credentials: &Credentials) -> String {
     };
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
     let answer = runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(ask));
-    answer.unwrap_or_else(|error| format!("no answer: {error}"))
+    answer.unwrap_or_else(|error| format!("request failed: {error}"))
 }
 
-/// Of a server alone, itself.
+/// Returns the `srvr` output of every member, or of the server itself if it is standalone.
 fn members(config: &Config) -> String {
     let local = &config.local;
     let listed = config.membership.iter().flat_map(|membership| &membership.members).map(|member| {

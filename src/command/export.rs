@@ -1,4 +1,4 @@
-//! `export`: ZooKeeper's files from a server's data.
+//! `export`: writes a server's data in ZooKeeper's file format.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,18 +11,18 @@ use server::log::recovery::export::{Exported, export};
 use super::defines::Defines;
 use super::offline;
 
-/// Writes a server's data as ZooKeeper's files, with which ZooKeeper 3.5 to 3.9 can start.
+/// Export a stopped server's data as a ZooKeeper data directory.
 ///
-/// The server must not run. Of an ensemble each member writes its own.
+/// ZooKeeper 3.5 to 3.9 can start from the result. In an ensemble, export each member's data separately.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   ringkeeper export /etc/zookeeper/zoo.cfg /var/lib/zookeeper-new
-      then ZooKeeper starts with dataDir=/var/lib/zookeeper-new")]
+      Afterwards, start ZooKeeper with dataDir=/var/lib/zookeeper-new")]
 pub(super) struct Arguments {
-    /// The server's configuration.
+    /// Configuration file of the server.
     #[arg(value_name = "zoo.cfg")]
     path: PathBuf,
-    /// An empty directory, to be ZooKeeper's dataDir. It is made when it is missing.
+    /// Empty directory that will be ZooKeeper's dataDir. It is created if it does not exist.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     #[command(flatten)]

@@ -15,27 +15,29 @@ use tuning::shell::quoted;
 use super::defines::Defines;
 use super::offline;
 
-/// Imports the data of a stopped ZooKeeper 3.4 to 3.9.
+/// Import the data of a stopped ZooKeeper 3.4 to 3.9 server.
 ///
-/// ZooKeeper's files are only read. Neither ZooKeeper nor the server may be running. In an ensemble, each member imports its own files.
-/// The import is refused if the transaction log is missing, incomplete or from other data.
+/// Both ZooKeeper and Ringkeeper must be stopped. ZooKeeper's files are not modified. In an ensemble, import each
+/// member's files separately.
+///
+/// The import fails if the transaction log is missing, incomplete, or does not belong to the snapshots.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper import /var/lib/zookeeper /etc/zookeeper/zoo.cfg
-      with ZooKeeper's own configuration: both programs can keep their files in the same directories
+      Import using ZooKeeper's own configuration; both programs can keep their files in the same directories
   ringkeeper import /var/lib/zookeeper --log /var/log/zookeeper /etc/ringkeeper/zoo.cfg
-      for a ZooKeeper whose dataLogDir is not the one in this configuration")]
+      Import from a ZooKeeper whose dataLogDir differs from the one in this configuration")]
 pub(super) struct Arguments {
     /// ZooKeeper's dataDir.
     #[arg(value_name = "DIR")]
     data_dir: PathBuf,
-    /// ZooKeeper's dataLogDir. By default the log is looked for in DIR and in the dataLogDir of zoo.cfg.
+    /// ZooKeeper's dataLogDir. By default, both DIR and the dataLogDir of zoo.cfg are searched for the log.
     #[arg(long, value_name = "DIR")]
     log: Option<PathBuf>,
     /// Import what can be read, even if acknowledged writes may be missing.
     #[arg(long)]
     allow_incomplete: bool,
-    /// The configuration of the server that will serve the data.
+    /// Configuration file of the server that will serve the data.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
     #[command(flatten)]
@@ -47,7 +49,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let import = async |config: &Config| {
         let configured = Some(&*config.local.data_log_dir).filter(|_| is_same(data_dir, &config.local.data_dir));
         let expected = log.as_deref().or(configured);
-        // This must be seen before the import puts its lock there.
+        // Check this before the import creates its lock file there.
         let is_empty = |dir: &Path| fs::read_dir(dir.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none());
         let is_unused = expected.is_some_and(is_empty);
         let read = |options| {

@@ -1,7 +1,7 @@
-//! Man pages, made of the command line's own definitions and helps.
+//! Generates a man page in roff for every command and subcommand, from the clap definitions.
 //!
-//! Flow       a command -> a page for it and for each of its subcommands -> roff.
-//! Invariant  a page says what `--help` says. Its examples are set as in a terminal: the command, and below it what it does.
+//! A page has the same content as `--help`. Examples are laid out as in the terminal: the command, with its description
+//! indented below.
 
 use std::io;
 
@@ -10,12 +10,12 @@ use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 use proto::VERSION_TEXT;
 
-/// Above the examples at the end of a help.
+/// The headings that start the examples in a command's `after_help`.
 const EXAMPLES: [&str; 2] = ["Examples:", "Example:"];
 
-/// The pages of `line` and everything below it, by file name.
+/// Returns the file name and text of the pages for `line` and all its subcommands.
 pub(super) fn pages(line: Command) -> io::Result<Vec<(String, String)>> {
-    // Its pages would repeat the others.
+    // Pages for the `help` subcommand would duplicate the others.
     let mut line = line.disable_help_subcommand(true);
     line.build();
     let mut pages = Vec::new();
@@ -40,23 +40,23 @@ fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
         man.render_subcommands_section(&mut text)?;
     }
     set(examples).to_writer(&mut text)?;
-    pages.push((man.get_filename(), tidied(&String::from_utf8(text).expect("helps are text"))));
+    pages.push((man.get_filename(), tidied(&String::from_utf8(text).expect("help texts are UTF-8"))));
     subcommands.try_for_each(|command| add(command, pages))
 }
 
-/// When this version was made.
+/// Returns the date of this version.
 fn date() -> &'static str {
-    let (_, date) = VERSION_TEXT.split_once("built on ").expect("ZooKeeper's form has it");
+    let (_, date) = VERSION_TEXT.split_once("built on ").expect("ZooKeeper's version format includes a build date");
     &date[..10]
 }
 
-/// Each section comes with the same definitions, and lists of values with two breaks where one is meant.
+/// Removes the roff definitions that every section repeats, and the doubled line breaks in lists of values.
 fn tidied(page: &str) -> String {
     let definitions = ".ie \\n(.g .ds Aq \\(aq\n.el .ds Aq '\n";
     format!("{definitions}{}", page.replace(definitions, "").replace(".br\n\n.br\n", ".br\n"))
 }
 
-/// What `apropos` looks through: a line.
+/// Returns the NAME section: the one-line summary that `apropos` searches.
 fn name(command: &Command) -> Roff {
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
     let sentence = about.split_once(". ").map_or(about.trim_end_matches('.'), |(first, _)| first);
@@ -66,13 +66,13 @@ fn name(command: &Command) -> Roff {
     section
 }
 
-/// What stands at the end of a help, before its examples and in them.
+/// Splits `after_help` into the notes and the examples.
 fn divided(help: &str) -> (&str, &str) {
     let heading = EXAMPLES.iter().find_map(|heading| help.find(heading).map(|at| (at, at + heading.len())));
     heading.map_or((help, ""), |(at, end)| (&help[..at], &help[end..]))
 }
 
-/// Lines that stand further in keep to themselves.
+/// Renders the notes as paragraphs. An indented line starts a new output line.
 fn paragraphs(text: &str) -> Roff {
     let mut section = Roff::default();
     for paragraph in text.split("\n\n").filter(|paragraph| !paragraph.trim().is_empty()) {
@@ -87,7 +87,7 @@ fn paragraphs(text: &str) -> Roff {
     section
 }
 
-/// Commands stand two blanks from the margin, what they do further in.
+/// Renders the EXAMPLES section. In the input, commands are indented by two spaces and their descriptions by more.
 fn set(examples: &str) -> Roff {
     let mut section = Roff::default();
     for (number, line) in examples.lines().filter(|line| !line.trim().is_empty()).enumerate() {
@@ -120,7 +120,7 @@ mod tests {
             let (_, text) = pages.iter().find(|(name, _)| *name == file).unwrap_or_else(|| panic!("no {file}"));
             assert!(text.contains("\n.SH EXAMPLES\n"), "{text}");
             let name = text.lines().skip_while(|line| *line != ".SH NAME").nth(1).unwrap();
-            assert!(name.len() <= 140, "{} letters: {name}", name.len());
+            assert!(name.len() <= 140, "{} bytes: {name}", name.len());
         }
         assert!(pages.iter().all(|(name, _)| !name.contains("package-files")));
     }

@@ -1,13 +1,15 @@
-//! The command line: what may be written, and which neighbour does it.
+//! The `ringkeeper` command line. Each subcommand is implemented by the module of the same name.
 //!
-//! - `server` runs a server; `check_config` says what a server would run with; `repair` cuts a damaged log; `import` and `export`
-//!   exchange data with ZooKeeper; `backup`, `verify` and `restore` keep copies; `detach` makes a file copy independent;
-//!   `reconfig` changes an ensemble's members; `bench` loads servers; `tune` checks the host; `doctor` writes a diagnostic report.
-//! - `completions` and `package_files` tell shells, man and packages about all this.
-//! - `status` and `cli` look at an ensemble, and everything else is what people build on znodes. These take `client_arguments`, and
-//!   those that run another command do it as a `job`.
+//! - Running a server: `server`, `check_config`, `tune` (checks the host) and `doctor` (writes a diagnostic report).
+//! - Managing data: `backup`, `verify`, `restore`, `repair` (truncates a damaged log), `detach` (makes a file copy
+//!   independent), and `import` and `export` (exchange data with ZooKeeper).
+//! - Working with an ensemble: `status`, `cli`, `reconfig` (changes the members) and `bench` (generates load).
+//! - Packaging: `completions` and `package_files` generate shell completions, man pages and service files.
+//! - The remaining subcommands are recipes built on znodes, such as locks and queues.
 //!
-//! Standard output carries answers, standard error the log and complaints.
+//! Client commands share the options in `client_arguments`. Those that run another program do so as a `job`.
+//!
+//! Results go to stdout. Logs and error messages go to stderr.
 
 mod backup;
 mod bench;
@@ -40,7 +42,7 @@ use output::answer::is_answer_lost;
 use output::logging::{self, Format};
 use output::{errln, outln};
 
-/// What the environment may say about the log, where no option does.
+/// Environment variables that configure logging if the corresponding option is not given.
 const LEVEL_VARIABLE: &str = "RINGKEEPER_LOG";
 const FORMAT_VARIABLE: &str = "RINGKEEPER_LOG_FORMAT";
 const LEVEL_DEFAULT: &str = "info";
@@ -48,31 +50,31 @@ const LEVEL_DEFAULT: &str = "info";
 const EXAMPLES: &str = "\
 Examples:
   ringkeeper server
-      serves on port 2181, with its data in ./ringkeeper-data
+      Start a standalone server on port 2181, with its data in ./ringkeeper-data
   ringkeeper server -Dzookeeper.snapCount=50000 /etc/zookeeper/zoo.cfg
-      serves as an existing ZooKeeper configuration says
+      Start a server with an existing ZooKeeper configuration
   ringkeeper check-config /etc/zookeeper/zoo.cfg
-      shows every setting with its origin; exits 2 if one is wrong
+      Show every setting and its origin; exit with 2 if one is invalid
   ringkeeper repair /etc/zookeeper/zoo.cfg
-      cuts a damaged log where the damage begins, and keeps what it cuts
+      Truncate a damaged transaction log, and keep a copy of the removed part
   ringkeeper import /var/lib/zookeeper /etc/zookeeper/zoo.cfg
-      takes over what ZooKeeper has kept
+      Import the data of a stopped ZooKeeper server
   ringkeeper backup --follow --keep 30d /backup/zookeeper
-      copies a running server's data, and every change from then on
+      Back up a running server continuously, and keep 30 days of history
   ringkeeper reconfig --server one.example:2181 --remove 3 --dry-run
-      says what a change of members would do
+      Preview the removal of member 3
   ringkeeper status --all
-      says who leads, and how far the others are behind
+      Show each member's role and how far it lags behind
   ringkeeper cli ls /
-      looks at the tree; without a command it is interactive
+      List the top-level znodes; without a command, cli starts an interactive shell
   ringkeeper lock /jobs/nightly -- ./nightly.sh
-      runs a command when nobody else does
+      Run a script while holding a distributed lock
   ringkeeper bench --rate 4000 --mix set
-      says how long 4,000 sets a second take
+      Measure latency at 4,000 writes per second
   ringkeeper tune /etc/zookeeper/zoo.cfg
-      says what makes commits slow or unsafe on this host, and what mends it";
+      Find host settings that make commits slow or unsafe, and show how to fix them";
 
-/// A coordination server that ZooKeeper's clients cannot tell from ZooKeeper.
+/// A ZooKeeper-compatible coordination server, with tools to operate and use it.
 #[derive(Debug, Parser)]
 #[command(name = "ringkeeper", version, after_help = EXAMPLES)]
 struct Line {
@@ -114,18 +116,18 @@ enum Command {
     Completions(completions::Arguments),
     #[command(hide = true)]
     PackageFiles(package_files::Arguments),
-    /// Shows the version.
+    /// Print the version.
     #[command(after_help = "Example:\n  ringkeeper version")]
     Version,
 }
 
 #[derive(Debug, Args)]
 struct LogArguments {
-    /// Least level that is logged: error, warn, info, debug, trace or off; parts as in info,ringkeeper::server=debug.
-    /// [environment: RINGKEEPER_LOG] [default: info]
+    /// Minimum level to log: error, warn, info, debug, trace or off. Levels can be set per module, as in
+    /// info,ringkeeper::server=debug. [environment: RINGKEEPER_LOG] [default: info]
     #[arg(long, global = true, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// How a log line looks. [environment: RINGKEEPER_LOG_FORMAT] [default: text]
+    /// Format of log lines. [environment: RINGKEEPER_LOG_FORMAT] [default: text]
     #[arg(long, global = true, value_name = "FORMAT")]
     log_format: Option<FormatName>,
 }
@@ -137,7 +139,7 @@ enum FormatName {
 }
 
 impl LogArguments {
-    /// Sets the log up; an option beats the environment, an empty variable is none.
+    /// Initializes logging. Options take precedence over the environment, and an empty variable is treated as unset.
     fn init(&self) -> Result<(), String> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let level = self.log_level.clone().or_else(|| variable(LEVEL_VARIABLE));
@@ -155,13 +157,13 @@ impl LogArguments {
     }
 }
 
-/// Does what the command line says, and returns the process's exit code.
+/// Parses the command line, runs the subcommand, and returns the exit code.
 pub fn run() -> ExitCode {
     ::server::process::memory::set_release(crate::sys::release_memory);
     if let Some(exit) = job::supervise_if_asked() {
         return exit;
     }
-    // Wrong usage exits here with 2, which is ZooKeeper's code for it too; help and version with 0.
+    // On a usage error, this exits with 2, as ZooKeeper does. For --help and --version it exits with 0.
     let line = Line::parse();
     if let Err(complaint) = line.log.init() {
         errln!("error: {complaint}");
@@ -170,7 +172,7 @@ pub fn run() -> ExitCode {
     }
     let tls = match line.command {
         Command::Server(_) if line.tls.is_asked_for() => {
-            Err("--tls is for clients; a server has secureClientPort".into())
+            Err("--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration".into())
         }
         Command::Server(_) => Ok(()),
         _ => line.tls.apply(),
@@ -181,7 +183,7 @@ pub fn run() -> ExitCode {
         return exit::Exit::Configuration.into();
     }
     let exit = match line.command {
-        // It serves, whoever has read its greeting.
+        // A failure to print the startup banner does not affect the server's exit code.
         Command::Server(arguments) => server::run(&arguments),
         Command::CheckConfig(arguments) => answered(check_config::run(&arguments)),
         Command::Repair(arguments) => answered(repair::run(&arguments)),
@@ -218,7 +220,7 @@ pub fn run() -> ExitCode {
     exit
 }
 
-/// The exit code of a command that is of no use without its answer.
+/// Returns `exit`, or a failure code if the command's output could not be written.
 fn answered(exit: ExitCode) -> ExitCode {
     if is_answer_lost() { exit::Exit::Unexpected.into() } else { exit }
 }

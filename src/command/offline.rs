@@ -1,4 +1,4 @@
-//! What commands have in common that work on a server's data while it does not run.
+//! Shared setup for commands that work on the data of a stopped server.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -11,7 +11,8 @@ use server::log::recovery::restored;
 
 use super::defines::Defines;
 
-/// Does something with the directories of the server that is configured so, and says what came of it.
+/// Loads the configuration, checks the host, runs `work` on the server's data directories, and passes its result to
+/// `tell`.
 pub(super) fn run<T>(
     defines: &Defines,
     path: Option<&Path>,
@@ -30,7 +31,8 @@ pub(super) fn run<T>(
     if let Err(exit) = super::server::check_host(&config, &plan) {
         return exit.into();
     }
-    // A restore or `detach` that was interrupted has already replaced the data that is still in the directories.
+    // Finish any interrupted restore or `detach` first: it has already superseded the data that is still in the
+    // directories.
     let done = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
     match done {
         Ok(done) => {

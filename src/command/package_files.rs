@@ -1,4 +1,4 @@
-//! `package-files`: what a package installs beside the program, made by the program itself. For `tuning/package/build`.
+//! `package-files`: generates the files that a package installs along with the binary. Used by `tuning/package/build`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,18 +13,18 @@ use tuning::profile;
 
 use super::{completions, manual};
 
-/// Writes what a package installs beside this program: man pages, completions, a systemd unit and sysctl settings.
+/// Write the support files for a package: man pages, shell completions, a systemd unit and sysctl settings.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   ringkeeper package-files root
-      writes root/usr/share/man/man1/ringkeeper.1 and others")]
+      Write root/usr/share/man/man1/ringkeeper.1 and the other files")]
 pub(super) struct Arguments {
-    /// What stands for the host's root.
+    /// Staging directory that represents the root of the target system.
     #[arg(value_name = "DIRECTORY")]
     root: PathBuf,
 }
 
-/// Writes the files where they will be, below `root`.
+/// Writes each file at its installed path below `root`.
 pub(super) fn run(arguments: &Arguments, line: Command) -> ExitCode {
     match write(&arguments.root, line) {
         Ok(()) => Exit::Success.into(),
@@ -41,7 +41,7 @@ fn write(root: &Path, line: Command) -> io::Result<()> {
         fs::create_dir_all(&folder)?;
         fs::write(folder.join(name), text)
     };
-    let defaults = config::load(None, &[]).expect("a server starts without a configuration").config;
+    let defaults = config::load(None, &[]).expect("the default configuration is valid").config;
     for file in profile::packaged(accept_queue(&defaults.local)) {
         put(file.folder, file.name, &file.text)?;
     }

@@ -1,8 +1,8 @@
-//! What keeps a server from starting on this host and on its directories, for commands that only look: the same words and exit
-//! codes as `server` has for it, and nothing is left behind.
+//! Read-only checks of whether a server could start on this host with its data directories. They produce the same
+//! messages and exit codes as `server`, and leave no files behind.
 //!
-//! Absent     what a server that runs already has taken: its port, and the lock on its directories. And damage within the
-//!            data, which shows when they are read through.
+//! The ports and directory locks are not checked, because a running server may hold them. Damage within the data is not
+//! detected either, because that requires reading all of it.
 
 use cli::command::exit::Exit;
 use config::Config;
@@ -12,7 +12,7 @@ use server::log::recovery::data_paths::DataPaths;
 use tuning::Plan;
 use tuning::host::{self, Finding, Needs, Severity, Subject};
 
-/// What a server with this configuration and plan needs of the host.
+/// Returns what a server with this configuration and plan requires from the host.
 pub(super) fn needs(config: &Config, plan: &Plan) -> Needs {
     let (local, paths) = (&config.local, DataPaths::new(config));
     let directory = |configured: &std::path::PathBuf, own| host::Directory { configured: configured.clone(), own };
@@ -26,14 +26,14 @@ pub(super) fn needs(config: &Config, plan: &Plan) -> Needs {
     }
 }
 
-/// What the host lacks.
+/// Returns the requirements that the host does not meet.
 pub(super) fn lacks(config: &Config, plan: &Plan) -> Vec<Finding> {
     let mut findings = host::check(&needs(config, plan));
     findings.dedup();
     findings
 }
 
-/// The exit code, if what the host lacks keeps the server from starting.
+/// Returns the exit code if any of the findings prevents the server from starting.
 pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
     let mut stopping = findings.iter().filter(|finding| finding.severity == Severity::Stops).peekable();
     stopping.peek()?;
@@ -41,10 +41,11 @@ pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
     Some(if only_directories { Exit::DataDirectory } else { Exit::Unexpected })
 }
 
-/// Whether the directories hold what this server can start with. The host lacks nothing that stops it.
+/// Checks that the server could start with the contents of its data directories. Call it only if no host finding
+/// prevents a start.
 ///
 /// # Errors
-/// As a start.
+/// The same errors as when the server starts.
 pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
     runtime::run_with_files(recovery::inspect(config)).map_err(RunError::from).flatten()
 }

@@ -1,5 +1,6 @@
-//! `repair`: cuts a damaged log where the damage begins, and lets a server go on without a log that is lost. The server never
-//! does this by itself, because what is given up may have been acknowledged.
+//! `repair`: truncates a damaged log at the start of the damage, or lets a server start although its log is lost.
+//!
+//! The server never does this automatically, because the discarded transactions may have been acknowledged.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -13,28 +14,32 @@ use server::log::recovery::repair::{self, Loss, Outcome};
 use super::defines::Defines;
 use super::offline;
 
-/// Cuts a damaged log where the damage begins, and keeps what it cuts beside the log.
+/// Truncate a damaged transaction log, so that the server can start again.
 ///
-/// Transactions behind the damage are lost to the server, acknowledged ones too: restore from another copy if there is one. Where
-/// the log is gone, says what is missing, and lets the server start from its newest snapshot when you agree. No server may run.
+/// The log is truncated where the damage begins, and the removed part is saved next to it. All later transactions are
+/// lost, including acknowledged ones, so restore from another copy if you have one.
+///
+/// If the log is missing entirely, the command reports what is missing. After you confirm, the server can start from
+/// its newest snapshot. The server must be stopped.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper repair /etc/zookeeper/zoo.cfg
-      says what was wrong, where the cut is, and which files hold what was cut
+      Truncate the log, and report the damage, the new end and the saved files
   ringkeeper repair --accept-loss /etc/zookeeper/zoo.cfg
-      lets a server whose log is gone go on from its newest snapshot")]
+      Let a server whose log is missing start from its newest snapshot")]
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// Goes on without what is lost. Without this it is asked for on a terminal, and elsewhere nothing is changed.
+    /// Accept the loss of missing data without a prompt. Without this option, the command asks for confirmation on a
+    /// terminal, and otherwise changes nothing.
     #[arg(long)]
     accept_loss: bool,
-    /// The configuration of the server whose log is damaged.
+    /// Configuration file of the server whose log is damaged.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
 }
 
-/// Repairs; exits with 0 when the log is whole, now or as before, and with 1 when nothing would help.
+/// Runs the repair. Exits with 0 if the log is intact afterwards, and with 1 if it cannot be repaired.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let repair = async |config: &Config| repair::repair(config, |loss| agrees(arguments, loss)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| tell(&outcome))
@@ -46,16 +51,16 @@ fn tell(outcome: &Outcome) {
             outln!("damage     {}", repaired.damage);
             outln!("log ends   at zxid 0x{:x} now", repaired.last_seq);
             if let Some(next) = next {
-                outln!("goes on    at zxid {next}, so that no new transaction is taken for one that was cut off");
+                outln!("resumes    at zxid {next}, so that the zxids of removed transactions are not reused");
             }
-            repaired.saved.iter().for_each(|path| outln!("cut off    {}", path.display()));
+            repaired.saved.iter().for_each(|path| outln!("saved      {}", path.display()));
         }
-        Outcome::Sound => outln!("sound      the log is whole: there is nothing to repair, and nothing was changed"),
-        Outcome::Accepted => outln!("accepted   the next start of the server goes on with what is there"),
+        Outcome::Sound => outln!("intact     the log is not damaged, so nothing was changed"),
+        Outcome::Accepted => outln!("accepted   the server will start with the remaining data"),
     }
 }
 
-/// Whether the operator gives up what is lost.
+/// Reports the loss, and returns whether the operator accepts it.
 fn agrees(arguments: &Arguments, loss: &Loss) -> bool {
     outln!("{loss}");
     if arguments.accept_loss {
@@ -63,10 +68,10 @@ fn agrees(arguments: &Arguments, loss: &Loss) -> bool {
     }
     let stdin = io::stdin();
     if stdin.is_terminal() {
-        outln!("To go on without what is missing, type yes:");
+        outln!("To continue without the missing data, type yes:");
         return is_yes(&mut stdin.lock());
     }
-    tracing::error!("what is missing is given up only with --accept-loss");
+    tracing::error!("nothing was changed; to continue without the missing data, pass --accept-loss");
     false
 }
 

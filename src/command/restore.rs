@@ -1,4 +1,4 @@
-//! `restore`: a server's data from a backup.
+//! `restore`: restores a server's data from a backup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,26 +18,30 @@ use tuning::shell::quoted;
 use super::defines::Defines;
 use super::offline;
 
-/// Restores a state of a backup as the data of a server.
+/// Restore a server's data from a backup.
 ///
-/// The server must be stopped and have no data. Restore every member of an ensemble to the same state.
+/// The server must be stopped and have no data. In an ensemble, restore every member to the same state.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits with 1, and restores nothing, if the backup does not cover the state or a file that it needs is damaged.
+    after_help = "Exits with 1, and restores nothing, if the backup does not cover the requested state or a required file is damaged.
 
 Examples:
   ringkeeper restore /backup/zookeeper /etc/ringkeeper/zoo.cfg
+      Restore the newest state
   ringkeeper restore --at 0x50000001a /backup/zookeeper /etc/ringkeeper/zoo.cfg
-  ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg"
+      Restore up to and including a transaction
+  ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
+      Restore the state at a point in time"
 )]
 pub(super) struct Arguments {
-    /// The last transaction to restore, or a time. A standalone server also accepts an age, as in 90m.
+    /// State to restore: the zxid of the last transaction to include, or a time. For a standalone server, an age such
+    /// as 90m also works.
     #[arg(long, value_name = "ZXID|TIME", default_value = "newest", value_parser = at)]
     at: At,
-    /// The backup directory, or one of its timelines.
+    /// Backup directory, or one of its timelines.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// The configuration of the server that gets the data.
+    /// Configuration file of the server to restore.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
     #[command(flatten)]
@@ -47,7 +51,7 @@ pub(super) struct Arguments {
 #[derive(Clone, Copy, Debug)]
 struct At {
     moment: Moment,
-    /// Whether it depends on when the command runs.
+    /// Whether the target was given as an age, which depends on when the command runs.
     is_age: bool,
 }
 
@@ -71,7 +75,7 @@ async fn restore(backups: &Path, at: At, config: &Config) -> Result<Found, RunEr
         );
         return Err(RunError::Recovery(text.into()));
     }
-    // `import` words its errors for ZooKeeper's directories, so ours is passed around it.
+    // `import` phrases its errors for ZooKeeper's directories, so the backup's error is returned separately.
     let mut failure = None;
     let imported = import(config, |options| {
         state::load(backups, at.moment, options).map_err(|error| {
@@ -88,5 +92,5 @@ fn tell(Found { tree, snapshot, txns, is_digest_right, warnings, .. }: &Found) {
     let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
     outln!("snapshot   {}\nlog        {txns} transactions", snapshot.display());
     outln!("nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}", tree.last_zxid());
-    outln!("digest     {}", if is_digest_right.is_some() { "the same as the server's" } else { "not compared" });
+    outln!("digest     {}", if is_digest_right.is_some() { "matches the server's" } else { "not compared" });
 }

@@ -1,6 +1,6 @@
-//! `server`: configuration, host checks, plan, and then the server itself, in the foreground.
+//! `server`: loads the configuration, plans the layout, checks the host, and runs the server in the foreground.
 //!
-//! Invariant  no executor starts before the configuration is whole and no finding about the host stops us.
+//! Invariant: no executor starts until the configuration is valid and the host has passed its checks.
 
 use std::env;
 use std::io::{self, IsTerminal};
@@ -22,22 +22,24 @@ use tuning::{Machine, Plan, Wishes};
 use super::defines::Defines;
 use super::refusal;
 
-/// Runs a server in the foreground until SIGTERM or SIGINT, with its log on standard error.
+/// Run a server in the foreground.
+///
+/// The server logs to standard error, and stops on SIGTERM or SIGINT.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper server
-      serves on port 2181, with its data in ./ringkeeper-data
+      Start a standalone server on port 2181, with its data in ./ringkeeper-data
   ringkeeper server -Djute.maxbuffer=4194304 /etc/zookeeper/zoo.cfg
-      serves as an existing ZooKeeper configuration says")]
+      Start a server with an existing ZooKeeper configuration")]
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// A ZooKeeper configuration.
+    /// Configuration file, in ZooKeeper's format. By default, a standalone server runs with default settings.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
 }
 
-/// Runs the server; what stops it is in the log.
+/// Runs the server. The reason for any failure is logged.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| tracing::warn!("{warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
@@ -55,17 +57,18 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         return exit.into();
     }
     let (path, defines) = (arguments.path.clone(), arguments.defines.properties());
-    // A terminal that is closed ends what runs there.
+    // SIGHUP reloads the configuration only for a service. On a terminal, it means that the terminal was closed, and
+    // stops the server.
     let is_service = !io::stdin().is_terminal() && !io::stderr().is_terminal();
     let reloader = path.filter(|_| is_service).map(|path| {
-        // Whatever the working directory becomes.
+        // Use an absolute path, in case the working directory changes.
         let path = std::path::absolute(&path).unwrap_or(path);
         Reloader::new(&loaded, move || config::load(Some(&path), &defines))
     });
     serve(loaded.config, loaded.effective, &plan, reloader)
 }
 
-/// The plan for this machine. A layout that cannot be had here is wrong like any other setting.
+/// Plans the executor layout for this machine. An impossible layout is reported like any other invalid setting.
 pub(super) fn plan(loaded: &Loaded) -> Result<Plan, LoadError> {
     let local = &loaded.config.local;
     let has_peers = loaded.config.membership.is_some();
@@ -78,7 +81,7 @@ pub(super) fn plan(loaded: &Loaded) -> Result<Plan, LoadError> {
     })
 }
 
-/// Says what the host lacks; the exit code if that stops us.
+/// Logs the requirements that the host does not meet. Returns the exit code if any of them prevents a start.
 pub(super) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     let findings = refusal::lacks(config, plan);
     for finding in &findings {
@@ -104,19 +107,20 @@ fn serve(config: Config, settings: Vec<Effective>, plan: &Plan, reloader: Option
     }
 }
 
-/// The same process begins anew, as for a supervisor nothing has ended.
+/// Restarts the server with `exec`, so that a service manager sees no exit.
 fn start_again() -> ExitCode {
     let mut words = env::args_os();
     let name = words.next().unwrap_or_else(|| "ringkeeper".into());
-    // The program may have been replaced by another version, which is for the operator to start.
+    // If an upgrade has replaced the binary, run the old one again. Starting the new version is the operator's
+    // decision.
     let program = env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     logging::flush();
     let error = Command::new(program).arg0(name).args(words).exec();
-    tracing::error!("the server cannot start again: {error}");
+    tracing::error!("cannot restart the server: {error}");
     Exit::Unexpected.into()
 }
 
-/// Who starts, and with what: the first thing that is looked for in a log.
+/// Logs the version, configuration file, client addresses and data directories at startup.
 fn introduce(local: &Local) {
     let configuration = local.file.as_ref().map_or("none".into(), |path| path.to_string_lossy());
     let (data_dir, log_dir) = (local.data_dir.display(), local.data_log_dir.display());
@@ -124,7 +128,7 @@ fn introduce(local: &Local) {
     tracing::info!(%configuration, clients, %data_dir, %log_dir, "ringkeeper {version} starts");
 }
 
-/// Where clients connect.
+/// Formats the addresses on which the server accepts clients.
 fn listens(local: &Local) -> String {
     let at = |addresses: &[IpAddr], port: u16| {
         let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port).to_string()).collect();
@@ -136,7 +140,7 @@ fn listens(local: &Local) -> String {
     plain.into_iter().chain(secure).collect::<Vec<_>>().join("; ")
 }
 
-/// The one screen for somebody who started without a configuration.
+/// Returns the startup banner, which is printed when the server runs without a configuration file.
 fn greeting(config: &Config, plan: &Plan) -> String {
     let local = &config.local;
     let port = local.client_port;

@@ -1,7 +1,7 @@
-//! `tune`: what is wrong with this host for a server with this configuration, and files that set it up for one.
+//! `tune`: checks the host for a server with a given configuration, or generates files that set the host up.
 //!
-//! Invariant  the host stays as it is: facts are read, times are taken with files that are gone afterwards, and what is
-//!            written goes to the directory that was named.
+//! Invariant: the host is never changed. Timing uses temporary files that are removed afterwards, and generated files
+//! go only to the directory that the user names.
 
 mod report;
 
@@ -26,32 +26,34 @@ use super::defines::Defines;
 use super::refusal;
 use report::{Figures, Report};
 
-/// Says what makes commits slow or unsafe on this host, and what mends it.
+/// Find host settings that make commits slow or unsafe, and show how to fix them.
 ///
-/// For a server with this configuration: what was found, what it costs, and the command that mends it. It times the disk's syncs
-/// and wake-ups, which takes about a second, and changes nothing. Exits with 0 when nothing is wrong, with 1 when something is, with 2 when the configuration is, and with 3 when a server
-/// could not use its data directories.
+/// For each problem, the report shows the current setting, its impact, and the command that fixes it. The check
+/// measures fsync and wake-up latency, takes about a second, and changes nothing.
+///
+/// Exits with 0 if there are no problems, 1 if there are, 2 if the configuration is invalid, and 3 if a data directory
+/// cannot be used.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper tune /etc/zookeeper/zoo.cfg
-      says what is wrong with this host
+      Check this host
   ringkeeper tune --write profile /etc/zookeeper/zoo.cfg
-      writes a systemd unit, sysctl settings and udev rules for this server to ./profile, and says how to install them")]
+      Write a systemd unit, sysctl settings and udev rules to ./profile, and print how to install them")]
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// Writes files that set this host up for the server to a directory, in place of looking for what is wrong.
+    /// Instead of checking the host, write files that set it up for the server to this directory.
     #[arg(long, value_name = "DIRECTORY")]
     write: Option<PathBuf>,
-    /// Replaces files that --write finds there.
+    /// Let --write replace existing files.
     #[arg(long, requires = "write")]
     overwrite: bool,
-    /// A ZooKeeper configuration.
+    /// Configuration file of the server.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
 }
 
-/// Prints what was found, or what was written and how to install it, to standard output.
+/// Prints the report to stdout or, with `--write`, the installation instructions.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
@@ -68,7 +70,8 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     };
     let lacks = refusal::lacks(&config, &plan);
     let stops = refusal::exit_for(&lacks);
-    // Without a ring nobody can look; what the host lacks is said below.
+    // Inspecting the directories needs io_uring, so skip it after a fatal host finding. The report below includes that
+    // finding.
     if let Some(error) = stops.is_none().then(|| refusal::inspect(&config).err()).flatten() {
         errln!("error: {}", with_cause(&error));
         return refusal::exit_for_error(&error).into();
@@ -86,14 +89,14 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// The log's directory first: syncs are timed there.
+/// Returns the data directories. The log directory is first, because fsync latency is measured there.
 fn directories(config: &Config) -> Vec<PathBuf> {
     let mut directories = vec![config.local.data_log_dir.clone(), config.local.data_dir.clone()];
     directories.dedup();
     directories
 }
 
-/// What is wrong with this host, and all else that was looked at.
+/// Checks the host, and returns the exit code and the report.
 pub(super) fn look(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
     let stops = refusal::exit_for(&lacks);
@@ -113,10 +116,10 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     let files = profile::files(&service, &Setup::read(&service.directories), &Machine::read());
     let taken = files.iter().map(|file| directory.join(file.name)).find(|path| path.exists());
     if let Some(path) = taken.filter(|_| !arguments.overwrite) {
-        return Err(format!("{} is there already; --overwrite replaces it", path.display()));
+        return Err(format!("{} already exists; use --overwrite to replace it", path.display()));
     }
     fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-    let mut said = String::from("written; to install it:\n  sudo useradd --system ringkeeper\n");
+    let mut said = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
     for place in refusal::needs(config, plan).directories {
         said += &format!("  {}\n", place.give_to("ringkeeper"));
     }
@@ -128,10 +131,11 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     Ok(said)
 }
 
-/// This program as a service, with the same configuration and settings.
+/// Describes a service that runs this binary with the same configuration and properties.
 fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Service, String> {
-    let program = env::current_exe().map_err(|error| format!("the program's own path is not known: {error}"))?;
-    let folder = env::current_dir().map_err(|error| format!("the current directory is not known: {error}"))?;
+    let program =
+        env::current_exe().map_err(|error| format!("cannot determine the path of this executable: {error}"))?;
+    let folder = env::current_dir().map_err(|error| format!("cannot determine the current directory: {error}"))?;
     let local = &config.local;
     let mut words = vec!["server".to_owned()];
     words.extend(arguments.defines.properties().iter().map(|define| format!("-D{}={}", define.name, define.value)));
@@ -139,7 +143,7 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
     let service = Service {
         program,
         arguments: words,
-        // Without a zoo.cfg the data is where the server is started.
+        // Without a zoo.cfg, the data directory is relative to the working directory.
         folder: if local.file.is_none() { folder } else { PathBuf::from("/") },
         directories: directories(config),
         configuration: local.file.clone(),
@@ -151,7 +155,7 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
     let broken = names.find(|name| !systemd::fits(name));
     drop(names);
     match broken {
-        Some(name) => Err(format!("a systemd unit cannot hold a line break, and there is one in {name:?}")),
+        Some(name) => Err(format!("{name:?} contains a line break, which a systemd unit cannot represent")),
         None => Ok(service),
     }
 }

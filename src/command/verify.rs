@@ -11,23 +11,23 @@ use output::{errln, outln};
 use tree::owner::OwnerRules;
 use tree::tree::TreeOptions;
 
-/// Checks that every state of a backup can be restored.
+/// Check that every state of a backup can be restored.
 ///
-/// It compares the files with the manifest, replays every transaction as a restore does, and compares the tree with the digests that
-/// the server recorded. It changes nothing.
+/// Compares the files with the manifest, replays every transaction as a restore would, and compares the tree with the
+/// digests that the server recorded. Nothing is changed.
 #[derive(Debug, Args)]
 #[command(after_help = "Exits with 1 if a file is missing or damaged.
 
 Example:
   ringkeeper verify /backup/zookeeper")]
 pub(super) struct Arguments {
-    /// The backup directory, or one of its timelines.
+    /// Backup directory, or one of its timelines.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    // TTL nodes cost nothing where there are none.
+    // Always enable TTL znodes: this has no effect if the backup contains none.
     let options = TreeOptions { owners: OwnerRules { extended_types: true, ..OwnerRules::default() }, digest: true };
     match verify(&arguments.dir, options, |proven| tell(&proven)) {
         Ok(()) => Exit::Success.into(),
@@ -47,5 +47,5 @@ fn tell(proven: &Proven) {
     outln!("snapshots  {}", proven.snapshots);
     outln!("log        {} transactions", proven.txns);
     outln!("nodes      {}", proven.nodes);
-    outln!("compared   {} digests{}", proven.compared, if proven.compared > 0 { ", all the same" } else { "" });
+    outln!("compared   {} digests{}", proven.compared, if proven.compared > 0 { ", all match" } else { "" });
 }

@@ -1,4 +1,4 @@
-//! What the program answers, on standard output. Standard error has the log and complaints.
+//! Writes the program's output to stdout without panicking. Logs and error messages go to stderr.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
@@ -6,51 +6,52 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::errln;
 
-/// Whether an answer could not be written.
+/// Set when a write to stdout has failed.
 static IS_ANSWER_LOST: AtomicBool = AtomicBool::new(false);
-/// Whether whoever read it has seen enough, as `head` does.
+/// Set when the reader of stdout has closed the pipe, as `head` does.
 static IS_READER_GONE: AtomicBool = AtomicBool::new(false);
 
-/// What `println!` does: a line of an answer. One that cannot be written is complained of, and counts in the exit code.
+/// Prints one line; this implements the crate's `println!`. A write error is reported on stderr and affects the exit
+/// code.
 pub fn answer(line: fmt::Arguments<'_>) {
     note(print(format!("{line}\n")));
 }
 
 fn note(printed: Result<(), String>) {
     if let Err(complaint) = printed {
-        // The rest of the answer has the same fate.
+        // Later writes are likely to fail too, so only the first error is reported.
         if !IS_ANSWER_LOST.swap(true, Ordering::Relaxed) {
             errln!("error: {complaint}");
         }
     }
 }
 
-/// Whether some of the answer is lost.
+/// Returns whether any output could not be written.
 pub fn is_answer_lost() -> bool {
     IS_ANSWER_LOST.load(Ordering::Relaxed)
 }
 
-/// Whether nobody reads any more: what answers without an end is to end then.
+/// Returns whether the reader of stdout has closed the pipe. Commands that print indefinitely should then exit.
 pub fn is_reader_gone() -> bool {
     IS_READER_GONE.load(Ordering::Relaxed)
 }
 
-/// Prints what somebody has stored, as it is, and a newline behind it where it has none.
+/// Prints stored data unchanged, and adds a newline if it does not end with one.
 pub fn print_item(item: &[u8]) {
     let end: &[u8] = if item.ends_with(b"\n") { b"" } else { b"\n" };
     note(print([item, end].concat()));
 }
 
-/// Writes an answer to standard output.
+/// Writes `text` to stdout and flushes it. A closed pipe is not an error.
 pub fn print(text: impl AsRef<[u8]>) -> Result<(), String> {
     let mut out = io::stdout().lock();
-    // Without the flush a last line that has no newline would be lost in silence.
+    // Without the flush, an error in writing a last line that has no newline would go unnoticed.
     match out.write_all(text.as_ref()).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
             IS_READER_GONE.store(true, Ordering::Relaxed);
             Ok(())
         }
-        Err(error) => Err(format!("cannot write the answer: {error}")),
+        Err(error) => Err(format!("cannot write to standard output: {error}")),
     }
 }

@@ -1,8 +1,9 @@
-//! An error for people: with everything that led to it, in one line.
+//! Formats an error and its chain of causes as one line.
 
 use std::error::Error;
 
-/// The error, and behind it each cause whose words are not in the text yet: many errors name the kernel's reason themselves.
+/// Returns the error's message followed by each of its causes. Causes that the text already contains are skipped,
+/// because many errors include the OS error themselves.
 pub fn with_cause(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

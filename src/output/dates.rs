@@ -1,9 +1,14 @@
-//! Dates in local time, as java.util.Date prints them: `dump` has some.
+//! Formats dates in local time as `java.util.Date` does, for output that must match ZooKeeper's, such as that of
+//! `dump`.
 //!
-//! Zone       `TZ` as a JVM reads it: a name of the IANA list, with its daylight saving; `GMT+5`, east of Greenwich; else what
-//!            the C library makes of it, a file or a POSIX rule, which is called by its offset. Without it the host's zone.
-//! Invariant  the zone is looked for once, at the first date: as a JVM, the process keeps it.
-//! Absent     Java's own abbreviations where the IANA list has none (`BRT`): Java shows offsets too, as `GMT-03:00`.
+//! `TZ` is interpreted as a JVM does, in this order: an IANA name with its daylight saving rules; an offset such as
+//! `GMT+5`, meaning east of Greenwich; or what the C library accepts, a POSIX rule or a file, which is displayed by its
+//! offset. Without `TZ`, the host's zone is used.
+//!
+//! As in a JVM, the zone is determined once, when the first date is formatted.
+//!
+//! Java's own abbreviations for zones that have none in the IANA database (`BRT`) are not supported. Those zones are
+//! shown as an offset in Java's format, such as `GMT-03:00`.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -12,35 +17,35 @@ use std::{env, fs};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
-/// What the host's zone is, or points to.
+/// The host's time zone file, or a link to it.
 const LOCALTIME: &str = "/etc/localtime";
 
-/// When daylight saving begins and ends by a POSIX rule that does not say so: the C library's choice.
+/// The start and end of daylight saving time for a POSIX rule that omits them. This is the C library's default.
 const DEFAULT_RULE: &str = ",M3.2.0,M11.1.0";
 
 static ZONE: LazyLock<Zone> = LazyLock::new(|| Zone::of(&env::var("TZ").unwrap_or_default()));
 
-/// `EEE MMM dd HH:mm:ss zzz yyyy`, for milliseconds since 1970; a time out of the calendar is given as a number.
+/// Formats milliseconds since 1970 as `EEE MMM dd HH:mm:ss zzz yyyy`. An out-of-range time is returned as a number.
 pub fn java_date(wall_ms: i64) -> String {
     ZONE.java_date(wall_ms)
 }
 
-/// `yyyy-MM-dd HH:mm:ss,SSS`, as ZooKeeper's logs have it.
+/// Formats milliseconds since 1970 as `yyyy-MM-dd HH:mm:ss,SSS`, the format of ZooKeeper's logs.
 pub fn log_date(wall_ms: i64) -> String {
     let Ok(moment) = Timestamp::from_millisecond(wall_ms) else { return wall_ms.to_string() };
     moment.to_zoned(ZONE.rules.clone()).strftime("%Y-%m-%d %H:%M:%S,%3f").to_string()
 }
 
-/// A zone and how it is called.
+/// A time zone and how to display it.
 #[derive(Debug)]
 struct Zone {
     rules: TimeZone,
-    /// By its abbreviation, instead of its offset.
+    /// Whether the zone is displayed by its abbreviation instead of its offset.
     has_name: bool,
 }
 
 impl Zone {
-    /// The zone that a value of `TZ` means. What nobody understands is GMT.
+    /// Returns the zone for a value of `TZ`. An unrecognized value means GMT.
     fn of(tz: &str) -> Zone {
         let id = tz.strip_prefix(':').unwrap_or(tz);
         let id = id.strip_prefix("posix/").unwrap_or(id);
@@ -69,7 +74,8 @@ impl Zone {
     }
 }
 
-/// The host's zone: by its name, which the link has though the file is not there, or as the file says.
+/// Returns the host's zone. The name in the link's target is tried first, because it works even if the target file is
+/// missing. Otherwise the file is read.
 fn of_host() -> Option<TimeZone> {
     let link = fs::read_link(LOCALTIME).ok();
     let name = link.as_ref().and_then(|link| link.to_str()?.rsplit_once("zoneinfo/"));
@@ -81,7 +87,7 @@ fn of_file(path: &Path) -> Option<TimeZone> {
     TimeZone::tzif("local", &data).ok()
 }
 
-/// `GMT+5`, `GMT-0530`, `GMT+5:30`: Java's own, in which `+` is east of Greenwich, against POSIX.
+/// Parses Java's custom zone ids: `GMT+5`, `GMT-0530`, `GMT+5:30`. Unlike in POSIX, `+` means east of Greenwich.
 fn custom(id: &str) -> Option<TimeZone> {
     let time = id.strip_prefix("GMT")?;
     let (sign, time) = match time.strip_prefix('+') {
@@ -98,7 +104,7 @@ fn custom(id: &str) -> Option<TimeZone> {
     offset.filter(|_| hours < 24 && minutes < 60).map(TimeZone::fixed)
 }
 
-/// `GMT`, `GMT+05:30`.
+/// Formats an offset as `GMT` or `GMT+05:30`.
 fn gmt(offset: Offset) -> String {
     let minutes = offset.seconds() / 60;
     match minutes {
@@ -115,7 +121,7 @@ mod tests {
     const WINTER: i64 = 1_795_168_776_000;
     const SUMMER: i64 = 1_782_000_000_000;
 
-    /// As Java 17 printed them for the same `TZ`.
+    /// The expected strings were printed by Java 17 with the same `TZ`.
     #[test]
     fn a_date_reads_as_java_prints_it() {
         for (tz, winter, summer) in [
@@ -141,7 +147,7 @@ mod tests {
         assert_eq!(java_date(i64::MAX), i64::MAX.to_string());
     }
 
-    /// Java keeps to the offset that such a rule had when the process began; here summer comes all the same.
+    /// Java keeps the offset that a POSIX rule had when the process started. Ringkeeper applies daylight saving time.
     #[test]
     fn a_rule_has_its_daylight_saving_and_an_offset_for_a_name() {
         for tz in ["CET-1CEST,M3.5.0,M10.5.0/3", "CET-1CEST"] {
@@ -153,11 +159,12 @@ mod tests {
 
     #[test]
     fn a_file_is_a_zone_and_the_host_has_one() {
-        // One type of local time of four letters, and no transitions, in both of the parts that a file has.
+        // A TZif file with no transitions and one local time type with a four-byte name, in both its version 1 and
+        // version 2 parts.
         let counts = [0, 0, 0, 0, 1, 4_u32].map(u32::to_be_bytes).concat();
         let part = [&b"TZif2"[..], &[0; 15], &counts, &14_400_i32.to_be_bytes(), &[0; 2], b"+04\0"].concat();
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        fs::write(file.path(), [&part, &part, &b"\n<+04>-4\n"[..]].concat()).expect("it is ours");
+        let file = tempfile::NamedTempFile::new().expect("cannot create a temporary file");
+        fs::write(file.path(), [&part, &part, &b"\n<+04>-4\n"[..]].concat()).expect("cannot write the temporary file");
         let zone = Zone::of(&format!(":{}", file.path().display()));
         assert_eq!(zone.java_date(WINTER), "Fri Nov 20 13:59:36 GMT+04:00 2026");
         assert!(Zone::of("").java_date(WINTER).starts_with("Fri Nov "));

@@ -1,22 +1,27 @@
-//! Random numbers of the kernel: for ids, salts and seeds, and to spread what servers would else do at once.
+//! Random numbers from the kernel, for ids, salts, seeds and jitter.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::Once;
 use std::time::SystemTime;
 
-/// 64 bits that no client can foresee. Where the kernel gives none, which a filter of system calls can bring about, they are of the clock and the
-/// process, and the log says so: good enough to spread things, and for ids that nobody tries to guess.
+/// Returns 64 unpredictable bits.
+///
+/// If `getrandom` fails, for example because of a seccomp filter, an error is logged and the bits are derived from the
+/// clock and the process id. That is sufficient for jitter and for ids that need not be secret.
 pub fn bits() -> u64 {
     getrandom::u64().unwrap_or_else(|error| {
         static TOLD: Once = Once::new();
         TOLD.call_once(|| {
-            tracing::error!("the kernel gives no random numbers ({error}): ids and seeds come from the clock. Let getrandom(2) through");
+            tracing::error!(
+                "cannot get random numbers from the kernel ({error}), so ids and seeds are derived from the clock. \
+                 Allow the getrandom(2) system call"
+            );
         });
         of_clock()
     })
 }
 
-/// A text that nobody can foresee.
+/// Returns a random string of 48 hex digits.
 pub fn nonce() -> String {
     [(); 3].map(|()| format!("{:016x}", bits())).concat()
 }

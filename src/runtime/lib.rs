@@ -1,4 +1,4 @@
-//! The io_uring runtime: executors as the server, the load generator and the benchmarks need them.
+//! Creates and runs the io_uring executors that the server, the load generator and the benchmarks use.
 
 pub mod blocking;
 
@@ -13,18 +13,21 @@ use tuning::{Cooperation, Pin, Role};
 /// memory (8 MiB), and a log batch needs little.
 const IO_MEMORY_BYTES: usize = 4 << 20;
 
-/// The same where neither the log nor the replica, which writes snapshots, lives: only sockets, which need none.
+/// Direct I/O memory for an executor without the log role or the replica role, which writes snapshots. Sockets need
+/// none.
 const IO_MEMORY_SERVE_BYTES: usize = 64 << 10;
 
-/// The preemption timer must never fire: when it does between looking at the ring and running tasks, glommio 0.9 runs no task
-/// and sleeps beside runnable ones until the next event, which may never come. So whatever may run long gives way by itself
-/// (`clock::let_others_go`). A count of completions has the same effect; only thousands of them at once reach it, and the
-/// pulse ends the sleep that follows.
+/// The preemption interval, set so long that the timer effectively never fires.
+///
+/// If the timer fires between polling the ring and running tasks, glommio 0.9 runs no task and sleeps until the next
+/// event, even though tasks are runnable. That event may never come. Long-running work therefore yields explicitly.
+/// glommio's limit on the number of completions has the same effect, but only thousands of simultaneous completions
+/// reach it, and [`pulse`] ends the sleep that follows.
 const PREEMPT: Duration = Duration::from_secs(3600);
 const RING_DEPTH: usize = 1024;
 const PULSE: Duration = Duration::from_millis(25);
 
-/// Why there is no executor, in the runtime's words.
+/// An executor could not be created. Holds glommio's error message.
 #[derive(Debug)]
 pub struct RuntimeError(String);
 
@@ -36,23 +39,23 @@ impl fmt::Display for RuntimeError {
 
 impl std::error::Error for RuntimeError {}
 
-/// Runs what has files only and is no server, on an executor of this thread.
+/// Runs a future that only uses files on a new executor on this thread. This is for tools, not for the server.
 ///
 /// # Errors
-/// When the kernel gives no ring.
+/// The kernel cannot create an io_uring.
 pub fn run_with_files<T>(future: impl Future<Output = T>) -> Result<T, RuntimeError> {
     Ok(run(&make(without_preemption(Placement::Unbound).io_memory(IO_MEMORY_BYTES), false)?, future))
 }
 
-/// Runs what has sockets only and is no server, on an executor of this thread.
+/// Runs a future that only uses sockets on a new executor on this thread. This is for tools, not for the server.
 ///
 /// # Errors
-/// When the kernel gives no ring.
+/// The kernel cannot create an io_uring.
 pub fn run_with_sockets<T>(future: impl Future<Output = T>) -> Result<T, RuntimeError> {
     Ok(run(&make(without_preemption(Placement::Unbound).io_memory(IO_MEMORY_SERVE_BYTES), false)?, future))
 }
 
-/// Runs a future on an executor, with a pulse beside it.
+/// Runs a future on an executor, along with a task that wakes the executor periodically.
 pub fn run<T>(executor: &LocalExecutor, future: impl Future<Output = T>) -> T {
     executor.run(async {
         glommio::spawn_local(pulse()).detach();
@@ -60,10 +63,10 @@ pub fn run<T>(executor: &LocalExecutor, future: impl Future<Output = T>) -> T {
     })
 }
 
-/// Makes an executor of this thread.
+/// Creates an executor on this thread. `polls` is whether it spins before it sleeps.
 ///
 /// # Errors
-/// When the kernel gives no ring.
+/// The kernel cannot create an io_uring.
 pub fn make(builder: LocalExecutorBuilder, polls: bool) -> Result<LocalExecutor, RuntimeError> {
     if !polls {
         tuning::set_cooperative();
@@ -71,10 +74,11 @@ pub fn make(builder: LocalExecutorBuilder, polls: bool) -> Result<LocalExecutor,
     let executor = builder.make().map_err(|error| RuntimeError(error.to_string()))?;
     match tuning::cooperation() {
         Cooperation::Unlinked => tracing::warn!(
-            "this program was linked without `--wrap=__sys_io_uring_setup` (build.rs): it works, and the kernel interrupts it more often than it has to"
+            "this binary was linked without `--wrap=__sys_io_uring_setup` (see build.rs): it works, but the \
+                 kernel interrupts it more often than necessary"
         ),
         Cooperation::Refused => {
-            tracing::debug!("this kernel interrupts executors at each completion; 5.19 and later need not")
+            tracing::debug!("this kernel interrupts executors on every I/O completion; Linux 5.19 and later avoid that")
         }
         Cooperation::Unasked | Cooperation::Granted => {}
     }
@@ -85,10 +89,10 @@ fn without_preemption(placement: Placement) -> LocalExecutorBuilder {
     LocalExecutorBuilder::new(placement).name("ringkeeper").ring_depth(RING_DEPTH).preempt_timer(PREEMPT)
 }
 
-/// An executor as the plan has it.
+/// Returns a builder for an executor of the layout plan.
 ///
 /// # Errors
-/// When the kernel does not tell which CPUs there are.
+/// The list of online CPUs cannot be read.
 pub fn builder(planned: &tuning::Executor) -> Result<LocalExecutorBuilder, RuntimeError> {
     let online = || CpuSet::online().map_err(|error| RuntimeError(error.to_string()));
     let placement = match &planned.pin {
@@ -105,7 +109,7 @@ pub fn builder(planned: &tuning::Executor) -> Result<LocalExecutorBuilder, Runti
     Ok(builder)
 }
 
-/// An event every now and then; see [`PREEMPT`].
+/// Wakes the executor periodically, which bounds the stall described at [`PREEMPT`].
 async fn pulse() {
     loop {
         sleep(PULSE).await;

@@ -1,11 +1,11 @@
-//! A timeline on disk: what is torn, damaged, or comes twice.
+//! Tests of a timeline on disk with torn, damaged and duplicated data.
 
 use codec::java_file::{log_header, push_log_entry};
 use codec::testdata;
 
 use super::*;
 
-/// A part as a server gives it, with the captured transactions of these places.
+/// Builds a log chunk as a server sends it, from the captured transactions with these indexes.
 fn part(places: std::ops::Range<usize>) -> Vec<u8> {
     let mut part = log_header().to_vec();
     testdata::entries()[places].iter().for_each(|entry| push_log_entry(entry, &mut part));
@@ -48,7 +48,7 @@ fn what_overlaps_is_written_once_and_a_snapshot_begins_a_file() {
     assert_eq!(Timeline::open(&dir).unwrap().last(), timeline.last());
 }
 
-/// Whatever a crash leaves of the last write, the log goes on behind the last whole transaction.
+/// After a crash at any point of the last write, the log continues after the last complete transaction.
 #[test]
 fn a_torn_end_is_cut_and_the_log_goes_on() {
     let dir = tempfile::tempdir().unwrap();
@@ -61,7 +61,7 @@ fn a_torn_end_is_cut_and_the_log_goes_on() {
         let mut timeline = Timeline::open(&dir).unwrap();
         let kept = timeline.last().map_or(0, |last| last.zxid.to_u64());
         timeline.append(&part(0..8)).unwrap();
-        assert_eq!(count(&dir), 8, "cut to {len} bytes, where {kept:x} was left");
+        assert_eq!(count(&dir), 8, "truncated to {len} bytes, last remaining zxid {kept:x}");
         fs::write(&path, &whole).unwrap();
     }
 }

@@ -9,19 +9,20 @@ use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
 
-/// Makes processes wait: until somebody opens a barrier, or until a group is complete.
+/// Make processes wait until a barrier is opened, or until all participants have arrived.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Others may use the same barriers with Curator (DistributedBarrier, DistributedDoubleBarrier) or kazoo (Barrier,
-DoubleBarrier). Exit codes of its own are those of ringkeeper lock.
+    after_help = "Barriers are compatible with Curator (DistributedBarrier, DistributedDoubleBarrier) and kazoo (Barrier, DoubleBarrier). The wait and pass subcommands use the same exit codes as ringkeeper lock.
 
 Examples:
   ringkeeper barrier close /migration
+      Close the barrier
   ringkeeper barrier wait /migration && ./start.sh
+      Run a script once the barrier is open
   ringkeeper barrier open /migration
-      everybody who waits goes on
+      Release all waiting processes
   ringkeeper barrier pass /load-test --members 8 -- ./load.sh
-      eight hosts begin together, and go on when all are done"
+      Start a script on eight hosts together, and exit when all of them have finished"
 )]
 pub struct Arguments {
     #[command(subcommand)]
@@ -32,29 +33,29 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Closes a barrier.
+    /// Close a barrier, so that `barrier wait` blocks.
     Close(Place),
-    /// Opens it for everybody who waits.
+    /// Open a barrier, and release all waiting processes.
     Open(Place),
-    /// Waits until it is open.
+    /// Wait until a barrier is open.
     Wait {
         #[command(flatten)]
         place: Place,
-        /// How long, s; without an end if it is left out.
+        /// Maximum time to wait, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
     },
-    /// Runs a command when a group is complete, and ends when all of the group are done.
+    /// Wait for all participants, run a command, then wait until all participants have finished.
     Pass {
         #[command(flatten)]
         place: Place,
-        /// How many are in the group.
+        /// Number of participants.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         members: u32,
-        /// How long to wait for the others, s; without an end if it is left out.
+        /// Maximum time to wait for the other participants, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
-        /// What to run.
+        /// Command to run, with its arguments.
         #[arg(required = true, last = true, value_name = "COMMAND")]
         command: Vec<String>,
     },
@@ -62,7 +63,7 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Place {
-    /// The barrier's node.
+    /// Path of the barrier's znode.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
 }
@@ -80,14 +81,21 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         }),
         Action::Wait { place: Place { path }, timeout } => Job::run(client, *timeout, async |job| {
             let (session, full, give_up) = (job.client, client.path(path), job.give_up());
-            job.wait(barrier::wait(session, &full, give_up), || format!("{path} is closed")).await?;
+            job.wait(barrier::wait(session, &full, give_up), || {
+                format!("timed out: the barrier {path} is still closed")
+            })
+            .await?;
             Ok(0)
         }),
         Action::Pass { place: Place { path }, members, timeout, command } => Job::run(client, *timeout, async |job| {
             let barrier = DoubleBarrier::new(job.client, &client.path(path), *members, &owner());
             let give_up = job.give_up();
-            let place = job.wait(barrier.enter(give_up), || format!("the group at {path} is not complete")).await?;
-            let ended = job.command_while(command, &place, &format!("the place at {path}"), Told::default()).await;
+            let place = job
+                .wait(barrier.enter(give_up), || format!("timed out: not all participants have arrived at {path}"))
+                .await?;
+            let ended = job
+                .command_while(command, &place, &format!("the membership in the barrier {path}"), Told::default())
+                .await;
             let left = async { barrier.leave(&place).await.map(Some) };
             job.wait(left, String::new).await?;
             ended

@@ -1,4 +1,4 @@
-//! What all commands that are clients of an ensemble take, and how they end.
+//! The options that all client commands share, and the helpers that run such a command and report its errors.
 
 use std::pin::pin;
 use std::process::ExitCode;
@@ -23,42 +23,45 @@ use super::exit::Exit;
 use super::recipe_arguments::warn_if_unprotected;
 use super::signals::{SIGNALLED, signals};
 
-/// What the ensemble may take until it is complained of.
+/// How long the ensemble may be unreachable before a command reports it.
 pub const ANSWER_MS: i64 = 5_000;
-/// In place of a scheme: who asks shows a ticket. What follows is who the servers are, if they are not [`SERVICE`].
+/// The pseudo-scheme that selects authentication with a Kerberos ticket. It may be followed by the servers' principal,
+/// which defaults to [`SERVICE`].
 const KERBEROS: &str = "kerberos";
 const SERVICE: &str = "zookeeper/_HOST";
 
 #[derive(Clone, Debug, Args)]
 pub struct ClientArguments {
-    /// The ensemble: one or more members, as host:port of their clients, and the node below which everything is meant.
+    /// Connect string: the client addresses of one or more servers, optionally followed by a chroot that all paths are
+    /// relative to.
     #[arg(
         long,
         global = true,
         env = "RINGKEEPER_CONNECT",
-        value_name = "HOST:PORT[,HOST:PORT…][/NODE]",
+        value_name = "HOST:PORT[,HOST:PORT…][/CHROOT]",
         default_value = "127.0.0.1:2181"
     )]
     pub server: ConnectString,
     #[command(flatten)]
     pub credentials: Credentials,
-    /// Credentials that a command uses instead of the user's.
+    /// Credentials that a command sets internally. They override the user's.
     #[arg(skip)]
     pub auth: Option<(String, String)>,
-    /// The ACL of new nodes. Only recipe commands have an option for it.
+    /// The ACL of new znodes. Only recipe commands have an option for it.
     #[arg(skip)]
     pub acl: Option<Vec<Acl<'static>>>,
-    /// How long the ensemble waits for a client that it does not hear, ms. Servers have bounds for it.
+    /// Session timeout to request, in ms. If the client crashes, its ephemeral znodes and locks are released after this
+    /// long. Servers limit the value to their configured range.
     #[arg(long, global = true, value_name = "MS", default_value_t = 10_000)]
     pub session_timeout: u32,
 }
 
 pub(super) fn scheme_and_proof(text: &str) -> Result<(String, String), &'static str> {
-    let (scheme, proof) = text.split_once(':').ok_or("expected scheme:proof, as in digest:user:password")?;
+    let (scheme, proof) = text.split_once(':').ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
     Ok((scheme.to_owned(), proof.to_owned()))
 }
 
-/// Why a command has failed, and its exit code where it is not the usual one.
+/// Why a command failed, and its exit code if that differs from the default.
 #[derive(Debug)]
 pub struct Problem {
     pub code: Option<u8>,
@@ -113,7 +116,7 @@ impl ClientArguments {
         ended.unwrap_or_else(|error| Err(Problem::from(error.to_string())))
     }
 
-    /// What is wanted of a session.
+    /// Returns the session configuration for these options.
     pub fn wishes(&self) -> Wishes {
         let auth = self.auth.as_ref().or(self.credentials.0.as_ref());
         let service = auth.filter(|(scheme, _)| scheme == KERBEROS).map(|(_, principal)| Service {
@@ -125,9 +128,9 @@ impl ClientArguments {
         Wishes { identities, service, ..Wishes::of_timeout(i32::try_from(self.session_timeout).unwrap_or(i32::MAX)) }
     }
 
-    /// A node's path in the whole tree.
+    /// Returns the absolute path for `path`, by prepending the chroot.
     pub fn path(&self, path: &str) -> String {
-        // The root below a node is that node.
+        // With a chroot, "/" means the chroot itself.
         format!(
             "{}{}",
             self.server.chroot,
@@ -135,7 +138,7 @@ impl ClientArguments {
         )
     }
 
-    /// Does something with the ensemble at once, or says that nobody answers.
+    /// Runs a short-lived command. Fails if no server responds within [`RESPONSE_TIMEOUT_MS`].
     pub fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, Problem>) -> ExitCode {
         self.serve(async |client| {
             let silence = async {
@@ -146,11 +149,11 @@ impl ClientArguments {
         })
     }
 
-    /// Does something that may take for ever: a lost ensemble is waited for, and a signal ends it in good order.
+    /// Runs a long-lived command. It waits for an unreachable ensemble, and closes the session cleanly on a signal.
     pub fn stay(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, Problem>) -> ExitCode {
         let mut signals = match signals() {
             Ok(signals) => signals,
-            Err(error) => return end(Err(Problem::from(format!("no thread for signals: {error}")))),
+            Err(error) => return end(Err(Problem::from(format!("cannot set up signal handling: {error}")))),
         };
         self.serve(async |client| {
             let told = async {
@@ -158,7 +161,7 @@ impl ClientArguments {
                 future::pending().await
             };
             let followed = async {
-                // The member list has the ports without TLS alone.
+                // The member list only has plaintext ports, so it is not followed when TLS is used.
                 match secure::settings() {
                     Some(_) => future::pending().await,
                     None => match follow(client, &self.server.servers).await {},
@@ -174,7 +177,7 @@ impl ClientArguments {
         end(self.drive(&client, work(&client)))
     }
 
-    /// Shows something, and again whenever anything has happened, as long as somebody reads it.
+    /// Calls `show` now and after every event, until stdout is closed.
     pub fn follow(&self, mut show: impl AsyncFnMut(&Client) -> Result<(), Problem>) -> ExitCode {
         self.stay(async |client| {
             while !is_reader_gone() {
@@ -186,16 +189,16 @@ impl ClientArguments {
         })
     }
 
-    /// Says once that nobody answers.
+    /// Prints a warning once the ensemble has been unreachable for [`RESPONSE_TIMEOUT_MS`].
     pub async fn complain(&self, client: &Client) {
         client.unserved_for(ANSWER_MS).await;
-        errln!("{}; trying on", self.no_answer(client).text);
+        errln!("{}; still trying", self.no_answer(client).text);
     }
 
-    /// That nobody answers, and why.
+    /// Returns the error for an unreachable ensemble, including the last connection error.
     pub fn no_answer(&self, client: &Client) -> Problem {
         let why = client.complaint().map_or_else(String::new, |why| format!(" ({why})"));
-        Problem::from(format!("no member answers at {}{why}", self.server))
+        Problem::from(format!("no server responds at {}{why}", self.server))
     }
 }
 
@@ -204,7 +207,7 @@ async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCod
     Ok(u8::try_from(SIGNALLED + signal).unwrap_or(u8::MAX).into())
 }
 
-/// Says what was wrong, and gives the exit code.
+/// Prints the error, if there is one, and returns the exit code.
 pub fn end(ended: Result<ExitCode, Problem>) -> ExitCode {
     ended.unwrap_or_else(|Problem { code, text }| {
         errln!("error: {text}");
@@ -212,17 +215,17 @@ pub fn end(ended: Result<ExitCode, Problem>) -> ExitCode {
     })
 }
 
-/// Takes the path of a node, but not the root's.
+/// Parses a znode path other than the root.
 pub(super) fn node_path(text: &str) -> Result<String, &'static str> {
     let is_node = tree::path::validate(text).is_ok() && text != "/";
-    is_node.then(|| text.to_owned()).ok_or("expected the path of a node, as in /jobs/nightly")
+    is_node.then(|| text.to_owned()).ok_or("expected the path of a znode other than the root, as in /jobs/nightly")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// It was left out without a word, and the change was asked for by nobody.
+    /// Regression test: credentials without a scheme were silently ignored, so the request was sent unauthenticated.
     #[test]
     fn a_proof_without_a_scheme_is_refused() {
         assert_eq!(scheme_and_proof("digest:super:secret"), Ok(("digest".to_owned(), "super:secret".to_owned())));

@@ -1,4 +1,4 @@
-//! `config`: settings that many processes share, and files made of them.
+//! `config`: application settings that many processes share, and files rendered from them.
 
 mod render;
 
@@ -14,18 +14,22 @@ use super::client_arguments::{ClientArguments, Problem, node_path};
 use super::job::Job;
 use super::recipe_arguments::RecipeArguments;
 
-/// Reads and changes shared settings, and makes files of them.
+/// Read, change and watch shared application settings, and render files from them.
 ///
-/// Settings are nodes: db.url is the node db/url. What is changed together is seen together.
+/// Each setting is a znode: the key db.url is stored in PATH/db/url. Settings that are changed in one command become
+/// visible together.
 #[derive(Debug, Args)]
-#[command(after_help = "Spring Cloud Zookeeper Config and Archaius read the same tree.
+#[command(after_help = "The layout is compatible with Spring Cloud Zookeeper Config and Archaius.
 
 Examples:
   ringkeeper config set /config/shop db.url=postgres://one/shop db.pool=20
+      Change two settings atomically
   ringkeeper config get /config/shop db.url
+      Print one setting
   ringkeeper config get /config/shop --defaults /config/application
+      Print all settings, with fallback values from another path
   ringkeeper config render /config/shop app.conf.template --to app.conf --watch -- systemctl reload shop
-      writes the file, and again when settings have changed")]
+      Keep a file up to date, and reload a service whenever the file changes")]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
@@ -35,41 +39,42 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Prints all settings, or the value of one.
+    /// Print all settings, or the value of one.
     Get {
         #[command(flatten)]
         place: Place,
-        /// Which.
+        /// Key of the setting to print. By default, all settings are printed.
         #[arg(value_name = "KEY")]
         key: Option<String>,
-        /// As a JSON object.
+        /// Print the settings as a JSON object.
         #[arg(long, conflicts_with = "key")]
         json: bool,
     },
-    /// Changes settings, all together.
+    /// Change settings atomically.
     Set {
-        /// Their root. It is made when it is missing.
+        /// Root znode of the settings. It is created if it does not exist.
         #[arg(value_name = "PATH", value_parser = node_path)]
         path: String,
-        /// The new values.
+        /// Settings to add or change.
         #[arg(value_name = "KEY=VALUE", value_parser = key_and_value, required_unless_present = "unset")]
         settings: Vec<(String, String)>,
-        /// Takes a setting out. May be repeated.
+        /// Remove a setting. May be repeated.
         #[arg(long, value_name = "KEY", value_parser = key)]
         unset: Vec<String>,
     },
-    /// Prints all settings, and from then on what changes: + comes, ~ is otherwise, - goes.
+    /// Print all settings, then each change: + added, ~ changed, - removed.
     Watch(Place),
     Render(render::Render),
 }
 
-/// Where settings are.
+/// The znodes that settings are read from.
 #[derive(Debug, Args)]
 struct Place {
-    /// Their root.
+    /// Root znode of the settings.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
-    /// Another root, whose settings count where PATH has none. May be repeated: later ones come before earlier ones.
+    /// Root znode of default values, which apply to keys that PATH does not set. May be repeated: later ones override
+    /// earlier ones.
     #[arg(long, value_name = "PATH", value_parser = node_path)]
     defaults: Vec<String>,
 }
@@ -103,9 +108,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             match key {
                 Some(key) => {
                     let value = settings.get(key);
-                    outln!("{}", value.ok_or_else(|| Problem::from(format!("{} has no {key}", place.path)))?);
+                    outln!("{}", value.ok_or_else(|| Problem::from(format!("{} has no setting {key}", place.path)))?);
                 }
-                None if *json => outln!("{}", serde_json::to_string(&settings).expect("texts can be written")),
+                None if *json => {
+                    outln!("{}", serde_json::to_string(&settings).expect("a map of strings is valid JSON"))
+                }
                 None => settings.iter().for_each(|(key, value)| outln!("{key}={value}")),
             }
             Ok(ExitCode::SUCCESS)

@@ -1,4 +1,4 @@
-//! `counter`: a number that many change.
+//! `counter`: a shared atomic counter.
 
 use std::process::ExitCode;
 
@@ -9,25 +9,26 @@ use recipe::counter::{Counter, Form};
 use super::client_arguments::node_path;
 use super::recipe_arguments::RecipeArguments;
 
-/// Reads and changes a number that many processes share.
+/// Read and atomically update a shared counter.
 ///
-/// Each change counts once, also when its answer is lost.
+/// Each update is applied exactly once, even if the connection is lost before the response arrives.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Others may use the same number with Curator (DistributedAtomicLong, DistributedAtomicInteger, SharedCount) or kazoo
-(Counter). A new one is kept as DistributedAtomicLong does, unless --form says otherwise.
+    after_help = "Counters are compatible with Curator (DistributedAtomicLong, DistributedAtomicInteger, SharedCount) and kazoo (Counter).
 
 Examples:
   ringkeeper counter add /invoices/last
-      prints the next number, which nobody else gets
+      Increment the counter, and print a number that no other caller gets
   ringkeeper counter add /stock/4711 -3
-  ringkeeper counter get /stock/4711"
+      Subtract 3
+  ringkeeper counter get /stock/4711
+      Print the current value"
 )]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
-    /// How the number is kept, where that is not clear.
-    #[arg(long, global = true, value_name = "FORM")]
+    /// Encoding of the counter. By default, it is detected from the existing value, and a new counter uses long.
+    #[arg(long, global = true, value_name = "ENCODING")]
     form: Option<FormName>,
     #[command(flatten)]
     client: RecipeArguments,
@@ -35,37 +36,37 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum FormName {
-    /// 8 bytes: Curator's DistributedAtomicLong.
+    /// 8 bytes, as in Curator's DistributedAtomicLong.
     Long,
-    /// 4 bytes: Curator's DistributedAtomicInteger and SharedCount.
+    /// 4 bytes, as in Curator's DistributedAtomicInteger and SharedCount.
     Int,
-    /// Text: kazoo's Counter.
+    /// Decimal text, as in kazoo's Counter.
     Text,
 }
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Prints the number; 0 where there is none.
+    /// Print the counter's value, or 0 if it does not exist.
     Get {
-        /// Its node.
+        /// Path of the counter's znode.
         #[arg(value_name = "PATH", value_parser = node_path)]
         path: String,
     },
-    /// Adds to it, and prints the new one.
+    /// Add to the counter, and print the new value.
     Add {
-        /// Its node. It is made when it is missing.
+        /// Path of the counter's znode. It is created if it does not exist.
         #[arg(value_name = "PATH", value_parser = node_path)]
         path: String,
-        /// How much.
+        /// Amount to add. May be negative.
         #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         number: i64,
     },
-    /// Sets it.
+    /// Set the counter, and print the new value.
     Set {
-        /// Its node. It is made when it is missing.
+        /// Path of the counter's znode. It is created if it does not exist.
         #[arg(value_name = "PATH", value_parser = node_path)]
         path: String,
-        /// To what.
+        /// New value.
         #[arg(value_name = "N", allow_negative_numbers = true)]
         number: i64,
     },

@@ -1,6 +1,6 @@
-//! Credentials for a client command: from an option, a file or the environment.
+//! Reads a client command's credentials from an option, a file or the environment.
 //!
-//! Invariant  they appear in no help text, no error message and no environment of a child process.
+//! Invariant: credentials never appear in help text, in error messages, or in the environment of a child process.
 
 use std::env;
 use std::ffi::OsStr;
@@ -17,20 +17,21 @@ use super::client_arguments::scheme_and_proof;
 const VARIABLE: &str = "RINGKEEPER_AUTH";
 const FILE_VARIABLE: &str = "RINGKEEPER_AUTH_FILE";
 const SECRET_VARIABLES: [&str; 2] = [VARIABLE, "RINGKEEPER_BACKUP_AUTH"];
-/// Far more than any password or token needs.
+/// Maximum size of a credentials file, far more than any password or token needs.
 const FILE_LEN_MAX: u64 = 64 << 10;
 
-/// The scheme and the proof, from the first source that has them.
+/// The scheme and the credentials, from the first source that provides them.
 #[derive(Clone, Debug)]
 pub struct Credentials(pub Option<(String, String)>);
 
 #[derive(Args)]
 struct AuthOptions {
-    /// Credentials, as in digest:user:password or sasl:user:password; kerberos: uses the ticket from kinit. Other users can see
-    /// this option in the process list. [environment: RINGKEEPER_AUTH]
-    #[arg(long, global = true, value_name = "SCHEME:PROOF", value_parser = AuthParser)]
+    /// Credentials, as in digest:user:password or sasl:user:password. Pass kerberos: (with the colon) to use the ticket
+    /// from kinit. Other users can see this option in the process list, so prefer --auth-file. [environment:
+    /// RINGKEEPER_AUTH]
+    #[arg(long, global = true, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser)]
     auth: Option<(String, String)>,
-    /// File that contains SCHEME:PROOF as its only line. [environment: RINGKEEPER_AUTH_FILE]
+    /// File that contains SCHEME:CREDENTIALS as its only line. [environment: RINGKEEPER_AUTH_FILE]
     #[arg(long, global = true, value_name = "FILE", value_parser = AuthFileParser, conflicts_with = "auth")]
     auth_file: Option<(String, String)>,
 }
@@ -48,7 +49,8 @@ impl Args for Credentials {
 impl FromArgMatches for Credentials {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Credentials, clap::Error> {
         let AuthOptions { auth, auth_file } = AuthOptions::from_arg_matches(matches)?;
-        // clap would read a variable once per level of subcommands, and would let it conflict with the other option.
+        // The environment is read here because clap would read it once per subcommand level, and would let a variable
+        // conflict with the other option.
         let found = auth.or(auth_file).map(Ok).or_else(from_environment);
         found.transpose().map(Credentials).map_err(|text| clap::Error::raw(ErrorKind::ValueValidation, text))
     }
@@ -58,7 +60,7 @@ impl FromArgMatches for Credentials {
     }
 }
 
-/// An empty variable is treated as unset.
+/// Reads credentials from the environment. An empty variable is treated as unset.
 fn from_environment() -> Option<Result<(String, String), String>> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
     if let Some(value) = variable(VARIABLE) {
@@ -101,15 +103,18 @@ impl TypedValueParser for AuthFileParser {
 pub(super) fn read_auth_file(path: &str) -> Result<(String, String), String> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(FILE_LEN_MAX + 1).read_to_end(&mut bytes)) {
-        // The value may be the credentials themselves.
-        Err(error) if path.contains(':') => Err(format!("{error}; expected the path of a file, not SCHEME:PROOF")),
+        // Do not print the path: the user may have passed the credentials themselves.
+        Err(error) if path.contains(':') => {
+            Err(format!("{error}; expected the path of a file, not SCHEME:CREDENTIALS"))
+        }
         Err(error) => Err(format!("cannot read {path}: {error}")),
         Ok(len) if len as u64 > FILE_LEN_MAX => Err(format!("{path} is longer than {FILE_LEN_MAX} bytes")),
         Ok(_) => parse_file(&bytes).map_err(|error| format!("{path}: {error}")),
     }
 }
 
-/// Strict, because a server accepts any digest password: a stray character would silently select another identity.
+/// Parses a credentials file strictly. A server accepts any digest password, so a stray character would silently select
+/// another identity.
 fn parse_file(bytes: &[u8]) -> Result<(String, String), &'static str> {
     let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')).ok_or("expected UTF-8 text")?;
     let mut lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']).filter(|line| !line.trim().is_empty());

@@ -1,4 +1,4 @@
-//! `discover`: where the instances of a service are.
+//! `discover`: service registration and discovery.
 
 mod pick;
 mod register;
@@ -16,17 +16,18 @@ use super::client_arguments::node_path;
 use super::job::Job;
 use super::recipe_arguments::RecipeArguments;
 
-/// Registers instances of a service, and finds them.
+/// Register and discover the instances of a service.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Instances are kept as Curator's x-discovery does, which Spring Cloud uses, too. Serversets and nerve's nodes are read.
+    after_help = "Instances are stored in the format of Curator's x-discovery, which Spring Cloud also uses. Serverset and nerve entries can be read too.
 
 Examples:
   ringkeeper discover register /services/web --port 8080 --check 'curl -fs localhost:8080/health' -- ./web
-      runs a service, and is registered while the check succeeds
+      Run a service, and keep it registered while its health check passes
   ringkeeper discover list /services/web
+      List the registered instances
   ringkeeper discover pick /services/web --by crc32 --key user42
-      one address, always the same for a key as long as it is there"
+      Print one instance's address; a key maps to the same instance while that is registered"
 )]
 pub struct Arguments {
     #[command(subcommand)]
@@ -38,22 +39,22 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Action {
     Register(register::Register),
-    /// Shows the instances of a service, or the services below a node.
+    /// List the instances of a service, or the services below a znode.
     List {
         #[command(flatten)]
         place: Place,
-        /// As JSON, one instance a line, with everything that is known of it.
+        /// Print each instance as one line of JSON, with all its fields.
         #[arg(long)]
         json: bool,
     },
-    /// Shows the instances of a service, and from then on what changes: + comes, ~ is otherwise, - goes.
+    /// List the instances of a service, then print each change: + added, ~ changed, - removed.
     Watch(Place),
     Pick(pick::Pick),
 }
 
 #[derive(Debug, Args)]
 struct Place {
-    /// The service's node: its name is the last part.
+    /// Path of the service's znode. The last component is the service name.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
 }
@@ -81,7 +82,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 fn show(known: &Known, as_json: bool) {
     for (name, problem) in &known.unreadable {
-        errln!("warning: {name} is no instance: {problem}");
+        errln!("warning: {name} is not a valid instance: {problem}");
     }
     if as_json {
         known.instances.values().for_each(|instance| outln!("{}", String::from_utf8_lossy(&instance.to_json())));

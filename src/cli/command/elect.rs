@@ -1,4 +1,4 @@
-//! `elect`: runs a command while this process leads.
+//! `elect`: runs a command while this process is the elected leader.
 
 use std::process::ExitCode;
 
@@ -11,40 +11,41 @@ use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
 
-/// Runs a command while this process leads a group, and ends with the command's exit code.
+/// Join a leader election, and run a command while this process is the leader.
 ///
-/// The election is a node; the candidates are below it, and the one that came first leads. Others may stand for the same election
-/// with Curator (LeaderLatch, LeaderSelector) or kazoo (Election).
+/// Candidates are children of the election's znode, and the oldest one is the leader. Elections are compatible with
+/// Curator (LeaderLatch, LeaderSelector) and kazoo (Election).
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A leader that cannot reach the ensemble steps down: the command gets SIGTERM, then SIGKILL, before another leads.
-Exit codes of its own are those of ringkeeper lock.
+    after_help = "A leader that cannot reach the ensemble steps down: its command gets SIGTERM, then SIGKILL, before another candidate can take over.
+
+Exits with the command's exit code. Other exit codes are the same as for ringkeeper lock.
 
 Examples:
   ringkeeper elect /services/billing/leader -- ./billing --active
-      runs it on one host at a time, and on another when that one fails
+      Run a service on one host at a time, and fail over to another host
   ringkeeper elect /services/billing/leader --show
-      says who leads, and who would be next"
+      List the leader and the waiting candidates"
 )]
 pub struct Arguments {
-    /// The election's node. It is made when it is missing.
+    /// Path of the election's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
-    /// What others see of this candidate. [default: the host's name and the process's number]
+    /// Name of this candidate, as shown to others. [default: host name and process id]
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Stands for election again when the command has ended without an error, or has lost the lead.
+    /// Rejoin the election after the command exits with 0 or leadership is lost.
     #[arg(long)]
     again: bool,
-    /// How long to wait for the lead, s; without an end if it is left out.
+    /// Maximum time to wait for leadership, in seconds. By default, wait indefinitely.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u32>,
-    /// Shows the candidates, first the leader, and runs nothing.
+    /// Instead of joining, list the candidates in order, starting with the leader.
     #[arg(long, conflicts_with_all = ["id", "again", "timeout", "command"])]
     show: bool,
     #[command(flatten)]
     client: RecipeArguments,
-    /// What to run.
+    /// Command to run, with its arguments.
     #[arg(required_unless_present = "show", last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -62,15 +63,19 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         loop {
             let election = Lock::new(job.client, &path, Mode::Leader, &id);
             let give_up = job.give_up();
-            let led = job.wait(election.acquire(give_up), || format!("somebody else leads {}", arguments.path)).await?;
-            let what = format!("the lead of {}", arguments.path);
+            let led = job
+                .wait(election.acquire(give_up), || {
+                    format!("timed out: another candidate is the leader of {}", arguments.path)
+                })
+                .await?;
+            let what = format!("the leadership of {}", arguments.path);
             let ended = job.command_while(&arguments.command, &led, &what, Told::default()).await;
             let was_lost = job.has_lost() || job.client.session() != Some(led.session());
             if !arguments.again || job.is_signalled() || !was_lost && !matches!(ended, Ok(0)) {
                 job.farewell(led.remove()).await;
                 return ended;
             }
-            // Without a time limit: the next candidacy would wait for nodes that are left.
+            // No timeout here: the next candidacy would wait for any znodes that remain.
             if let Err(code) = job.until_signalled(led.remove()).await {
                 return Ok(code);
             }

@@ -1,15 +1,15 @@
-//! Exit codes, with ZooKeeper's meanings, since supervisors know those.
+//! Exit codes. They match ZooKeeper's, so that existing service managers and scripts interpret them correctly.
 
 use std::process::ExitCode;
 
-/// Why the process ends.
+/// Why the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It ended as it was told to.
+    /// The command succeeded, or the server was asked to stop.
     Success,
-    /// Something that should not have happened, or that the host lacks.
+    /// An unexpected error occurred, or the host does not meet a requirement.
     Unexpected,
-    /// An argument or a setting is wrong.
+    /// An argument or a setting is invalid.
     Configuration,
     /// A data directory cannot be used.
     DataDirectory,

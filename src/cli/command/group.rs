@@ -1,4 +1,4 @@
-//! `group`: who is there.
+//! `group`: group membership.
 
 use std::process::ExitCode;
 
@@ -11,16 +11,17 @@ use super::client_arguments::{Problem, node_path};
 use super::job::{Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
-/// Says who is there, and joins a group for as long as a process lives.
+/// Join a group of live processes, or list and watch its members.
 #[derive(Debug, Args)]
-#[command(after_help = "Others may join the same group with Curator (GroupMember) or kazoo (Party, ShallowParty).
+#[command(after_help = "Groups are compatible with Curator (GroupMember) and kazoo (Party, ShallowParty).
 
 Examples:
   ringkeeper group join /workers -- ./work.sh
-      is a member while the script runs
+      Be a member while the script runs
   ringkeeper group list /workers
+      List the current members
   ringkeeper group watch /workers
-      + who comes, - who goes")]
+      Print members as they join (+) and leave (-)")]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
@@ -30,32 +31,32 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Joins, until it is ended or its command has.
+    /// Join a group until this process is stopped or COMMAND exits.
     Join {
         #[command(flatten)]
         place: Place,
-        /// The member's name. [default: the host's name and the process's number]
+        /// Name of this member. [default: host name and process id]
         #[arg(long = "as", value_name = "NAME")]
         name: Option<String>,
-        /// What others can read of the member.
+        /// Data to publish with this member.
         #[arg(long, value_name = "TEXT", default_value = "")]
         data: String,
-        /// Joins as kazoo's Party does, which does not see others.
+        /// Use the layout of kazoo's Party, which only sees members that use this layout.
         #[arg(long, conflicts_with = "data")]
         kazoo: bool,
-        /// What to run.
+        /// Command to run while a member, with its arguments.
         #[arg(last = true, value_name = "COMMAND")]
         command: Vec<String>,
     },
-    /// Shows the members' names, and what they say.
+    /// List the members' names and data.
     List(Place),
-    /// Shows the members, and from then on who comes and goes.
+    /// List the members, then print each change: + joined, ~ changed, - left.
     Watch(Place),
 }
 
 #[derive(Debug, Args)]
 struct Place {
-    /// The group's node.
+    /// Path of the group's znode.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
 }

@@ -1,4 +1,4 @@
-//! Asks a command again and again whether something is well.
+//! Runs a health check command periodically.
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -9,16 +9,17 @@ use futures_channel::mpsc;
 
 use super::credentials::without_credentials;
 
-/// Between two looks at a check that runs.
+/// How often a running check is polled for its exit status.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The shell's answers to `check`, one every so often: whether it ended with 0, and before the next was due.
+/// Runs `check` with `sh` once per interval `every`. Each result is true if the check exited with 0 before the next one
+/// was due.
 pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedReceiver<bool>> {
     let (sender, receiver) = mpsc::unbounded();
     let ask = move || {
         loop {
             let begun = Instant::now();
-            // Who no longer listens has ended.
+            // Stop when the receiver has been dropped.
             if sender.unbounded_send(is_well(&check, every)).is_err() {
                 return;
             }
@@ -39,7 +40,7 @@ fn is_well(check: &str, limit: Duration) -> bool {
             Ok(Some(status)) => return status.success(),
             Ok(None) if begun.elapsed() < limit => thread::sleep(LOOK),
             _ => {
-                // It may have ended just now.
+                // The check may have just exited.
                 let _ = child.kill();
                 let _ = child.wait();
                 return false;

@@ -1,4 +1,4 @@
-//! What a command is to hand on: from its arguments, or from its standard input.
+//! Reads the items that a command sends, from its arguments or from stdin.
 
 use std::future::poll_fn;
 use std::io::{self, Read};
@@ -10,20 +10,20 @@ use futures_lite::future;
 
 use super::client_arguments::Problem;
 
-/// Lines that are read ahead of whoever wants them.
+/// Maximum number of lines that are read ahead of the consumer.
 const LINES_MAX: usize = 100;
 
 #[derive(Debug, Args)]
 pub struct Input {
-    /// What it is, one or more. Standard input, if it is left out.
+    /// Data to send, one item per argument. By default, all of standard input is sent as one item.
     #[arg(value_name = "TEXT", conflicts_with = "lines")]
     text: Vec<String>,
-    /// Each line of standard input is one.
+    /// Send each line of standard input as a separate item.
     #[arg(long)]
     lines: bool,
 }
 
-/// All of it.
+/// Reads all items.
 pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, Problem> {
     if !input.text.is_empty() {
         return Ok(input.text.iter().map(|text| text.clone().into_bytes()).collect());
@@ -35,12 +35,12 @@ pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, Problem> {
     }
     let lines = read.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line).to_vec());
     let mut lines: Vec<Vec<u8>> = lines.collect();
-    // Behind the last newline is no line.
+    // A trailing newline does not start another line.
     lines.pop_if(|last| last.is_empty());
     Ok(lines)
 }
 
-/// The lines of standard input, as something to wait for.
+/// Returns the lines of stdin as an async stream. They are read on a separate thread.
 pub fn lines() -> io::Result<mpsc::Receiver<String>> {
     let (mut sender, receiver) = mpsc::channel(LINES_MAX);
     let read = move || {

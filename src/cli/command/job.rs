@@ -1,9 +1,13 @@
-//! Runs a command while a session holds something: a lock, a lease, an item of a queue.
+//! Runs a command while a session holds a resource: a lock, a semaphore lease or a queue item.
 //!
-//! Flow       [`Job::run`] -> `wait` to acquire it -> `command_while` it is held -> release it -> the command's exit code.
-//! Terms      the job is the command and all its descendants. This process is the holder, and a `supervisor` is the job's parent.
-//! Invariant  the whole job has ended before `command_while` returns. If the lease is not renewed, the job gets SIGTERM while the
-//!            lease is still valid, and SIGKILL when it ends. The exit code is then never 0.
+//! Within [`Job::run`], a subcommand acquires the resource with `wait`, runs the command with `command_while`, releases
+//! the resource, and returns the command's exit code.
+//!
+//! The job is the command and all its descendants. This process is the holder. A `supervisor` process between the two
+//! is the job's parent.
+//!
+//! Invariant: the whole job has ended before `command_while` returns. If the lease is not renewed, the job gets SIGTERM
+//! while the lease is still valid, and SIGKILL when it expires. The exit code is then never 0.
 
 mod direct;
 mod message;
@@ -37,40 +41,40 @@ use running::Running;
 use signals::Received;
 pub use supervisor::supervise_if_asked;
 
-/// Exit codes of programs that run others, as timeout(1) and env(1) have them.
+/// Exit codes for failures other than the command's own. They match those of timeout(1) and env(1).
 const TIMED_OUT: u8 = 124;
 const FAILED: u8 = 125;
 const NOT_STARTED: u8 = 126;
 const NOT_FOUND: u8 = 127;
-/// The variable with the fencing token.
+/// The environment variable that holds the fencing token.
 const FENCE: &str = "RINGKEEPER_FENCE";
-/// Of a session's timeout, the part that a command has between SIGTERM and SIGKILL.
+/// The grace period between SIGTERM and SIGKILL is the session timeout divided by this.
 const NOTICE_PART: i64 = 4;
-/// How often per session timeout the supervisor is sent the end of the lease.
+/// How many times per session timeout the lease's expiry time is sent to the supervisor.
 const DEADLINES_PER_TIMEOUT: i64 = 32;
 
-/// What a command is told.
+/// The input that is passed to a command.
 #[derive(Debug, Default)]
 pub struct Told {
-    /// On its standard input, in the place of ours.
+    /// Data for the command's stdin. With `None`, it inherits this process's stdin.
     pub input: Option<Vec<u8>>,
-    /// In its environment.
+    /// Additional environment variables.
     pub variables: Vec<(&'static str, String)>,
 }
 
-/// A session that acquires something and runs commands under it.
+/// A session that acquires a resource and runs commands while holding it.
 pub struct Job<'a> {
     pub client: &'a Client,
     arguments: &'a ClientArguments,
     signals: mpsc::UnboundedReceiver<Received>,
-    /// How long is waited for anything.
+    /// The timeout of each wait, in seconds.
     timeout_s: Option<u32>,
     is_signalled: bool,
     last_signal: Option<Received>,
     has_lost: bool,
 }
 
-/// How waiting has ended.
+/// How a wait ended.
 enum Wait<T> {
     Over(Result<Option<T>, ClientError>),
     Silent,
@@ -78,7 +82,7 @@ enum Wait<T> {
 }
 
 impl Job<'_> {
-    /// Does `work` with a session, and ends with the exit code that it says. `timeout_s` is for waiting.
+    /// Runs `work` with a new session, and returns its exit code. `timeout_s` limits each [`wait`](Job::wait).
     pub fn run(
         arguments: &ClientArguments,
         timeout_s: Option<u32>,
@@ -87,7 +91,7 @@ impl Job<'_> {
         let client = arguments.client();
         let (sender, signals) = mpsc::unbounded();
         if let Err(error) = signals::listen(&[], move |signal| sender.unbounded_send(signal).is_ok()) {
-            return end(Err(Problem::new(FAILED, format!("no thread for signals: {error}"))));
+            return end(Err(Problem::new(FAILED, format!("cannot set up signal handling: {error}"))));
         }
         let mut job = Job {
             client: &client,
@@ -105,7 +109,8 @@ impl Job<'_> {
             .map_err(|problem| Problem { code: problem.code.or(Some(FAILED)), ..problem }));
         let is_ctrl_c =
             job.signals.try_recv().ok().or(job.last_signal) == Some(Received { number: SIGINT, is_typed: true });
-        // A shell ends its loop or script only if we die of the signal. Process 1 cannot.
+        // A shell aborts its loop or script on Ctrl-C only if this process dies from the signal. Process 1 cannot do
+        // that.
         if is_ctrl_c && exit == code(SIGNALLED + SIGINT).into() && std::process::id() != 1 {
             logging::flush();
             let _ = emulate_default_handler(SIGINT);
@@ -113,22 +118,22 @@ impl Job<'_> {
         exit
     }
 
-    /// When waiting that begins now ends in vain.
+    /// Returns the deadline for a wait that starts now.
     pub fn give_up(&self) -> Option<Millis> {
         self.timeout_s.map(|seconds| self.client.now().plus(i64::from(seconds) * 1000))
     }
 
-    /// Whether a signal has asked this process to end, so that no further command may start.
+    /// Returns whether a signal has asked this process to exit, in which case no further command may start.
     pub fn is_signalled(&self) -> bool {
         self.is_signalled
     }
 
-    /// Whether what the last command ran under was lost, or could not be renewed in time.
+    /// Returns whether the resource of the last command was lost, or could not be renewed in time.
     pub fn has_lost(&self) -> bool {
         self.has_lost
     }
 
-    /// Waits for what is wanted. `taken` says what it means that it is not to be had in time.
+    /// Waits for `wanted`, which returns `None` on timeout. `taken` then provides the error message.
     pub async fn wait<T>(
         &mut self,
         wanted: impl Future<Output = Result<Option<T>, ClientError>>,
@@ -150,11 +155,14 @@ impl Job<'_> {
             Wait::Over(Ok(None)) => Err(Problem::new(TIMED_OUT, taken())),
             Wait::Over(Err(error)) => Err(error.into()),
             Wait::Silent => Err(Problem { code: Some(TIMED_OUT), ..arguments.no_answer(client) }),
-            Wait::Signal(signal) => Err(Problem::new(code(SIGNALLED + signal), "ended by a signal while it waited")),
+            Wait::Signal(signal) => {
+                Err(Problem::new(code(SIGNALLED + signal), "interrupted by a signal while waiting"))
+            }
         }
     }
 
-    /// Runs a command while `held` is ours, until the whole job has ended. `what` names `held` in messages.
+    /// Runs a command while this session holds `held`, and waits until the whole job has ended. `what` names `held` in
+    /// messages.
     pub async fn command_while(
         &mut self,
         command: &[String],
@@ -163,7 +171,8 @@ impl Job<'_> {
         mut told: Told,
     ) -> Result<u8, Problem> {
         let client = self.client;
-        // Usually a no-op. A subscriber, or a member of a barrier, has waited without renewing.
+        // This is usually a no-op. But a subscriber or a barrier participant may have waited without renewing the
+        // lease.
         let is_held = match self.until_signalled(held.confirm()).await {
             Ok(is_held) => is_held?,
             Err(code) => return Ok(code),
@@ -196,14 +205,17 @@ impl Job<'_> {
         Ok(exit)
     }
 
-    /// Runs a command that holds nothing, until it has ended. Processes that it leaves running are not waited for.
+    /// Runs a command that holds no resource, and waits for it to exit. Processes that it leaves running are not waited
+    /// for.
     pub async fn command(&mut self, command: &[String], told: Told) -> Result<u8, Problem> {
         let (direct, report) = Direct::start(command, told).map_err(|error| not_started(command, &error))?;
         exit_code(self.forward_until(report, |signal| direct.forward(signal)).await, command)
     }
 
-    /// Runs a command beside `kept`, which keeps a node there. The command begins when the node at `awaited` is there, or after a while
-    /// if no member answers: it can do without.
+    /// Runs a command concurrently with `kept`, a future that maintains a znode.
+    ///
+    /// The command starts once the znode at `awaited` exists. If no server responds, it starts anyway after a timeout,
+    /// because it does not depend on the znode.
     pub async fn command_beside(
         &mut self,
         command: &[String],
@@ -268,8 +280,8 @@ impl Job<'_> {
             }
             future::pending().await
         };
-        let report = future::or(pin!(forwarding), report).await.expect("the thread that waits always reports");
-        // Any other signal may only ask for a reload.
+        let report = future::or(pin!(forwarding), report).await.expect("the waiting thread always sends a report");
+        // Other signals may only request a reload, so they stop this process only if they killed the command.
         self.is_signalled |= self.last_signal.is_some_and(|signal| report == Report::Ended(SIGNALLED + signal.number));
         report
     }
@@ -280,27 +292,27 @@ impl Job<'_> {
         self.last_signal.map_or(SIGTERM, |signal| signal.number)
     }
 
-    /// Does something until a signal ends it: then it is the exit code.
+    /// Runs `work`. If a signal arrives first, returns the corresponding exit code as the error.
     pub async fn until_signalled<T>(&mut self, work: impl Future<Output = T>) -> Result<T, u8> {
         let signalled = async { Err(code(SIGNALLED + self.next_signal().await)) };
         future::or(pin!(async { Ok(work.await) }), pin!(signalled)).await
     }
 
-    /// Tells the ensemble something at the end. Without a server there is nobody to tell: the session ends by itself.
+    /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
     pub async fn farewell(&self, told: impl Future<Output = ()>) {
         future::or(told, self.client.sleep_until(self.client.now().plus(ANSWER_MS))).await;
     }
 }
 
-/// Waits until `held` is at risk. Nodes that cannot be checked are treated as lost.
+/// Waits until the lease on `held` is at risk. Znodes that cannot be checked are treated as lost.
 async fn danger(held: &Ephemerals, notice_ms: i64) {
     if let Err(error) = held.in_danger(notice_ms).await {
         errln!("error: {error}");
     }
 }
 
-/// Whether the nodes were deleted so recently that the notification is still on its way. False if no member answers: the lease
-/// was valid until the job ended.
+/// Returns whether the znodes were deleted so recently that the notification has not arrived yet. Returns false if no
+/// server responds, because the lease was valid until the job ended.
 async fn was_deleted(client: &Client, held: &Ephemerals) -> bool {
     let deleted = async { future::zip(client.sync(&held.paths()[0]), held.exist(false)).await.1 == Ok(false) };
     let unanswered = async {
@@ -327,7 +339,7 @@ fn code(code: i32) -> u8 {
     u8::try_from(code).unwrap_or(FAILED)
 }
 
-/// The host and the process, for whoever looks at the nodes.
+/// Returns the host name and process id, which identify the owner in a recipe's znodes.
 pub fn owner() -> String {
     format!("{} {}", rustix::system::uname().nodename().to_string_lossy(), std::process::id())
 }

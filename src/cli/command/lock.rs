@@ -1,4 +1,4 @@
-//! `lock`: runs a command while nobody else runs theirs.
+//! `lock`: runs a command while holding a distributed lock.
 
 use std::process::ExitCode;
 
@@ -10,47 +10,51 @@ use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
 
-/// Runs a command while it holds a lock, and ends with its exit code.
+/// Run a command while holding a distributed lock.
 ///
-/// The lock is a node; who waits for it is below. Others may hold and wait for the same lock with Curator (InterProcessMutex,
-/// InterProcessReadWriteLock), kazoo (Lock, ReadLock, WriteLock) or ZooKeeper's own recipe.
+/// The lock is a znode whose children are the holders and waiters. It is compatible with Curator (InterProcessMutex,
+/// InterProcessReadWriteLock), kazoo (Lock, ReadLock, WriteLock) and ZooKeeper's lock recipe.
 ///
-/// The lock is released when the command and every process that it started have ended. If the lock cannot be renewed, they get
-/// SIGTERM, and SIGKILL before the lock can pass on. A paused host can still act too late: let the resource that the command writes
-/// to reject any RINGKEEPER_FENCE below the highest that it has seen.
+/// The lock is released when the command and every process that it started have exited. If the lock cannot be renewed,
+/// they get SIGTERM, then SIGKILL, before another client can acquire it.
+///
+/// A paused host can still act after it has lost the lock. To guard against that, the command gets a fencing token in
+/// RINGKEEPER_FENCE. The resource that it writes to should reject any token lower than the highest it has seen.
 #[derive(Debug, Args)]
-#[command(after_help = "Exit codes of its own:
-  124 if --timeout expires, 126 and 127 if the command cannot be run or found,
-  125 for other errors, and if the lock was lost although the command exited with 0
+#[command(after_help = "Exits with the command's exit code, or with:
+  124  if --timeout expires
+  125  if the lock was lost although the command exited with 0, or on any other error
+  126  if the command cannot be run
+  127  if the command is not found
 
 Examples:
   ringkeeper lock /jobs/nightly -- ./nightly.sh
-      runs it when nobody else does
+      Wait for the lock, then run the script
   ringkeeper lock /jobs/nightly --timeout 0 -- ./nightly.sh
-      runs it now, or not at all
+      Run the script only if the lock is free now
   ringkeeper lock /data --shared -- ./report.sh
-      beside others that share the lock, and never beside one that does not
+      Run alongside other shared holders, but never alongside an exclusive one
   ringkeeper lock /customers --stripes 64 --key 4711 -- ./bill.sh 4711
-      one at a time for each customer, with 64 locks for all of them")]
+      Run one job at a time per customer, with all customers spread over 64 locks")]
 pub struct Arguments {
-    /// The lock's node. It is made when it is missing.
+    /// Path of the lock's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
-    /// Lets others share it.
+    /// Take a shared (read) lock instead of an exclusive one.
     #[arg(long)]
     shared: bool,
-    /// Spreads keys over so many locks below PATH, so that one lock does not hold up everybody. Needs --key.
+    /// Use N locks below PATH and choose one by --key, so that jobs with different keys rarely block each other.
     #[arg(long, value_name = "N", requires = "key", value_parser = clap::value_parser!(u32).range(1..=STRIPES_MAX))]
     stripes: Option<u32>,
-    /// What is locked, where there are stripes: the same key is always the same lock.
+    /// Key that selects one of the --stripes locks. The same key always selects the same lock.
     #[arg(long, value_name = "KEY", requires = "stripes")]
     key: Option<String>,
-    /// How long to wait for it, s; without an end if it is left out.
+    /// Maximum time to wait for the lock, in seconds. By default, wait indefinitely.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u32>,
     #[command(flatten)]
     client: RecipeArguments,
-    /// What to run.
+    /// Command to run, with its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -67,7 +71,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             };
             Lock::new(client, &path, mode, &owner()).acquire(give_up).await
         };
-        let held = job.wait(acquired, || format!("somebody else has {}", arguments.path)).await?;
+        let held =
+            job.wait(acquired, || format!("timed out: another client holds the lock {}", arguments.path)).await?;
         let ended = job.command_while(&arguments.command, &held, &arguments.path, Told::default()).await;
         job.farewell(held.remove()).await;
         ended

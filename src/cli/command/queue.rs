@@ -1,4 +1,4 @@
-//! `queue`: work for whoever has time.
+//! `queue`: a distributed work queue with priorities.
 
 use std::process::ExitCode;
 
@@ -14,18 +14,20 @@ use super::recipe_arguments::RecipeArguments;
 
 const CLAIM_LOST: &str = "the claim on the item was lost before the item was removed; it may be delivered again";
 
-/// Puts work into a queue, and takes it out: one item for one taker, most urgent first.
+/// Add items to a distributed priority queue, and consume them.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "An item whose taker dies comes back, so that a command may see an item again that it has nearly finished.
-Others may use the same queue with kazoo's LockingQueue. Exit codes of its own are those of ringkeeper lock.
+    after_help = "Each item is given to one consumer at a time. If that consumer dies, the item returns to the queue, so an item may be processed more than once.
+
+Queues are compatible with kazoo's LockingQueue. The pop and take subcommands use the same exit codes as ringkeeper lock.
 
 Examples:
   ringkeeper queue push /mails 'to: amy'
+      Add an item
   ringkeeper queue take /mails --each -- ./send.sh
-      runs the script for one item after the other, with the item on its standard input
+      Run the script for each item in turn, with the item on its standard input
   ringkeeper queue pop /mails --timeout 0
-      prints an item, if there is one"
+      Remove and print an item, if one is available now"
 )]
 pub struct Arguments {
     #[command(subcommand)]
@@ -36,45 +38,45 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Puts items into the queue: all of them, or none.
+    /// Add items to the queue atomically.
     Push {
         #[command(flatten)]
         place: Place,
         #[command(flatten)]
         input: Input,
-        /// Lower ones come first.
+        /// Priority of the items. Lower values are taken first.
         #[arg(long, value_name = "0..999", default_value_t = PRIORITY, value_parser = clap::value_parser!(u16).range(..=i64::from(PRIORITY_MAX)))]
         priority: u16,
     },
-    /// Takes an item out and prints it.
+    /// Remove the next item and print it.
     Pop {
         #[command(flatten)]
         place: Place,
-        /// How long to wait for one, s; without an end if it is left out.
+        /// Maximum time to wait for an item, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
     },
-    /// Runs a command with an item on its standard input. If it fails, the item goes back.
+    /// Run a command with the next item on its standard input. If the command fails, the item returns to the queue.
     Take {
         #[command(flatten)]
         place: Place,
-        /// How long to wait for an item, s; without an end if it is left out.
+        /// Maximum time to wait for an item, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
-        /// Goes on with the next item, until the command fails.
+        /// Keep taking items until the command fails.
         #[arg(long)]
         each: bool,
-        /// What to run.
+        /// Command to run, with its arguments.
         #[arg(required = true, last = true, value_name = "COMMAND")]
         command: Vec<String>,
     },
-    /// Shows what waits, in the order in which it is taken: priority, number, and whether somebody has it.
+    /// List the items in delivery order, with their priority, sequence number and state (waits or taken).
     List(Place),
 }
 
 #[derive(Debug, Args)]
 struct Place {
-    /// The queue's node. It is made when it is missing.
+    /// Path of the queue's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
 }
@@ -117,7 +119,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                     && job.has_lost()
                     && !job.is_signalled()
                 {
-                    errln!("warning: {}; the item goes back into the queue", problem.text);
+                    errln!("warning: {}; returning the item to the queue", problem.text);
                     match job.until_signalled(item.put_back()).await {
                         Ok(()) => continue,
                         Err(code) => return Ok(code),
@@ -141,5 +143,5 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, super::client_arguments::Problem> {
     let give_up = job.give_up();
-    job.wait(queue.take(give_up), || format!("nothing waits in {path}")).await
+    job.wait(queue.take(give_up), || format!("timed out: no item is available in {path}")).await
 }

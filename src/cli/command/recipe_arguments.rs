@@ -1,7 +1,7 @@
-//! The options of commands that create nodes for a recipe: those of every client, and `--acl`.
+//! The options of commands that create znodes for a recipe: the common client options, plus `--acl`.
 //!
-//! An ACL on a node does not prevent its deletion: servers check the parent's ACL for that. Existing nodes are never changed, so a
-//! parent that leaves the new nodes unprotected gets a warning.
+//! A znode's ACL does not prevent its deletion, because servers check the parent's ACL for that. Existing znodes are
+//! never changed, so the command warns if a parent leaves the new znodes unprotected.
 
 use std::ops::Deref;
 
@@ -20,15 +20,15 @@ use crate::walk::owned;
 #[derive(Debug)]
 pub(super) struct RecipeArguments(ClientArguments);
 
-/// A name for the list, so that clap takes it as one value.
+/// An alias that makes clap treat the list as a single value.
 type AclList = Vec<Acl<'static>>;
 
 #[derive(Args)]
 struct RecipeOptions {
     #[command(flatten)]
     client: ClientArguments,
-    /// ACL of every node that the command creates, parents included. auth::cdrwa allows only the identity given with --auth.
-    /// [default: world:anyone:cdrwa]
+    /// ACL for every znode that the command creates, including parents. auth::cdrwa allows only the identity given with
+    /// --auth. [default: world:anyone:cdrwa]
     #[arg(long, global = true, value_name = "SCHEME:ID:PERMISSIONS[,…]", value_parser = acl_list)]
     acl: Option<AclList>,
 }
@@ -83,14 +83,14 @@ pub async fn warn_if_unprotected(arguments: &ClientArguments, client: &Client) {
     }
 }
 
-/// False if the ACL cannot be read.
+/// Returns whether any client can delete the children of `path`. Returns false if the ACL cannot be read.
 async fn is_unprotected(client: &Client, path: &str) -> bool {
     let request = Request::GetAcl(GetAclRequest { path: path.into() });
     let Ok(Some(reply)) = client.read(&request, path).await else { return false };
     decoded::<GetAclResponse<'_>>(&reply.record, path).is_ok_and(|response| lets_anyone_delete(&response.acl))
 }
 
-/// A client that may change the ACL can give itself the permission to delete.
+/// The admin permission is included, because a client that may change the ACL can grant itself the delete permission.
 fn lets_anyone_delete(acl: &[Acl<'_>]) -> bool {
     acl.iter().any(|entry| entry.id == Acl::open().id && entry.perms & (perms::DELETE | perms::ADMIN) != 0)
 }

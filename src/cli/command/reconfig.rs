@@ -1,4 +1,4 @@
-//! `reconfig`: changes the members of a running ensemble, or says what that would do.
+//! `reconfig`: changes the members of a running ensemble, or previews the change.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,38 +14,40 @@ use zab::change::Change;
 use super::client_arguments::{ClientArguments, Problem};
 use super::exit::Exit;
 
-/// Fewest voters that a change may leave, where one would take itself for a standalone server.
+/// The minimum number of voters after a change. A single voter would treat itself as a standalone server.
 const VOTERS_MIN: usize = 2;
 
-/// Changes the members of a running ensemble, which needs reconfigEnabled=true and the right to write /zookeeper/config.
+/// Add, remove or change members of a running ensemble.
+///
+/// Requires reconfigEnabled=true on the servers, and write permission on /zookeeper/config.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper reconfig --server one.example:2181 --add 'server.4=four.example:2888:3888;2181' --dry-run
-      says what would happen, and whether server 4 is close enough to vote
+      Preview adding server 4, and check whether it has caught up enough to vote
   ringkeeper reconfig --server one.example:2181 --remove 2 --auth digest:super:secret
-      takes a member out; if it leads, it hands over first")]
+      Remove server 2; if it is the leader, it hands over leadership first")]
 pub struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
-    /// A member to add, or to give another line: server.N=host:port:port[:role];[host:]port. May be repeated.
-    #[arg(long, value_name = "LINE")]
+    /// Add a member, or change an existing one: `server.N=host:port:port[:role];[host:]port`. May be repeated.
+    #[arg(long, value_name = "MEMBER")]
     add: Vec<String>,
-    /// The number of a member to take out. May be repeated.
+    /// Remove the member with this server id. May be repeated.
     #[arg(long, value_name = "N")]
     remove: Vec<String>,
-    /// A file with the lines of all members, in place of single changes.
+    /// Replace the whole member list with the server.N lines in this file.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["add", "remove"])]
     members: Option<PathBuf>,
-    /// The version that the change is meant for, in hex, as /zookeeper/config has it. If it is another, nothing is changed.
+    /// Apply the change only if the current configuration has this version (in hex, as shown in /zookeeper/config).
     #[arg(long, value_name = "HEX", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     if_version: Option<u64>,
-    /// Changes nothing, and says what would happen.
+    /// Show what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Exits with 0 when the members are changed, or would be as far as can be told; with 1 when that is refused, or would be;
-/// with 2 when the arguments make no change.
+/// Exits with 0 if the change was applied or is predicted to succeed, with 1 if it was or would be rejected, and with 2
+/// if the arguments specify no change.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let listed = match arguments.members.as_ref().map(fs::read_to_string).transpose() {
         Ok(listed) => listed,
@@ -55,7 +57,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         }
     };
     if listed.is_none() && arguments.add.is_empty() && arguments.remove.is_empty() {
-        errln!("error: nothing to change; say --add, --remove or --members");
+        errln!("error: nothing to change; specify --add, --remove or --members");
         return Exit::Configuration.into();
     }
     let (add, remove) = (arguments.add.join(","), arguments.remove.join(","));

@@ -1,4 +1,4 @@
-//! `semaphore`: runs a command while fewer than so many others run theirs.
+//! `semaphore`: runs a command while holding one of a limited number of leases.
 
 use std::process::ExitCode;
 
@@ -9,32 +9,32 @@ use super::client_arguments::node_path;
 use super::job::{Job, Told, owner};
 use super::recipe_arguments::RecipeArguments;
 
-/// Runs a command while it has one of a number of leases, and ends with the command's exit code.
+/// Run a command while holding one of a limited number of leases.
 ///
-/// Others may share the semaphore with Curator's InterProcessSemaphoreV2, or with kazoo's Semaphore if all use that. Everybody has to
-/// name the same number.
+/// The semaphore is compatible with Curator's InterProcessSemaphoreV2 or, if all participants use --kazoo, with kazoo's
+/// Semaphore. All participants must use the same number of leases.
 #[derive(Debug, Args)]
-#[command(after_help = "Exit codes of its own are those of ringkeeper lock.
+#[command(after_help = "Exits with the command's exit code. Other exit codes are the same as for ringkeeper lock.
 
 Examples:
   ringkeeper semaphore /downloads --leases 3 -- ./download.sh
-      three at a time, on all hosts together")]
+      Run at most three downloads at a time across all hosts")]
 pub struct Arguments {
-    /// The semaphore's node. It is made when it is missing.
+    /// Path of the semaphore's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
-    /// How many may run at the same time.
+    /// Maximum number of commands that may run at the same time.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     leases: u32,
-    /// How long to wait for a lease, s; without an end if it is left out.
+    /// Maximum time to wait for a lease, in seconds. By default, wait indefinitely.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u32>,
-    /// Shares it with kazoo in the place of Curator.
+    /// Use kazoo's znode layout instead of Curator's.
     #[arg(long)]
     kazoo: bool,
     #[command(flatten)]
     client: RecipeArguments,
-    /// What to run.
+    /// Command to run, with its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -45,8 +45,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let path = arguments.client.path(&arguments.path);
         let semaphore = Semaphore::new(job.client, &path, arguments.leases, layout, &owner());
         let give_up = job.give_up();
-        let lease =
-            job.wait(semaphore.acquire(give_up), || format!("all leases of {} are taken", arguments.path)).await?;
+        let lease = job
+            .wait(semaphore.acquire(give_up), || format!("timed out: all leases of {} are taken", arguments.path))
+            .await?;
         let what = format!("the lease of {}", arguments.path);
         let ended = job.command_while(&arguments.command, &lease, &what, Told::default()).await;
         job.farewell(lease.remove()).await;

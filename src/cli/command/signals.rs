@@ -1,4 +1,4 @@
-//! Signals that end a process, as something to wait for.
+//! Termination signals as an async stream.
 
 use std::io;
 use std::thread;
@@ -7,10 +7,11 @@ use futures_channel::mpsc;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-/// What a signal that ended a process adds to its number in an exit code.
+/// A process that is terminated by a signal exits with this value plus the signal number.
 pub const SIGNALLED: i32 = 128;
 
-/// SIGTERM and SIGINT, from now on for us to act upon. SIGHUP is not among them: nohup(1) keeps it from us and our children.
+/// Catches SIGTERM and SIGINT, and returns a stream of them. SIGHUP is not caught, so that nohup(1) keeps working for
+/// this process and its children.
 pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let (sender, receiver) = mpsc::unbounded();

@@ -1,4 +1,4 @@
-//! `status`: whether an ensemble serves, and who leads.
+//! `status`: reports the role, lag and size of each server.
 
 use std::process::ExitCode;
 
@@ -14,25 +14,26 @@ use super::client_arguments::ClientArguments;
 use super::exit::Exit;
 use crate::top::table;
 
-/// Says of each server whether it serves, who leads, and how far the others are behind.
+/// Show each server's role, replication lag and size.
 ///
-/// Sessions and bytes on disk are told only by servers whose 4lw.commands.whitelist has mntr and dirs.
+/// The session count and disk usage are shown only if the server's 4lw.commands.whitelist includes mntr and dirs.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits with 0 when all servers that were asked serve, and with 1 otherwise, so that a probe can ask one.
+    after_help = "Exits with 0 if every queried server is serving clients, and with 1 otherwise. With a single server, it can be used as a health probe.
 
 Examples:
   ringkeeper status
+      Query the server on this host
   ringkeeper status --server one.example:2181 --all
-      asks all members, whom the first one knows"
+      Get the member list from one server, and query every member"
 )]
 pub struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
-    /// Asks all members of the ensemble.
+    /// Query all members of the ensemble, not only those in --server.
     #[arg(long)]
     all: bool,
-    /// As JSON, one server a line.
+    /// Print one line of JSON per server.
     #[arg(long)]
     json: bool,
 }
@@ -43,7 +44,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return future::block_on(ask(arguments, named));
     }
     if secure::settings().is_some() {
-        errln!("error: the member list has the ports without TLS alone; name all members with --server");
+        errln!(
+            "error: --all cannot be used with --tls, because the member list has only plaintext ports; list all \
+             members in --server"
+        );
         return Exit::Configuration.into();
     }
     arguments.client.run(async |client| {
@@ -53,9 +57,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         members.sort();
         members.dedup();
         if members.len() < config.members().len() {
-            errln!("warning: the list of members does not say where all serve clients; name them with --server");
+            errln!("warning: the member list lacks the client address of some members; list them in --server");
         }
-        // A server alone has no members.
+        // A standalone server has no member list.
         Ok(ask(arguments, if members.is_empty() { named } else { &members }).await)
     })
 }
@@ -72,7 +76,7 @@ async fn ask(arguments: &Arguments, servers: &[Address]) -> ExitCode {
             Err(error) if arguments.json => {
                 outln!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));
             }
-            Err(error) => rows.push(vec![server.to_string(), format!("does not answer: {error}")]),
+            Err(error) => rows.push(vec![server.to_string(), format!("not responding: {error}")]),
         }
     }
     if !arguments.json {
@@ -85,10 +89,10 @@ async fn ask(arguments: &Arguments, servers: &[Address]) -> ExitCode {
 }
 
 fn mode(server: &ServerFacts) -> &str {
-    if server.mode.is_empty() { "does not serve" } else { &server.mode }
+    if server.mode.is_empty() { "not serving" } else { &server.mode }
 }
 
-/// Transactions behind the one that knows most; from another epoch it cannot be told.
+/// Returns how many transactions `server` lags behind the newest zxid `last`, or `None` if their epochs differ.
 fn behind(server: &ServerFacts, last: u64) -> Option<u64> {
     (server.zxid >> 32 == last >> 32).then_some(last - server.zxid)
 }
@@ -99,7 +103,7 @@ fn row(address: &Address, server: &ServerFacts, last: u64) -> Vec<String> {
     vec![
         address.to_string(),
         mode(server).to_owned(),
-        behind(server, last).map_or_else(|| "an epoch".to_owned(), |count| count.to_string()),
+        behind(server, last).map_or_else(|| "older epoch".to_owned(), |count| count.to_string()),
         server.connections.to_string(),
         sessions,
         server.nodes.to_string(),

@@ -1,4 +1,4 @@
-//! How commands reach servers by TLS. It is the same for all.
+//! The TLS options that all client commands share.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use tls::store::{self, Store};
 use tls::verify::explain_to_client;
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "To reach servers by TLS")]
+#[command(next_help_heading = "TLS options")]
 pub struct TlsArguments {
-    /// CA certificates for verifying servers, as PEM, PKCS12 or JKS. Connections then use TLS, so the port must be a TLS port: the
-    /// secureClientPort, or an admin port with HTTPS.
+    /// Connect with TLS, and verify servers with the CA certificates in this file (PEM, PKCS12 or JKS). The port must
+    /// be a TLS port: the secureClientPort, or an admin port with HTTPS.
     #[arg(long, global = true, env = "RINGKEEPER_TLS", value_name = "FILE")]
     pub tls: Option<PathBuf>,
-    /// The client's private key and certificate.
+    /// File with the client's private key and certificate, for mutual TLS.
     #[arg(long, global = true, env = "RINGKEEPER_TLS_KEY", value_name = "FILE", requires = "tls")]
     pub tls_key: Option<PathBuf>,
     /// File whose first line is the password for --tls and --tls-key.
@@ -26,16 +26,17 @@ pub struct TlsArguments {
 }
 
 impl TlsArguments {
-    /// Whether the command line has any of it; the environment is everybody's.
+    /// Returns whether a TLS option was given on the command line. Environment variables are ignored, because they may
+    /// be set for other commands.
     pub fn is_asked_for(&self) -> bool {
         let is_typed = |given: &Option<PathBuf>, variable| given.is_some() && std::env::var_os(variable).is_none();
         is_typed(&self.tls, "RINGKEEPER_TLS") || is_typed(&self.tls_key, "RINGKEEPER_TLS_KEY")
     }
 
-    /// Has this process speak TLS, if it is to.
+    /// Enables TLS for this process's client connections, if `--tls` is set.
     ///
     /// # Errors
-    /// What is wrong with a file.
+    /// A file cannot be read, or does not contain usable certificates or keys.
     pub fn apply(&self) -> Result<(), String> {
         let Some(trusted) = &self.tls else { return Ok(()) };
         let password = match &self.tls_password_file {

@@ -1,4 +1,4 @@
-//! `topic`: messages for everybody who wants them.
+//! `topic`: publish and subscribe.
 
 use std::process::ExitCode;
 
@@ -14,19 +14,22 @@ use super::input::{Input, read_input};
 use super::job::{Job, Told};
 use super::recipe_arguments::RecipeArguments;
 
-/// Messages that are confirmed together, where nothing is run for each.
+/// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
+/// every message.
 const CONFIRMED_TOGETHER: i64 = 100;
 
-/// Publishes messages, and reads them: everybody gets all, in the same order.
+/// Publish messages to a topic, and subscribe to them.
 ///
-/// A reader with a name goes on where it stopped. It may see the last messages again when it was ended by force.
+/// Every subscriber receives all messages in the same order. A named subscriber resumes where it stopped. If it was
+/// killed, it may receive its last messages again.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper topic publish /news 'version 7 is out'
+      Publish a message
   ringkeeper topic subscribe /news
-      prints messages as they come
+      Print new messages as they arrive
   ringkeeper topic subscribe /news --as mailer -- ./mail.sh
-      runs the script for each message, with the message on its standard input, and goes on there next time")]
+      Run the script with each message on its standard input, and resume from the saved offset next time")]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
@@ -36,20 +39,20 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Publishes messages, and prints the number of each.
+    /// Publish messages, and print the offset of each.
     Publish {
         #[command(flatten)]
         place: Place,
         #[command(flatten)]
         input: Input,
-        /// How many messages are kept, at least. Old ones are deleted now and then.
+        /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
         #[arg(long, value_name = "N", default_value_t = KEPT, value_parser = clap::value_parser!(u32).range(1..))]
         keep: u32,
-        /// How long they are kept, s; for ever if it is left out, as far as --keep allows it.
+        /// Also delete messages older than this many seconds. By default, only --keep limits retention.
         #[arg(long, value_name = "SECONDS")]
         keep_for: Option<u32>,
     },
-    /// Reads messages, one after the other, and waits for more.
+    /// Read messages in order, and wait for new ones.
     Subscribe(Subscribe),
 }
 
@@ -57,29 +60,32 @@ enum Action {
 struct Subscribe {
     #[command(flatten)]
     place: Place,
-    /// The reader's name: it goes on behind the last message that was read by that name. One process at a time has it.
+    /// Subscriber name. Its offset is saved, so the next run resumes after the last processed message. Only one process
+    /// can use a name at a time.
     #[arg(long = "as", value_name = "NAME", value_parser = reader_name)]
     name: Option<String>,
-    /// Where to begin: first, next, or a message's number. [default: next, or where the name has stopped]
-    #[arg(long, value_name = "PLACE", value_parser = begin)]
+    /// Where to start: first (the oldest retained message), next (the next new message), or an offset. [default: the
+    /// saved offset of --as, or next]
+    #[arg(long, value_name = "POSITION", value_parser = begin)]
     from: Option<Begin>,
-    /// Ends after so many messages.
+    /// Exit after this many messages.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Ends when no message has come for so long, s.
+    /// Exit if no message arrives for this many seconds.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u32>,
-    /// Prints each message as JSON, with its number and time.
+    /// Print each message as JSON, with its offset and time.
     #[arg(long, conflicts_with = "command")]
     json: bool,
-    /// What to run for each message. If it fails the message is not read.
+    /// Command to run for each message, with the message on its standard input and the offset in RINGKEEPER_OFFSET. If
+    /// the command fails, the subscriber exits without advancing its offset.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 struct Place {
-    /// The topic's node. It is made when it is missing.
+    /// Path of the topic's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
 }
@@ -95,7 +101,7 @@ fn begin(text: &str) -> Result<Begin, &'static str> {
     match text {
         "first" => Ok(Begin::First),
         "next" => Ok(Begin::Next),
-        number => number.parse().ok().filter(|at| *at >= 0).map(Begin::At).ok_or("expected first, next, or a number"),
+        number => number.parse().ok().filter(|at| *at >= 0).map(Begin::At).ok_or("expected first, next, or an offset"),
     }
 }
 
@@ -112,7 +118,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             for message in read_input(input)? {
                 match topic.publish(&message).await? {
                     Some(offset) => outln!("{offset}"),
-                    None => errln!("published, but its number was lost with the connection"),
+                    None => {
+                        errln!("the message was published, but its offset is unknown because the connection was lost")
+                    }
                 }
             }
             Ok(ExitCode::SUCCESS)
@@ -127,7 +135,8 @@ async fn subscribe(job: &mut Job<'_>, client: &ClientArguments, wish: &Subscribe
     let topic = Topic::new(job.client, &client.path(&wish.place.path), Retention::default());
     let mut place = match &wish.name {
         Some(name) => {
-            let (taken, give_up) = (|| format!("somebody else reads as {name}"), job.give_up());
+            let (taken, give_up) =
+                (|| format!("timed out: another subscriber is using the name {name}"), job.give_up());
             Some(job.wait(topic.subscribe(name, give_up), taken).await?)
         }
         None => None,
@@ -140,7 +149,7 @@ async fn subscribe(job: &mut Job<'_>, client: &ClientArguments, wish: &Subscribe
         (Some(Begin::Next) | None, _) => range.1,
     };
     if let Some(place) = &mut place {
-        // What comes from now on is for this name, whoever reads it.
+        // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
         place.confirm(next).await?;
     }
     let ended = read(job, &topic, wish, &mut next, &mut place).await;
@@ -151,7 +160,8 @@ async fn subscribe(job: &mut Job<'_>, client: &ClientArguments, wish: &Subscribe
     ended
 }
 
-/// Until there is a reason to end. `next` is the number behind the last message that was dealt with.
+/// Reads messages until the count, the timeout, a failure or a signal ends it. `next` is the offset after the last
+/// processed message.
 async fn read(
     job: &mut Job<'_>,
     topic: &Topic,
@@ -170,14 +180,14 @@ async fn read(
         if wish.command.is_empty() {
             show(&message, wish.json);
             if is_answer_lost() || is_reader_gone() {
-                // The message comes again.
+                // The offset is not advanced, so the message is delivered again.
                 return Ok(u8::from(is_answer_lost()));
             }
         } else {
             let variables = vec![("RINGKEEPER_OFFSET", message.offset.to_string())];
             let told = Told { input: Some(message.data), variables };
             let ended = match &place {
-                Some(place) => job.command_while(&wish.command, &place.held, "the reader's name", told).await,
+                Some(place) => job.command_while(&wish.command, &place.held, "the subscription", told).await,
                 None => job.command(&wish.command, told).await,
             };
             if !matches!(ended, Ok(0)) {
@@ -204,9 +214,14 @@ async fn confirm(job: &mut Job<'_>, place: &mut Subscription, next: i64) -> Resu
         return Ok(());
     }
     match job.until_signalled(place.confirm(next)).await {
-        Ok(Err(ClientError::Over)) => Err(Problem::from("somebody else reads by that name by now".to_owned())),
+        Ok(Err(ClientError::Over)) => {
+            Err(Problem::from("the subscription was lost: another subscriber may be using this name now".to_owned()))
+        }
         Ok(confirmed) => Ok(confirmed?),
-        Err(code) => Err(Problem::new(code, "the last messages are not confirmed, and come again")),
+        Err(code) => Err(Problem::new(
+            code,
+            "interrupted before the offset was saved: the last messages will be delivered again",
+        )),
     }
 }
 

@@ -1,7 +1,9 @@
-//! A person at a terminal, on a thread: line editing, history, completion.
+//! The interactive line editor, with history and completion. It runs on its own thread.
 //!
-//! Flow       `prompt` -> the person types -> [`Typed`];  names for a completion are asked of whoever has the session.
-//! Invariant  a line with a password is not kept.
+//! The shell calls `prompt`, and receives the user's input as an [`EditorEvent`]. To complete a path, the editor
+//! requests the children of a znode from the shell, which owns the session.
+//!
+//! Invariant: `addauth` lines contain passwords, and are never added to the editor's history.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -25,43 +27,43 @@ use rustyline::{Context, ExternalPrinter, Helper};
 use crate::commands::COMMANDS;
 use crate::words::quoted;
 
-/// What a completion may take, ms.
+/// Timeout for fetching the names for a completion, in ms.
 pub const COMPLETION_MS: i64 = 250;
-/// Names that are offered.
+/// Maximum number of completions offered.
 const OFFERED_MAX: usize = 1_000;
-/// Lines that are kept for the next time.
+/// Maximum number of lines in the history file.
 const HISTORY_MAX: usize = 1_000;
 
-/// What comes from the person.
+/// A message from the editor thread to the shell.
 pub enum Typed {
-    /// A line.
+    /// The user entered a line.
     Line(String),
-    /// A line was given up.
+    /// The user discarded the line with Ctrl-C.
     Interrupted,
-    /// No more.
+    /// The input has ended.
     End,
-    /// The names below a node are wanted.
+    /// The editor needs the children of a znode to complete a path.
     Asks {
-        /// The node.
+        /// The znode's path.
         parent: String,
-        /// Where they are wanted.
+        /// The channel for the children's names.
         answer: threads::Sender<Vec<String>>,
     },
 }
 
-/// See the head of the file.
+/// The shell's handle to the editor thread.
 pub struct Editor {
     prompts: threads::Sender<String>,
     typed: RefCell<mpsc::UnboundedReceiver<Typed>>,
-    /// Shows something above the line that is edited; `None` where the terminal cannot.
+    /// Prints above the line being edited. `None` if the terminal does not support that.
     printer: RefCell<Option<Box<dyn ExternalPrinter + Send>>>,
 }
 
 impl Editor {
-    /// Starts the thread.
+    /// Starts the editor thread.
     ///
     /// # Errors
-    /// When there is none.
+    /// The thread cannot be spawned.
     pub fn start() -> io::Result<Editor> {
         let ((prompts, wanted), (give, printer)) = (threads::channel(), threads::channel());
         let (sender, typed) = mpsc::unbounded();
@@ -70,28 +72,28 @@ impl Editor {
             if let Err(problem) = edit(&wanted, sender, give) {
                 errln!("error: the terminal cannot be used: {problem}");
             }
-            // Whoever waits has ended, too, if nobody hears it.
+            // If the send fails, the shell has already exited.
             let _ = end.unbounded_send(Typed::End);
         })?;
         Ok(Editor { prompts, typed: RefCell::new(typed), printer: RefCell::new(printer.recv().ok()) })
     }
 
-    /// Wants a line.
+    /// Shows `prompt` and starts reading a line.
     pub fn prompt(&self, prompt: String) {
-        // A thread that has ended has said so.
+        // If the thread has exited, it has already sent `End`.
         let _ = self.prompts.send(prompt);
     }
 
-    /// What comes next.
-    #[expect(clippy::await_holding_refcell_ref, reason = "only one waits")]
+    /// Waits for the next event from the editor.
+    #[expect(clippy::await_holding_refcell_ref, reason = "only one task waits for events")]
     pub async fn typed(&self) -> Typed {
         self.typed.borrow_mut().next().await.unwrap_or(Typed::End)
     }
 
-    /// Shows something while a line is edited: on lines of its own.
+    /// Prints `text` above the line being edited.
     pub fn show_above(&self, text: String) {
         match &mut *self.printer.borrow_mut() {
-            // What cannot be shown there is in the log of nobody.
+            // A failure to print cannot be reported anywhere.
             Some(printer) => drop(printer.print(text + "\n")),
             None => outln!("{text}"),
         }
@@ -108,13 +110,13 @@ fn edit(
     if let Ok(printer) = editor.create_external_printer() {
         let _ = give.send(Box::new(printer));
     }
-    // Whoever waits for it waits no longer.
+    // Unblock `Editor::start` if there is no printer.
     drop(give);
     let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
     editor.set_helper(Some(Names { typed: typed.clone(), has_colours }));
     let kept = history_file();
     if let Some(kept) = &kept {
-        // The first time there is none.
+        // The file does not exist on first use.
         let _ = editor.load_history(kept);
     }
     while let Ok(prompt) = prompts.recv() {
@@ -130,7 +132,7 @@ fn edit(
         if !line.trim().is_empty() && !line.trim_start().starts_with("addauth") {
             editor.add_history_entry(&line)?;
             if let Some(kept) = &kept {
-                // A read-only home is no reason to stop.
+                // Ignore errors, such as a read-only home directory.
                 let _ = editor.append_history(kept);
             }
         }
@@ -141,7 +143,7 @@ fn edit(
     Ok(())
 }
 
-/// Where lines are kept, as the XDG directories want it.
+/// Returns the path of the history file in the XDG state directory, and creates its parent.
 fn history_file() -> Option<PathBuf> {
     let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let folder = state.or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".local/state")))?.join("ringkeeper");

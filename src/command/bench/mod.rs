@@ -1,4 +1,4 @@
-//! `bench`: loads servers and says how long their answers took; or compares what earlier runs have said.
+//! `bench`: generates load and reports latency and throughput, or compares the results of earlier runs.
 
 mod options;
 
@@ -27,69 +27,74 @@ use signal_hook::flag;
 
 use options::{Options, PRESETS};
 
-/// A file's name that stands for standard output.
+/// The file name that means stdout.
 const STDOUT: &str = "-";
 
-/// Loads servers that speak ZooKeeper's protocol, and says how long their answers took.
+/// Measure the latency and throughput of ZooKeeper-compatible servers.
 ///
-/// Operations begin at a given rate, whatever the server does, and their latency counts from the moment at which each was
-/// meant to begin. With --outstanding each session begins the next one when one is answered, which shows the highest
-/// throughput and hides waiting. Everything happens below a node of the load's own, which is removed in the end. Ctrl-C ends
-/// the load early, with what has been seen.
+/// By default, operations start at a fixed rate regardless of how fast the server responds (open loop), and latency is
+/// measured from each operation's scheduled start. With --outstanding, a session starts its next operation when an
+/// earlier one completes (closed loop). That finds the maximum throughput, but hides queueing delay.
+///
+/// The benchmark works below its own znode, which it deletes at the end. Ctrl-C stops it early and reports the results
+/// so far.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
   ringkeeper bench --rate 4000 --mix set
-      4,000 sets a second for 10 s at a server on this host
+      Send 4,000 sets per second for 10 s to the server on this host
   ringkeeper bench --server one.example:2181,two.example:2181 --sessions 64 --outstanding 16 --mix get=3,set=1
-      as many gets and sets as two members answer
+      Measure the maximum throughput of gets and sets on two members
   ringkeeper bench --find-max 5 --time 3 --mix set
-      the highest rate at which 99 of 100 sets take 5 ms at most
+      Find the highest rate of sets with a p99 latency of at most 5 ms
   ringkeeper bench --preset paper --json one.json
-      the experiment of ZooKeeper's paper, with the result as a file
+      Run the experiment from the ZooKeeper paper, and save the result
   ringkeeper bench --time 30 --session-timeout 6000 --fault '10=kill -9 1234' --html failover.html
-      what clients feel of a member's end, as a page
+      Kill a member after 10 s, and chart the effect on clients
   ringkeeper bench report one.json other.json --html both.html
-      two results side by side")]
+      Compare two saved results")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     report: Option<Earlier>,
     #[command(flatten)]
     options: Options,
-    /// More options, in TOML: their long names, as in mix = \"set\". What stands on the command line wins.
+    /// Read options from a TOML file whose keys are the long option names, as in mix = "set". Options on the command
+    /// line take precedence.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Options under a name.
+    /// Use a predefined workload. The command line and --file override its options.
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(PRESETS.map(|(name, _)| name)))]
     preset: Option<String>,
-    /// A directory on the disk whose sync latency stands in the result. Name the server's when it is on this host. [default: .]
+    /// Directory in which to measure fsync latency for the report. If the server runs on this host, use its data
+    /// directory. [default: .]
     #[arg(long, value_name = "DIRECTORY")]
     disk: Option<PathBuf>,
-    /// Writes the result as JSON, with latencies in ns; without a file to standard output, in place of the table.
+    /// Write the result as JSON, with latencies in ns. Without FILE, print it to standard output instead of the table.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
     json: Option<PathBuf>,
-    /// Writes a page with the figures, percentile curves and timelines.
+    /// Write an HTML report with the metrics, percentile curves and timelines.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Writes a log for HdrHistogram's tools: a histogram for each operation and second.
+    /// Write an HdrHistogram log, with one histogram per operation and second.
     #[arg(long, value_name = "FILE")]
     hdr: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Earlier {
-    /// Shows results of earlier runs side by side.
+    /// Compare the results of earlier runs side by side.
     Report {
-        /// What --json has written.
+        /// Result files written by --json.
         #[arg(required = true, value_name = "RESULT")]
         results: Vec<PathBuf>,
-        /// Writes a page with their figures, percentile curves and timelines.
+        /// Write an HTML report with the metrics, percentile curves and timelines.
         #[arg(long, value_name = "FILE")]
         html: Option<PathBuf>,
     },
 }
 
-/// Exits with 0 when there is a result; its figures stand on standard output, progress and doubts on standard error.
+/// Runs the benchmark or the comparison, and exits with 0 if there is a result. The result goes to stdout, and progress
+/// and warnings go to stderr.
 pub(super) fn run(arguments: Arguments) -> ExitCode {
     let done = match arguments.report {
         Some(Earlier::Report { results, html }) => compare(&results, html.as_deref()),
@@ -104,7 +109,7 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
     )
 }
 
-/// What went wrong, and how the process ends.
+/// An exit code and an error message.
 type Problem = (Exit, String);
 
 fn at(path: &Path) -> impl Fn(io::Error) -> Problem + '_ {
@@ -129,7 +134,7 @@ fn measure(arguments: Arguments) -> Result<(), Problem> {
     let file = arguments.file.as_deref().map_or(Ok(Options::default()), Options::read).map_err(wrong)?;
     let preset = arguments.preset.as_deref().map_or_else(Options::default, Options::preset);
     let mut load = arguments.options.or(file).or(preset).load().map_err(wrong)?;
-    // Files are made before the load: afterwards it would be lost.
+    // Create the output files first, so that an invalid path does not waste a whole run.
     let hdr = arguments.hdr.map(|path| HdrLog::create(&path).map_err(at(&path)).map(|log| (Arc::new(log), path)));
     let hdr = hdr.transpose()?;
     load.log = hdr.as_ref().map(|(log, _)| Arc::clone(log));
@@ -149,17 +154,24 @@ fn measure(arguments: Arguments) -> Result<(), Problem> {
     stop_on_signals(&load);
     let outcomes = load.run(&Line::new().listener());
     load.log = None;
-    // Told last: it costs nothing else.
+    // An error here is reported last, so that the other outputs are still written.
     let logged =
         hdr.map_or(Ok(()), |(log, path)| Arc::into_inner(log).map_or(Ok(()), HdrLog::finish).map_err(at(&path)));
-    let outcomes = outcomes
-        .map_err(|error| (Exit::Unexpected, format!("{}; {} may be left behind", with_cause(&error), load.parent())))?;
+    let outcomes = outcomes.map_err(|error| {
+        (
+            Exit::Unexpected,
+            format!("{}; the benchmark's znodes in {} may not have been deleted", with_cause(&error), load.parent()),
+        )
+    })?;
     if outcomes.is_empty() {
-        return Err((Exit::Unexpected, "there is no result: no rate has such a p99, or the load was ended".to_owned()));
+        return Err((
+            Exit::Unexpected,
+            "no result: no rate met the p99 target, or the benchmark was interrupted".to_owned(),
+        ));
     }
     let measurements = outcomes.iter().map(Measurement::from).collect();
     let report = Report { command: command_line(), host, measurements };
-    let as_json = || serde_json::to_string(&report).expect("figures have no maps with odd keys");
+    let as_json = || serde_json::to_string(&report).expect("a report has only string keys");
     let told = if is_told_as_json { as_json() } else { report.to_string() };
     let printed = print(format!("{told}\n")).map_err(|problem| (Exit::Unexpected, problem));
     for doubt in report.measurements.iter().filter_map(|one| one.generator.doubt.as_ref()) {
@@ -174,16 +186,17 @@ fn measure(arguments: Arguments) -> Result<(), Problem> {
     printed.and(logged)
 }
 
-/// The first signal ends the load, which then still removes its nodes; the second ends the process.
+/// Installs signal handlers. The first signal stops the benchmark, which still deletes its znodes. The second exits
+/// immediately.
 fn stop_on_signals(load: &Load) {
     for signal in [SIGINT, SIGTERM] {
-        // Without them a signal ends the process at once, and its nodes stay.
+        // If registration fails, a signal kills the process at once and the znodes remain.
         let _ = flag::register_conditional_shutdown(signal, 1, Arc::clone(&load.stop));
         let _ = flag::register(signal, Arc::clone(&load.stop));
     }
 }
 
-/// As a shell would take it.
+/// Returns this process's command line, quoted for a shell.
 fn command_line() -> String {
     let quoted = |word: String| {
         let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(c));
@@ -192,7 +205,7 @@ fn command_line() -> String {
     env::args().map(quoted).collect::<Vec<_>>().join(" ")
 }
 
-/// What is told while a load runs: a line that moves on a terminal, a line for each phase elsewhere.
+/// Shows progress: a status line that is updated in place on a terminal, and one line per phase otherwise.
 struct Line(ProgressBar);
 
 impl Line {
@@ -210,7 +223,7 @@ impl Line {
                 let text = format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3);
                 self.0.suspend(|| {
                     errln!("{text}");
-                    // The moving line comes back right behind it.
+                    // Flush before the status line is redrawn.
                     logging::flush();
                 });
             }

@@ -1,6 +1,6 @@
-//! What a load may be told, on the command line or in a file: the same names, the same text, the same bounds.
+//! Benchmark options. The command line and TOML files use the same names, syntax and limits.
 //!
-//! Invariant  what the command line says wins over the file, the file over the preset, and each over the defaults.
+//! The command line takes precedence over the file, the file over the preset, and the preset over the defaults.
 
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -17,7 +17,7 @@ use load::plan::Load;
 use load::workload::{Keys, Lengths, Mixes, Pace};
 use serde::{Deserialize, Deserializer, de};
 
-/// By name.
+/// The name and TOML text of each preset.
 pub(super) const PRESETS: [(&str, &str); 5] = [
     ("configuration", include_str!("presets/configuration.toml")),
     ("discovery", include_str!("presets/discovery.toml")),
@@ -26,74 +26,82 @@ pub(super) const PRESETS: [(&str, &str); 5] = [
     ("paper", include_str!("presets/paper.toml")),
 ];
 
-/// Where a server is looked for.
+/// The default server.
 const SERVER: &str = "127.0.0.1:2181";
-/// More names than an answer may hold would be needed to remove them.
+/// Maximum for `--nodes`. With more znodes, the list of children needed to delete them would not fit into one response.
 const NODES_MAX: u32 = 10_000_000;
 
 #[derive(Clone, Debug, Default, Args, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Options {
-    /// Who is loaded, as host:port of clients. Sessions are spread over all. [default: 127.0.0.1:2181]
+    /// Client addresses of the servers to benchmark. Sessions are spread across them. [default: 127.0.0.1:2181]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     server: Option<Vec<String>>,
-    /// Sessions that ask, each on a connection of its own. [default: 16]
+    /// Number of sessions that send requests, each on its own connection. [default: 16]
     #[arg(long, value_name = "COUNT")]
     sessions: Option<NonZeroU16>,
-    /// Sessions beside them that do nothing, but for watching what notify changes. [default: 0]
+    /// Number of additional idle sessions. They only watch the znode that the notify operation changes. [default: 0]
     #[arg(long, value_name = "COUNT")]
     idle: Option<u16>,
-    /// What sessions ask for as their timeout. A silent server is given up after two thirds of it. [default: 30000]
+    /// Session timeout to request, in ms. A session disconnects from a server that is silent for two thirds of this
+    /// time. [default: 30000]
     #[arg(long, value_name = "MS")]
     session_timeout: Option<NonZeroU32>,
-    /// Operations per second over all sessions, at random moments. [default: 1000]
+    /// Total operations per second across all sessions, started at random intervals. [default: 1000]
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<NonZeroU32>,
-    /// The same rate at even distances.
+    /// Start operations at even intervals instead of random ones.
     #[arg(long)]
     even: bool,
-    /// Closed loop: so many operations under way on each session, in place of a rate.
+    /// Instead of a fixed rate, keep this many operations in flight on each session (closed loop).
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["rate", "even"])]
     outstanding: Option<NonZeroU16>,
-    /// Finds the highest rate at which 99 of 100 operations take so long at most, beginning with --rate. Each rate that is
-    /// tried takes --time.
+    /// Search for the highest rate whose p99 latency is at most this many ms. The search starts at --rate, and runs
+    /// each rate for --time.
     #[arg(long, value_name = "P99_MS", conflicts_with = "outstanding")]
     find_max: Option<NonZeroU32>,
-    /// What is asked, with shares; several mixes, one after the other, with ; between them. [default: get=3,set=1]
+    /// Operations to run, with their relative weights. Separate several mixes with ; to run them in sequence. [default:
+    /// get=3,set=1]
     ///
-    /// get, set, exists, children (getChildren of the node above all others), create, ephemeral, sequential, delete (of what
-    /// create made), multi (checks and sets a node), session (a new one creates an ephemeral node and ends), lock (takes one
-    /// that all want), notify (sets a node until the last of those who watch it has been told).
+    /// Reads: get, exists, and children (getChildren on the parent of the benchmark's znodes).
+    ///
+    /// Writes: set, create, ephemeral, sequential, delete (of a znode made by create), and multi (checks and sets a
+    /// znode).
+    ///
+    /// Compound operations: session (opens a session, creates an ephemeral znode and closes the session), lock
+    /// (acquires a lock that all sessions contend for), and notify (sets a znode and waits until every watcher is
+    /// notified).
     #[arg(long, value_name = "MIX")]
     #[serde(deserialize_with = "word")]
     mix: Option<Mixes>,
-    /// Nodes that are chosen from. [default: 1000]
+    /// Number of znodes that operations choose from. [default: 1000]
     #[arg(long, value_name = "COUNT")]
     nodes: Option<NonZeroU32>,
-    /// How they are chosen: uniform, or zipf (zipf=EXPONENT), by which some are much more popular. [default: uniform]
-    #[arg(long, value_name = "LAW")]
+    /// How znodes are chosen: uniform, or zipf (also zipf=EXPONENT), which makes a few znodes much more popular.
+    /// [default: uniform]
+    #[arg(long, value_name = "DISTRIBUTION")]
     #[serde(deserialize_with = "word")]
     keys: Option<Keys>,
-    /// Length of values: 100, one in 10..1000, or with shares, as in 100=9,10000=1. [default: 100]
+    /// Size of values in bytes: fixed (100), a range (10..1000), or weighted (100=9,10000=1). [default: 100]
     #[arg(long, value_name = "BYTES")]
     #[serde(deserialize_with = "word")]
     value_len: Option<Lengths>,
-    /// For how long each mix counts. [default: 10]
+    /// How long to measure each mix, in seconds. [default: 10]
     #[arg(long, value_name = "SECONDS")]
     time: Option<NonZeroU32>,
-    /// For how long the same load runs before. [default: 2]
+    /// How long to run the load before measuring, in seconds. [default: 2]
     #[arg(long, value_name = "SECONDS")]
     warm_up: Option<u32>,
-    /// Leaves the nodes of the load where they are.
+    /// Do not delete the benchmark's znodes at the end.
     #[arg(long)]
     keep: bool,
-    /// A shell command that is run at that second while a mix counts; may be given several times.
+    /// Run a shell command at this second of each measurement, for example to inject a failure. May be repeated.
     #[arg(long, value_name = "SECOND=COMMAND", conflicts_with = "find_max")]
     #[serde(deserialize_with = "words")]
     fault: Vec<Fault>,
 }
 
-/// Text, or a number that means the same.
+/// A TOML value that may be written as a string or as a number.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Word {
@@ -115,19 +123,20 @@ fn words<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -
 }
 
 impl Options {
-    /// From a file.
+    /// Reads options from a TOML file.
     pub(super) fn read(path: &Path) -> Result<Options, String> {
         let told = |error: &dyn Display| format!("{}: {error}", path.display());
         toml::from_str(&fs::read_to_string(path).map_err(|error| told(&error))?).map_err(|error| told(&error))
     }
 
-    /// One of `PRESETS`.
+    /// Returns the options of the preset `name`, which must be in `PRESETS`.
     pub(super) fn preset(name: &str) -> Options {
-        let (_, text) = PRESETS.into_iter().find(|(preset, _)| *preset == name).expect("only their names are taken");
-        toml::from_str(text).expect("a test reads them all")
+        let (_, text) =
+            PRESETS.into_iter().find(|(preset, _)| *preset == name).expect("clap accepts only preset names");
+        toml::from_str(text).expect("a test parses every preset")
     }
 
-    /// These, and `other` where nothing is said.
+    /// Returns these options, with unset ones taken from `other`.
     pub(super) fn or(self, other: Options) -> Options {
         let has_pace = self.rate.is_some() || self.even || self.outstanding.is_some();
         let (rate, even, outstanding) = if has_pace {
@@ -155,13 +164,13 @@ impl Options {
         }
     }
 
-    /// What they come to, with the defaults.
+    /// Applies the defaults, validates the options, and returns the resulting workload.
     pub(super) fn load(self) -> Result<Load, String> {
         let mut load = Load::of(resolve(&self.server.unwrap_or_else(|| vec![SERVER.to_owned()]))?);
         load.pace = match (self.outstanding, self.rate) {
-            (Some(_), Some(_)) => return Err("outstanding excludes rate".to_owned()),
+            (Some(_), Some(_)) => return Err("--outstanding cannot be combined with --rate".to_owned()),
             (Some(_), _) if self.even || self.find_max.is_some() => {
-                return Err("outstanding excludes even and find-max".to_owned());
+                return Err("--outstanding cannot be combined with --even or --find-max".to_owned());
             }
             (Some(count), None) => Pace::Outstanding(count.get().into()),
             (None, Some(rate)) => Pace::Random(rate.get().into()),
@@ -187,14 +196,14 @@ impl Options {
         load.keep = self.keep;
         load.tls = secure::settings();
         if load.p99_max.is_some() && !load.faults.is_empty() {
-            return Err("find-max excludes fault".to_owned());
+            return Err("--find-max cannot be combined with --fault".to_owned());
         }
         if load.nodes > NODES_MAX {
-            return Err(format!("nodes: found {}; {NODES_MAX} are possible", load.nodes));
+            return Err(format!("--nodes is {}, but the maximum is {NODES_MAX}", load.nodes));
         }
         if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
             let (at, end) = (late.at.as_secs_f64(), load.time.as_secs());
-            return Err(format!("fault: {at} s is behind the end, at {end} s"));
+            return Err(format!("--fault at {at} s is not within the measurement, which ends at {end} s"));
         }
         Ok(load)
     }
@@ -221,7 +230,7 @@ mod tests {
         Options::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
     }
 
-    /// Every default that the help names is given: nothing changes.
+    /// Passing every default that the help states gives the same workload as passing no options.
     #[test]
     fn the_help_tells_the_defaults() {
         let command = Options::augment_args(Command::new("bench"));

@@ -1,14 +1,15 @@
-//! Moments behind a command for a backup: `get /a @0x5`, `diff /a @2h @newest`.
+//! Parses the points in time that follow a command with `--backup`, as in `get /a @0x5` or `diff /a @2h @newest`.
 
 use std::net::SocketAddr;
 
 use backup::moment::Moment;
 use client::connect_string::{Address, ConnectString};
 
-/// Opens the moments that stand behind a command. Says which server to ask, and what.
+/// Opens the backup states named at the end of a command. Returns the address to connect to, and the command to run
+/// there.
 ///
 /// # Errors
-/// A moment is none or too many, or `open` cannot open it.
+/// A point in time is invalid, there are too many, or `open` fails.
 pub(super) fn resolve(
     words: &[String],
     mut open: impl FnMut(Moment) -> Result<SocketAddr, String>,
@@ -26,7 +27,11 @@ pub(super) fn resolve(
             command = vec!["diff".to_owned(), format!("{one}{path}"), format!("{other}{path}")];
             one
         }
-        _ => return Err("a command looks at one moment; diff compares two, as in diff /config @2h @newest".to_owned()),
+        _ => {
+            return Err(
+                "a command takes one point in time; only diff takes two, as in diff /config @2h @newest".to_owned()
+            );
+        }
     };
     let server = Address { host: address.ip().to_string().into(), port: address.port() };
     Ok((ConnectString { servers: vec![server], chroot: "".into() }, command))

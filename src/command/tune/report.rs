@@ -1,4 +1,4 @@
-//! What `tune` prints: the figures of this host, what is wrong with it, and all else that was looked at.
+//! The report that `tune` prints: the host's measurements, its problems, and the checks that passed.
 
 use std::fmt;
 use std::io;
@@ -9,19 +9,19 @@ use tuning::host::{Finding, Severity, Subject};
 use tuning::knobs::{Fault, Figure, Knob, Risk, Verdict};
 use tuning::probe::{self, SYNC_BYTES, Times, WakeUps};
 
-/// Everything that was found.
+/// All results of a host check.
 pub(super) struct Report {
-    /// As the server prints it at its start.
+    /// The executor layout, as the server logs it at startup.
     pub plan: String,
     pub figures: Figures,
-    /// What keeps the server from starting, or from holding its connections.
+    /// Unmet requirements that prevent the server from starting, or limit its connections.
     pub lacks: Vec<Finding>,
     pub knobs: Vec<Knob>,
 }
 
-/// What was timed on this host.
+/// Latencies measured on this host.
 pub(super) struct Figures {
-    /// Where syncs were timed.
+    /// The directory in which fsync latency was measured.
     pub directory: PathBuf,
     pub sync: io::Result<Times>,
     pub round_trip: io::Result<Times>,
@@ -30,7 +30,7 @@ pub(super) struct Figures {
 }
 
 impl Figures {
-    /// Takes about half a second.
+    /// Takes the measurements, which needs about half a second.
     pub fn take(directory: &Path) -> Figures {
         Figures {
             directory: directory.to_owned(),
@@ -41,26 +41,22 @@ impl Figures {
         }
     }
 
-    /// The figure in words, as part of a sentence.
+    /// Formats one measurement with its label.
     fn tell(&self, figure: Figure) -> String {
         let WakeUps { sleep_late, thread } = &self.wake_ups;
         match figure {
             Figure::Sync => {
-                format!(
-                    "a write of {SYNC_BYTES} bytes and its sync in {}: {}",
-                    self.directory.display(),
-                    tell(&self.sync)
-                )
+                format!("write of {SYNC_BYTES} bytes and fsync in {}: {}", self.directory.display(), tell(&self.sync))
             }
-            Figure::SleepLate => format!("a thread that sleeps runs too late by: {}", both(sleep_late)),
-            Figure::WakeUp => format!("one thread wakes another in: {}", both(thread)),
-            Figure::Clock => format!("the clock is read in: {} ns", self.clock.as_nanos()),
+            Figure::SleepLate => format!("timer wake-up delay: {}", both(sleep_late)),
+            Figure::WakeUp => format!("thread wake-up latency: {}", both(thread)),
+            Figure::Clock => format!("clock read: {} ns", self.clock.as_nanos()),
         }
     }
 }
 
 fn tell(times: &io::Result<Times>) -> String {
-    times.as_ref().map_or_else(|error| format!("not timed, {error}"), both)
+    times.as_ref().map_or_else(|error| format!("not measured ({error})"), both)
 }
 
 fn both(times: &Times) -> String {
@@ -68,7 +64,7 @@ fn both(times: &Times) -> String {
 }
 
 impl Report {
-    /// Things that are to be mended.
+    /// Returns the number of problems found.
     pub fn wrong_count(&self) -> usize {
         self.lacks.len() + self.faults().count()
     }
@@ -84,9 +80,9 @@ impl Report {
         self.lacks.iter().try_for_each(|Finding { severity, wrong, mend, .. }| {
             let cost = match severity {
                 Severity::Stops => "the server does not start",
-                Severity::Warns => "the server starts, and reaches the limit early",
+                Severity::Warns => "the server starts, but reaches this limit early",
             };
-            writeln!(f, "\n  {wrong}\n    cost  {cost}\n    mend  {mend}")
+            writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")
         })
     }
 
@@ -94,10 +90,10 @@ impl Report {
         for (Knob { name, found, .. }, fault) in self.faults().filter(|(_, fault)| fault.risk == risk) {
             let cost = match (fault.risk, fault.shows_in) {
                 (Risk::Data, _) => "ACKNOWLEDGED WRITES CAN BE LOST".to_owned(),
-                (Risk::Latency, Some(figure)) => format!("it is part of this: {}", self.figures.tell(figure)),
-                (Risk::Latency, None) => "comes now and then, and cannot be timed from here".to_owned(),
+                (Risk::Latency, Some(figure)) => format!("included in this measurement: {}", self.figures.tell(figure)),
+                (Risk::Latency, None) => "occasional delays, which this check cannot measure".to_owned(),
             };
-            writeln!(f, "\n  {name}: {found}\n    why   {}\n    cost  {cost}\n    mend  {}", fault.why, fault.mend)?;
+            writeln!(f, "\n  {name}: {found}\n    why   {}\n    cost  {cost}\n    fix   {}", fault.why, fault.mend)?;
         }
         Ok(())
     }
@@ -110,23 +106,23 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "layout\n  {}\n\ntimed on this host, now", self.plan.replace('\n', "\n  "))?;
+        writeln!(f, "layout\n  {}\n\nmeasured on this host", self.plan.replace('\n', "\n  "))?;
         for figure in [Figure::Sync, Figure::SleepLate, Figure::WakeUp, Figure::Clock] {
             writeln!(f, "  {}", self.figures.tell(figure))?;
         }
-        writeln!(f, "  a message over loopback and its answer: {}", tell(&self.figures.round_trip))?;
-        writeln!(f, "\nwrong: {}", self.wrong_count())?;
+        writeln!(f, "  loopback round trip: {}", tell(&self.figures.round_trip))?;
+        writeln!(f, "\nproblems: {}", self.wrong_count())?;
         self.write_lacks(f)?;
         self.write_faults(f, Risk::Data)?;
         self.write_faults(f, Risk::Latency)?;
         if self.knobs.iter().any(|knob| knob.verdict == Verdict::Unknown) {
-            writeln!(f, "\nnot known")?;
+            writeln!(f, "\ncould not be checked")?;
             self.write_knobs(f, &Verdict::Unknown)?;
         }
-        writeln!(f, "\nas it should be")?;
+        writeln!(f, "\npassed")?;
         let enough = |subject: &Subject| self.lacks.iter().all(|lack| lack.subject != *subject);
         let enough: Vec<&str> = Subject::ALL.into_iter().filter(enough).map(Subject::name).collect();
-        writeln!(f, "  what the server needs to start: {}", enough.join(", "))?;
+        writeln!(f, "  startup requirements: {}", enough.join(", "))?;
         self.write_knobs(f, &Verdict::Right)
     }
 }
@@ -162,11 +158,11 @@ mod tests {
         let text = report.to_string();
         assert_eq!(report.wrong_count(), 2);
         let places =
-            ["wrong: 2", "barriers: odd", "CAN BE LOST", "scheduler: odd", "and its sync in /data: p50 100 µs"];
+            ["problems: 2", "barriers: odd", "CAN BE LOST", "scheduler: odd", "and fsync in /data: p50 100 µs"];
         let mut rest = text.as_str();
         for place in places {
             rest = rest.split_once(place).unwrap_or_else(|| panic!("{place} is missing or too early in\n{text}")).1;
         }
-        assert!(rest.contains("not known\n  governor: unseen\n"), "{text}");
+        assert!(rest.contains("could not be checked\n  governor: unseen\n"), "{text}");
     }
 }

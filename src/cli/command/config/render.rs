@@ -1,4 +1,4 @@
-//! Files from templates: written when they would be otherwise than they are, whole or not at all.
+//! `config render`: renders a file from a template. The file is replaced atomically, and only if its content changes.
 
 use std::fs;
 use std::io::Write;
@@ -17,27 +17,29 @@ use super::super::client_arguments::{ClientArguments, Problem};
 use super::super::job::{Job, Told};
 use super::Place;
 
-/// Rights of a new file: settings may be secrets.
+/// The mode of a new file. It is private because settings may be secrets.
 const NEW_MODE: u32 = 0o600;
 
-/// Makes a file of a template and the settings, and runs a command when that has changed it.
+/// Render a template with the settings, and optionally run a command when the output file changes.
 ///
-/// Templates are written in Jinja: {{ db.url }} is the setting db.url, {% for name, value in db|items %} goes through those below db.
-/// A setting that is missing is an error, unless the template has a default for it: {{ db.pool|default(10) }}.
+/// Templates use Jinja syntax. {{ db.url }} inserts the setting db.url, and {% for name, value in db|items %} loops
+/// over the settings below db. A missing setting is an error, unless the template gives a default, as in {{
+/// db.pool|default(10) }}.
 #[derive(Debug, Args)]
 pub(super) struct Render {
     #[command(flatten)]
     place: Place,
-    /// The template's file.
+    /// Template file.
     #[arg(value_name = "TEMPLATE")]
     template: PathBuf,
-    /// The file to write. It keeps its rights; a new one is for its owner only. Without it the text is printed.
+    /// File to write. An existing file keeps its permissions, and a new one is readable only by its owner. By default,
+    /// the result is printed.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Goes on, and does it again when settings have changed.
+    /// Keep running, and render again whenever the settings change.
     #[arg(long, requires = "to")]
     watch: bool,
-    /// What to run when the file has changed.
+    /// Command to run after the file has changed, with its arguments.
     #[arg(last = true, value_name = "COMMAND", requires = "to")]
     command: Vec<String>,
 }
@@ -55,10 +57,10 @@ pub async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Render) -> 
             return ended;
         }
         match ended {
-            // Somebody mends the settings, and it goes on.
-            Err(problem) => errln!("error: {}; the file stays as it is until settings change", problem.text),
+            // Keep watching: a later change may fix the settings.
+            Err(problem) => errln!("error: {}; will try again when the settings change", problem.text),
             Ok(0) => {}
-            Ok(code) => errln!("warning: {:?} ended with {code}", wish.command[0]),
+            Ok(code) => errln!("warning: {:?} exited with code {code}", wish.command[0]),
         }
         if let Err(code) = job.until_signalled(session.happened_since(happened)).await {
             return Ok(code);
@@ -75,12 +77,12 @@ async fn put(job: &mut Job<'_>, wish: &Render, text: &str) -> Result<u8, Problem
     if is_changed && !wish.command.is_empty() { job.command(&wish.command, Told::default()).await } else { Ok(0) }
 }
 
-/// Puts a text into a file. False if it is there already.
+/// Atomically replaces the content of a file. Returns false if it already has that content.
 fn replace(to: &Path, text: &str) -> std::io::Result<bool> {
     if fs::read(to).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(false);
     }
-    // A link stays one.
+    // Replace the target of a symbolic link, not the link.
     let target = fs::canonicalize(to).unwrap_or_else(|_| to.to_owned());
     let mode = fs::metadata(&target).map_or(NEW_MODE, |old| old.permissions().mode());
     let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -96,18 +98,19 @@ fn rendered(template: &Path, settings: &Settings) -> Result<String, Problem> {
     let about = |problem: String| Problem::from(format!("{}: {problem}", template.display()));
     let source = fs::read_to_string(template).map_err(|error| about(error.to_string()))?;
     let mut environment = Environment::new();
-    // `log.level|default("info")` is to work where nothing of `log` is set, too.
+    // `log.level|default("info")` must also work if no setting below `log` exists.
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
     environment.set_formatter(|out, state, value| match value.is_undefined() {
         true => Err(ErrorKind::UndefinedError.into()),
         false => escape_formatter(out, state, value),
     });
     let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
-    environment.set_syntax(syntax.expect("the usual marks differ from each other"));
+    environment.set_syntax(syntax.expect("the default delimiters are valid"));
     environment.render_str(&source, values(settings)).map_err(|error| about(with_cause(&error)))
 }
 
-/// `db.url` as `url` in `db`. What has a value and others below it is the value.
+/// Converts dotted keys to nested maps, so that `db.url` is `url` in `db`. If a key has both a value and subkeys, the
+/// value is used.
 fn values(settings: &Settings) -> Value {
     let mut top = std::collections::BTreeMap::new();
     let rest = settings.iter().peekable();

@@ -1,4 +1,4 @@
-//! Chooses an instance, or one for each key.
+//! `discover pick`: chooses an instance of a service with a load-balancing policy.
 
 use std::process::ExitCode;
 
@@ -15,23 +15,25 @@ use super::super::client_arguments::{ClientArguments, Problem, node_path};
 use super::super::exit::Exit;
 use super::super::input::lines;
 
-/// Prints the address of an instance.
+/// Choose an instance of a service, and print its address.
 #[derive(Debug, Args)]
 pub(super) struct Pick {
-    /// The service's node.
+    /// Path of the service's znode.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
-    /// How one is chosen: round-robin, random, least-connections, two-choices, crc32 (as nginx), md5 (as memcached's clients) or
-    /// bounded (as crc32, but no instance gets much more than the average).
+    /// Load-balancing policy: round-robin, random, least-connections, two-choices, crc32 (consistent hashing, as in
+    /// nginx), md5 (as in memcached clients), or bounded (like crc32, but no instance gets much more than the average
+    /// load).
     #[arg(long, value_name = "POLICY", default_value = "random")]
     by: Policy,
-    /// What the choice is for: with crc32, md5 and bounded the same key has the same instance.
+    /// Key to hash. With crc32, md5 and bounded, the same key maps to the same instance.
     #[arg(long, value_name = "KEY", default_value = "", conflicts_with = "each")]
     key: String,
-    /// Chooses one for each line of standard input, which is the key, and follows changes of the service meanwhile.
+    /// Read one key per line from standard input, and print an instance for each. Changes to the service are picked up
+    /// while running.
     #[arg(long)]
     each: bool,
-    /// Prints the URI in the place of host:port.
+    /// Print the instance's URI instead of host:port.
     #[arg(long)]
     uri: bool,
 }
@@ -51,7 +53,7 @@ pub fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
 }
 
 fn nobody(wish: &Pick) -> Problem {
-    Problem::from(format!("{} has no instance", wish.path))
+    Problem::from(format!("{} has no available instance", wish.path))
 }
 
 struct Choice<'w> {
@@ -84,7 +86,7 @@ impl Choice<'_> {
 }
 
 async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode, Problem> {
-    let keys = lines().map_err(|error| Problem::from(format!("no thread for standard input: {error}")));
+    let keys = lines().map_err(|error| Problem::from(format!("cannot start a thread to read standard input: {error}")));
     let mut keys = keys?;
     let mut choice = Choice::new(session, wish);
     let mut happened = session.happened();

@@ -1,4 +1,4 @@
-//! Registers an instance for as long as it is well.
+//! `discover register`: keeps an instance registered while it is healthy.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::time::{Duration, SystemTime};
@@ -16,40 +16,41 @@ use super::super::client_arguments::{ClientArguments, Problem, node_path};
 use super::super::health::checks;
 use super::super::job::Job;
 
-/// Registers an instance, until it is ended or its command has.
+/// Register an instance of a service until this process is stopped or COMMAND exits.
 #[derive(Debug, Args)]
 pub(super) struct Register {
-    /// The service's node: its name is the last part. It is made when it is missing.
+    /// Path of the service's znode. The last component is the service name. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
-    /// The instance's port.
+    /// Port of the instance.
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// The instance's port for TLS.
+    /// TLS port of the instance.
     #[arg(long, value_name = "PORT")]
     ssl_port: Option<u16>,
-    /// Where others reach it. [default: the address from which this host reaches the ensemble]
+    /// Host name or IP address at which clients reach the instance. [default: the local address used to reach the
+    /// ensemble]
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
-    /// The instance's name, unique in the service. [default: a random one]
+    /// Instance id, unique within the service. [default: a random UUID]
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// What it can take, compared with others.
+    /// Load-balancing weight, relative to the other instances.
     #[arg(long, value_name = "N", conflicts_with = "payload", value_parser = clap::value_parser!(u32).range(1..=i64::from(WEIGHT_MAX)))]
     weight: Option<u32>,
-    /// Anything more about it.
+    /// Arbitrary JSON to store with the instance.
     #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Value>(text))]
     payload: Option<Value>,
-    /// How its address is written, as in {scheme}://{address}:{port}/api.
+    /// URI template, as in {scheme}://{address}:{port}/api.
     #[arg(long, value_name = "TEMPLATE")]
     uri: Option<String>,
-    /// A command for the shell: the instance is registered as long as it ends with 0.
+    /// Health check, run with sh. The instance is registered only while the check exits with 0.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// How often that is asked, s. An answer must come before the next question.
+    /// Interval between health checks, in seconds. A check that takes longer than this fails.
     #[arg(long, value_name = "SECONDS", default_value_t = 5, requires = "check", value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// The service itself: what to run.
+    /// Command that runs the service, with its arguments.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -75,12 +76,12 @@ pub async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Regist
     if wish.command.is_empty() {
         return job.until_signalled(registered).await.unwrap_or_else(Ok);
     }
-    // What is checked has to run before.
+    // With a health check, the command must start before the registration, because the check tests it.
     let awaited = wish.check.is_none().then_some(&*path);
     job.command_beside(&wish.command, awaited, registered).await
 }
 
-/// Keeps the instance registered while it is well.
+/// Keeps the instance registered while it is healthy.
 async fn keep(session: &Client, path: &str, instance: &Instance, wish: &Register) -> Result<(), Problem> {
     let data = instance.to_json();
     let address = instance.address().unwrap_or_default();
@@ -90,7 +91,7 @@ async fn keep(session: &Client, path: &str, instance: &Instance, wish: &Register
     };
     let Some(check) = &wish.check else { return kept().await };
     let asked = checks(check.clone(), Duration::from_secs(wish.every));
-    let mut answers = asked.map_err(|error| Problem::from(format!("no thread for --check: {error}")))?;
+    let mut answers = asked.map_err(|error| Problem::from(format!("cannot start a thread for --check: {error}")))?;
     loop {
         while answers.next().await == Some(false) {}
         let ill = async {
@@ -98,12 +99,12 @@ async fn keep(session: &Client, path: &str, instance: &Instance, wish: &Register
             Ok(())
         };
         future::or(ill, kept()).await?;
-        tracing::warn!("{address} is not well: {path} is taken back until {check:?} succeeds");
+        tracing::warn!("{address} failed its health check: {path} is deregistered until {check:?} succeeds");
         session.remove(path).await?;
     }
 }
 
-/// The address from which this host reaches a server. Nothing is sent for it.
+/// Returns the local address from which this host reaches a server. No packet is sent.
 fn own_address(servers: &[Address]) -> String {
     let reach = |server: &Address| {
         let to = (&*server.host, server.port).to_socket_addrs().ok()?.next()?;

@@ -1,4 +1,4 @@
-//! A command that holds nothing: a plain child process, without a supervisor and without /proc.
+//! Runs a command that holds no resource as a plain child process, which needs neither a supervisor nor /proc.
 
 use std::fs::File;
 use std::io;
@@ -13,15 +13,16 @@ use super::running::spawn;
 use super::signals::Received;
 use super::{FAILED, SIGNALLED, Told, sys};
 
-/// A command that has been started.
+/// A running child process.
 pub struct Direct {
     pid: Pid,
-    /// Whether it leads a process group. On a terminal it stays in ours, so that it can read from there.
+    /// Whether the child leads its own process group. On a terminal it stays in this process's group, so that it can
+    /// read from the terminal.
     has_group: bool,
 }
 
 impl Direct {
-    /// Starts `words`. The report arrives when that process has ended.
+    /// Starts the command `words`. The report arrives when that process has exited.
     pub fn start(words: &[String], told: Told) -> io::Result<(Direct, oneshot::Receiver<Report>)> {
         let has_group = File::open("/dev/tty").is_err();
         let mut command = Command::new(&words[0]);
@@ -36,7 +37,7 @@ impl Direct {
 
     pub fn forward(&self, received: Received) {
         let Some(signal) = Signal::from_named_raw(received.number) else { return };
-        // It may have ended.
+        // Errors are ignored, because the process may have exited.
         if self.has_group {
             let _ = kill_process_group(self.pid, signal);
         } else if !received.is_typed {

@@ -1,4 +1,4 @@
-//! The messages between a holder and its supervisor: a tag byte and a number, over a socket pair.
+//! The messages between a holder and its supervisor. Each is a tag byte and a number, sent over a socket pair.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -8,7 +8,7 @@ use rustix::net::{SendFlags, send};
 
 use super::signals::Received;
 
-/// From the holder.
+/// A message from the holder to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Kill the job at this time of the boot clock, unless another deadline arrives first.
@@ -16,21 +16,22 @@ pub enum Order {
     Forward(Received),
 }
 
-/// From the supervisor, once, when the job has ended.
+/// The supervisor's only message to the holder, sent when the job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// With the command's exit code.
+    /// The job ended. Holds the command's exit code.
     Ended(i32),
-    /// The deadline passed before the whole job had ended. With the command's exit code.
+    /// The deadline passed before the whole job had ended. Holds the command's exit code.
     Killed(i32),
     /// The command exited with 0, and this signal was then sent to the processes that it left running.
     Interrupted(i32),
-    /// With the error number.
+    /// The command could not be started. Holds the errno.
     NotStarted(i32),
 }
 
 impl Order {
-    /// Never blocks. If the supervisor does not read, the order is dropped and its earlier deadline applies.
+    /// Sends the order without blocking. If the supervisor is not reading, the order is dropped and its earlier
+    /// deadline applies.
     pub fn send(self, socket: &UnixStream) {
         let bytes = match self {
             Order::Deadline(time) => encode(b'd', time.to_i64()),
@@ -39,7 +40,7 @@ impl Order {
         let _ = send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 
-    /// `None` when the holder has ended.
+    /// Receives an order. Returns `None` if the holder has exited.
     pub fn receive(socket: &UnixStream) -> Option<Order> {
         match receive(socket)? {
             (b'd', time) => Some(Order::Deadline(Millis::new(time))),
@@ -56,11 +57,11 @@ impl Report {
             Report::Interrupted(signal) => (b'i', signal),
             Report::NotStarted(error) => (b'n', error),
         };
-        // The holder may have ended.
+        // The holder may have exited.
         let _ = socket.write_all(&encode(tag, number.into()));
     }
 
-    /// `None` when the supervisor has ended without a report.
+    /// Receives the report. Returns `None` if the supervisor exited without sending one.
     pub fn receive(socket: &UnixStream) -> Option<Report> {
         let (tag, number) = receive(socket)?;
         let variant = match tag {

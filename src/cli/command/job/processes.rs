@@ -1,7 +1,8 @@
 //! Finds the descendants of this process in /proc, and reaps its children.
 //!
-//! Invariant  a subreaper adopts orphans, so a process stays a descendant whatever its group, session or user is.
-//! Limit      a scan can miss a process that is being forked. Only [`reap`] proves that none is left.
+//! A subreaper adopts orphans, so a process remains a descendant even if it changes its group, session or user.
+//!
+//! A scan can miss a process that is being forked. Only [`reap`] proves that no process is left.
 
 use std::collections::HashMap;
 use std::{fmt, fs, io};
@@ -20,13 +21,13 @@ pub struct Process {
 }
 
 impl Process {
-    /// `None` if the process has ended.
+    /// Reads a process's entry. Returns `None` if the process has exited.
     pub fn read(pid: Pid) -> Option<Process> {
         Process::parse(pid, &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
     }
 
     fn parse(pid: Pid, stat: &str) -> Option<Process> {
-        // The name may contain anything, also parentheses.
+        // The name may contain any character, including parentheses.
         let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
         let mut numbers = fields.split(' ').skip(1).map(|field| field.parse::<i32>().ok());
         let (parent, group, terminal) = (numbers.next()??, numbers.next()??, numbers.nth(1)??);
@@ -47,7 +48,8 @@ impl fmt::Display for Process {
     }
 }
 
-/// Fails unless /proc describes the PID namespace of this process. The numbers of another would name unrelated processes.
+/// Fails unless /proc belongs to this process's PID namespace. PIDs from another namespace would refer to unrelated
+/// processes.
 pub fn check_proc() -> io::Result<()> {
     let is_ours = fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == &*getpid().to_string());
     if is_ours {
@@ -62,7 +64,7 @@ pub fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
-/// All descendants, parents first, except for the `spared` processes and their descendants.
+/// Returns all descendants, parents first, except for the `spared` processes and their descendants.
 pub fn descendants(spared: &[Pid]) -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));

@@ -1,6 +1,6 @@
 //! The holder's side of a running job: starts the supervisor, sends it orders, and waits for its report.
 //!
-//! Invariant  if the supervisor is killed, the holder adopts the job and kills it before it reports the end.
+//! Invariant: if the supervisor is killed, the holder adopts the job and kills it before reporting that it has ended.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -55,7 +55,8 @@ pub fn spawn(
     wait: impl FnOnce(Child) -> Report + Send + 'static,
 ) -> io::Result<(Pid, oneshot::Receiver<Report>)> {
     without_credentials(&mut command).envs(told.variables);
-    // The threads come first: no failure after the start may let the holder release a lock under a running job.
+    // Start the threads first. A failure after the command has started could make the holder release a lock while the
+    // job runs.
     let (started, child) = std::sync::mpsc::channel();
     let (sender, report) = oneshot::channel();
     thread::Builder::new().name("job".to_owned()).spawn(move || child.recv().map(|child| sender.send(wait(child))))?;
@@ -67,11 +68,12 @@ pub fn spawn(
     }
     let child = command.spawn()?;
     let pid = Pid::from_child(&child);
-    started.send(child).expect("the thread waits for it");
+    started.send(child).expect("the thread is waiting for the child");
     Ok((pid, report))
 }
 
-/// After `ld.so [OPTIONS] ringkeeper`, /proc/self/exe is the loader, and needs these arguments again. Otherwise there are none.
+/// Returns the dynamic loader's arguments if the program was started as `ld.so [OPTIONS] ringkeeper`. In that case
+/// /proc/self/exe is the loader, which needs them again.
 fn loader_arguments() -> io::Result<Vec<OsString>> {
     let line = fs::read("/proc/self/cmdline")?;
     let words: Vec<&[u8]> = line.strip_suffix(b"\0").unwrap_or(&line).split(|byte| *byte == 0).collect();
@@ -79,7 +81,8 @@ fn loader_arguments() -> io::Result<Vec<OsString>> {
     Ok(words.iter().skip(1).take(consumed).map(|word| OsString::from_vec(word.to_vec())).collect())
 }
 
-/// Returns the processes that descend from us already, such as a shell's `>(tee log)`. They are no part of the job.
+/// Makes this process a subreaper. Returns its existing descendants, such as a shell's `>(tee log)`, which are not part
+/// of the job.
 fn prepare_adoption() -> io::Result<Vec<Pid>> {
     processes::adopt_orphans()?;
     let has_children = processes::reap(|_, _| {});

@@ -1,6 +1,6 @@
-//! The signals that are forwarded to a job.
+//! Catches the signals that are forwarded to a job.
 //!
-//! Any other fatal signal ends the holder, and the supervisor then kills the job.
+//! Any other fatal signal kills the holder, and the supervisor then kills the job.
 
 use std::{fs, io, thread};
 
@@ -9,16 +9,18 @@ use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
 const FORWARDED: [i32; 7] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGALRM];
-/// Any other signal that nohup(1) or a shell has set to be ignored stays ignored, also for the command.
+/// Signals that are caught even if they were inherited as ignored. Any other signal that nohup(1) or a shell has set to
+/// be ignored stays ignored, also for the command.
 const NEVER_IGNORED: [i32; 3] = [SIGINT, SIGTERM, SIGCHLD];
-/// The `si_code` of a signal that no process has sent.
+/// The `si_code` of a signal that the kernel sent, not a process.
 const SI_KERNEL: i32 = 0x80;
 
 /// A signal that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
     pub number: i32,
-    /// It was typed on the terminal, so the whole foreground process group has received it.
+    /// Whether it came from a key press on the terminal, in which case the whole foreground process group has received
+    /// it.
     pub is_typed: bool,
 }
 
@@ -36,7 +38,8 @@ pub fn listen(others: &[i32], mut deliver: impl FnMut(Received) -> bool + Send +
     thread::Builder::new().name("signals".to_owned()).spawn(forward).map(drop)
 }
 
-/// Without /proc all signals are reported as ignored, which leaves their handling as it is.
+/// Returns the mask of ignored signals. Without /proc, all signals are reported as ignored, which leaves their handling
+/// unchanged.
 fn ignored_mask() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

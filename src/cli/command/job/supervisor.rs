@@ -1,9 +1,13 @@
-//! The supervisor: a process between the holder and its command, which ends the job when the holder cannot.
+//! The supervisor: a process between the holder and its command, which kills the job when the holder cannot.
 //!
-//! Flow       start the command -> leave the session -> forward signals, reap -> report to the holder.
-//! Invariant  the job is killed when the holder ends or its deadline passes, so also when the holder is killed or stopped.
-//! Terminal   with a controlling terminal the command stays in the holder's process group, as under flock(1): prompts, Ctrl-C and
-//!            Ctrl-Z work unchanged. The supervisor has its own session, so nothing sent to that group reaches it.
+//! It starts the command, moves to a new session, and forwards signals and reaps children until the job has ended. Then
+//! it reports to the holder.
+//!
+//! Invariant: the job is killed when the holder exits or the deadline passes. This also covers a holder that is killed
+//! or stopped.
+//!
+//! With a controlling terminal, the command stays in the holder's process group, as under flock(1), so prompts, Ctrl-C
+//! and Ctrl-Z work as usual. The supervisor has its own session, so signals sent to that group do not reach it.
 
 use std::ffi::OsString;
 use std::os::unix::net::UnixStream;
@@ -25,15 +29,16 @@ use super::processes::{self, Process, descendants};
 use super::signals::{self, Received};
 use super::{FAILED, SIGNALLED, sys};
 
-/// The first argument of a supervisor. The number of its socket and the command follow.
+/// The first argument of a supervisor process. It is followed by the socket's file descriptor and the command.
 pub const ARGUMENT: &str = "--supervise";
-/// Between two attempts to kill what is left.
+/// The pause between attempts to kill the remaining processes.
 pub const KILL_PAUSE: Duration = Duration::from_millis(20);
-/// Caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session, nothing would continue it.
+/// Signals that are caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session,
+/// nothing would resume it.
 const WAKE_ONLY: [i32; 4] = [SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU];
-/// The longest sleep, because timeouts do not count the time in which the host is suspended.
+/// The longest sleep. It is short because timeouts do not advance while the host is suspended.
 const SLEEP_MAX_MS: i64 = 250;
-/// How long processes may outlive the command before the wait for them is reported.
+/// How long processes may outlive the command before the supervisor reports that it is waiting for them.
 const QUIET_MS: i64 = 2_000;
 
 /// Runs the supervisor if this process was started as one. Call it before anything else.
@@ -54,7 +59,7 @@ struct Supervisor {
     orders: Receiver<Order>,
     deadline: Millis,
     command: Pid,
-    /// The command's exit code, and when it ended.
+    /// The command's exit code, and when it exited.
     exit: Option<(i32, Millis)>,
     /// The last signal that was forwarded after the command had succeeded.
     interruption: Option<i32>,
@@ -69,7 +74,7 @@ impl Supervisor {
         let (Some(Order::Deadline(deadline)), [program, arguments @ ..]) = (Order::receive(socket), words) else {
             return Err(Errno::INVAL.into());
         };
-        // With another name it survives a `killall ringkeeper`, and ends the job.
+        // Under a different name, the supervisor survives `killall ringkeeper` and can kill the job.
         rustix::thread::set_name(c"job-supervisor")?;
         processes::adopt_orphans()?;
         let orders = listen(socket.try_clone()?)?;
@@ -129,7 +134,7 @@ impl Supervisor {
 
     /// Sends a signal to each process of the job that has not received it from the terminal.
     fn forward(&mut self, received: Received) {
-        // The command's success says nothing about the work that this signal interrupts.
+        // The command exited with 0, but this signal interrupts its remaining processes, so the job did not succeed.
         if self.is_running() && self.code() == 0 {
             self.interruption = Some(received.number);
         }
@@ -141,7 +146,7 @@ impl Supervisor {
             && kill_process_group(self.command, signal).is_ok();
         let has_it = |process: &Process| process.group == self.group && (is_group_signalled || received.is_typed);
         for process in job.iter().filter(|process| !has_it(process)) {
-            // It may have ended. One that we may not signal is waited for.
+            // Errors are ignored: the process may have exited, and one that cannot be signalled is waited for.
             let _ = kill_process(process.pid, signal);
         }
     }
@@ -177,11 +182,13 @@ impl Supervisor {
     }
 }
 
-/// Merges the holder's orders with our own signals. The end of the holder arrives as a deadline in the past.
+/// Merges the holder's orders with the signals that this process receives. The holder's exit is delivered as a deadline
+/// in the past.
 fn listen(socket: UnixStream) -> io::Result<Receiver<Order>> {
     let (sender, orders) = mpsc::channel();
     let for_signals = sender.clone();
-    // A signal that arrives before the command exists has not reached it, even if it was typed.
+    // Always forward: a signal that arrives before the command exists has not reached it, even if it came from the
+    // terminal.
     let forward = move |signal| for_signals.send(Order::Forward(Received { is_typed: false, ..signal })).is_ok();
     signals::listen(&WAKE_ONLY, forward)?;
     let read = move || {

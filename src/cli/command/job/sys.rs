@@ -9,7 +9,8 @@ use std::{fs, io};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-/// Makes the kernel kill the command when the thread that starts it ends. A change of user cancels this.
+/// Makes the kernel kill the command when the thread that started it exits. The kernel clears this setting if the
+/// command changes its user.
 pub fn end_with_us(command: &mut Command) {
     let arrange = || set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from);
     // SAFETY:
@@ -18,7 +19,7 @@ pub fn end_with_us(command: &mut Command) {
     unsafe { command.pre_exec(arrange) };
 }
 
-/// Lets this command, and no other, inherit `descriptor` under its present number.
+/// Lets this command, and no other, inherit `descriptor` under its current number.
 pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
     let arrange = move || fcntl_setfd(&descriptor, FdFlags::empty()).map_err(io::Error::from);
     // SAFETY:
@@ -35,7 +36,7 @@ pub fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
     fs::read_link(format!("/proc/self/fd/{number}"))?;
     // SAFETY:
     // - the descriptor is open, because /proc lists it;
-    // - nothing else owns it: it is no standard stream, and the process has opened nothing yet.
+    // - nothing else owns it: it is not a standard stream, and the process has not opened anything yet.
     let descriptor = unsafe { OwnedFd::from_raw_fd(number) };
     fcntl_setfd(&descriptor, FdFlags::CLOEXEC)?;
     Ok(descriptor)
