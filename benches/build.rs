@@ -1,4 +1,5 @@
-//! Lets the runtime's rings be set up by `tuning::set_cooperative`'s neighbour, in place of liburing's own function.
+//! Makes the linker replace liburing's ring set-up function with the wrapper that is defined next to
+//! `tuning::set_cooperative`.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");

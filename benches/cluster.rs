@@ -1,13 +1,14 @@
-//! End to end: Ringkeeper and ZooKeeper under the same load, in turns, in one run.
+//! End-to-end benchmark: runs Ringkeeper and ZooKeeper under the same load, alternating within one run.
 //!
-//! Flow       for each experiment and each round: one program after the other -> a table of medians, and a page.
-//!            `benches/compare saturate latency --rounds 5`
-//! Invariant  without `--bench` (as `cargo test` runs it) everything happens once, small, against Ringkeeper only, so
-//!            that this cannot rot.
-//! Absent     a threshold: figures are for people, and depend on the host that is printed with them.
+//! In each round of each experiment, the programs run one after another. The result is a table of medians and,
+//! optionally, an HTML page. Example: `benches/compare saturate latency --rounds 5`.
 //!
-//! Called with `server` it *is* the server: what is measured is what was compiled, never a stale binary. `--server`
-//! names another.
+//! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and against Ringkeeper only,
+//! so that this code keeps working. There are no pass or fail thresholds: the results depend on the host, which is
+//! printed with them.
+//!
+//! When called with `server`, this binary runs the server itself, so a stale binary is never measured. `--server`
+//! selects a different binary.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -34,9 +35,9 @@ use benches::{Setup, echo};
 /// Compares Ringkeeper with ZooKeeper, end to end.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// What to measure; all if nothing is named.
+    /// Experiments to run; all by default.
     experiments: Vec<Experiment>,
-    /// Sizes of the ensembles; 1 is a server alone.
+    /// Ensemble sizes; 1 is a standalone server.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3])]
     members: Vec<usize>,
     /// Rounds of each experiment; the programs take turns.
@@ -45,40 +46,40 @@ struct Arguments {
     /// Seconds per measurement.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Seconds of warm-up of each fresh server.
+    /// Seconds of warm-up for each newly started server.
     #[arg(long, default_value_t = 12.0)]
     warm_up: f64,
-    /// Sessions at saturation.
+    /// Number of sessions at saturation.
     #[arg(long, default_value_t = 64)]
     sessions: usize,
-    /// Requests outstanding on each of them.
+    /// Outstanding requests per session at saturation.
     #[arg(long, default_value_t = 16)]
     outstanding: usize,
-    /// Sets per second of the moderate rate.
+    /// Moderate write rate, in sets per second.
     #[arg(long, default_value_t = 4_000.0)]
     rate: f64,
-    /// Idle sessions, and watchers of one node.
+    /// Number of idle sessions, and of watchers on one znode.
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Who is measured, in this order. etcd takes part in saturate and latency only.
+    /// Programs to measure, in this order. etcd takes part in saturate and latency only.
     #[arg(long, value_delimiter = ',', default_values = ["ringkeeper", "zookeeper", "zookeeper38", "etcd"])]
     programs: Vec<Name>,
-    /// A Ringkeeper binary; by default the server that was compiled into this one.
+    /// Ringkeeper binary to measure; by default, the server compiled into this benchmark.
     #[arg(long)]
     server: Option<PathBuf>,
-    /// Another Ringkeeper binary, as of the commit before a change; measured in turns with the rest.
+    /// Second Ringkeeper binary to compare with, such as a build from before a change.
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// Where the servers' directories are made.
+    /// Directory under which the servers' directories are created.
     #[arg(long)]
     directory: Option<PathBuf>,
-    /// Writes a page with curves and timelines of the middle rounds.
+    /// Write an HTML page with the curves and timelines of the median rounds.
     #[arg(long)]
     html: Option<PathBuf>,
-    /// Writes the curves of `growth` as SVG into this directory.
+    /// Write the curves of `growth` as SVG files into this directory.
     #[arg(long)]
     charts: Option<PathBuf>,
-    /// Given by `cargo bench`.
+    /// Passed by `cargo bench`.
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -86,17 +87,17 @@ struct Arguments {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Name {
     Ringkeeper,
-    /// Ringkeeper whose syncs never hold up a thread.
+    /// Ringkeeper with syncs that never block a thread.
     Buffered,
-    /// Ringkeeper whose syncs always do.
+    /// Ringkeeper with syncs that always block the thread.
     Blocking,
-    /// 3.9.5.
+    /// ZooKeeper 3.9.5.
     Zookeeper,
-    /// Debian's 3.8.0.
+    /// Debian's ZooKeeper 3.8.0.
     Zookeeper38,
-    /// Debian's 3.4.
+    /// Debian's etcd 3.4.
     Etcd,
-    /// What answers without knowing anything, to see what runtime and kernel leave; for `saturate`.
+    /// A server that sends a fixed reply, to measure the limit set by the runtime and the kernel; for `saturate`.
     Echo,
 }
 
@@ -118,7 +119,7 @@ enum Experiment {
 }
 
 impl Experiment {
-    /// Whether it says anything about so many members.
+    /// Returns whether the experiment is meaningful for an ensemble of this size.
     fn is_for(self, members: usize) -> bool {
         match self {
             Self::Saturate | Self::Latency | Self::Pace | Self::Million => true,
@@ -156,7 +157,7 @@ fn main() -> ExitCode {
         (Some("server"), _) => return ringkeeper::command::run(),
         (Some(counts::STEPS), Some(operation)) => {
             let count = arguments.next().and_then(|count| count.parse().ok());
-            counts::steps(&operation, count.expect("we wrote it"));
+            counts::steps(&operation, count.expect("the parent process passes a valid count"));
             Ok(())
         }
         (Some("echo"), Some(address)) => address.parse().map_err(io::Error::other).and_then(echo::run),
@@ -178,7 +179,7 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     println!("{host}");
     if arguments.bench {
         let still = probe::standstill(&setup.base)?;
-        println!("\nIn a second with busy CPUs and a busy disk everything stood still for {} ms", still.as_millis());
+        println!("\nLongest stall during one second with busy CPUs and a busy disk: {} ms", still.as_millis());
     }
     let programs = programs(arguments)?;
     let mut pages: Vec<Vec<Measurement>> = vec![Vec::new(); programs.len()];
@@ -218,7 +219,8 @@ fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: 
     for round in 1..=setup.rounds {
         eprintln!("{experiment:?}, {members} members, round {round}");
         let speaks = |program: &&Program| **program != Program::Etcd || experiment.is_for_etcd();
-        // Who comes behind a program that has used up what the host allows would always be the same one.
+        // Rotate the order. Otherwise the same program would always run after one that has used up the host's resource
+        // quota.
         let first = round as usize - 1;
         let turns = programs.iter().cycle().skip(first % programs.len()).take(programs.len());
         for program in turns.filter(speaks) {
@@ -267,13 +269,14 @@ fn programs(arguments: &Arguments) -> io::Result<Vec<Program>> {
     Ok(programs)
 }
 
-/// Cargo runs benches in their package's directory, where a relative path means something else.
+/// Returns the absolute path of `binary`. Cargo runs benchmarks in their package's directory, so a relative path may
+/// not mean what the user intended.
 fn absolute(binary: &Path) -> io::Result<PathBuf> {
     let explained = |error| io::Error::other(format!("{}: {error}; give its absolute path", binary.display()));
     binary.canonicalize().map_err(explained)
 }
 
-/// Lets this process and its servers open so many descriptors, as far as the kernel allows it.
+/// Raises the descriptor limit of this process and its servers to at least `count`, if the kernel allows it.
 fn allow_descriptors(count: u64) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current.is_some_and(|current| current < count) {

@@ -1,5 +1,6 @@
-//! A server that knows nothing: it answers every request with the same bytes, as many as a getData of 100 B has. On the same
-//! runtime and connections as the real one, so that it shows what those leave to be had.
+//! A stateless server that answers every request with the same bytes: a getData response with 100 B of data.
+//!
+//! It uses the same runtime and connections as the real server, so it shows the highest throughput that they allow.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,7 +25,7 @@ const SESSION: ConnectResponse<'_> = ConnectResponse {
 /// Serves until the process ends.
 ///
 /// # Errors
-/// When the port is taken, or the kernel gives no ring.
+/// Fails if the port is in use or the io_uring cannot be created.
 pub fn run(address: SocketAddr) -> io::Result<()> {
     let served = run_with_sockets(async {
         let pool = Pool::new();

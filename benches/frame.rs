@@ -1,7 +1,7 @@
-//! The wire's share of a request: splitting frames, decoding requests, encoding replies.
+//! The wire protocol's share of a request: splitting frames, decoding requests and encoding replies.
 //!
-//! One iteration is a receive buffer of 64 frames, as a saturated connection delivers them, or the 64 replies to them;
-//! criterion divides by 64. Data of 100 B, paths of 15.
+//! One iteration is a receive buffer of 64 frames, as a saturated connection delivers them, or the 64 replies to them.
+//! Criterion divides by 64. Data is 100 B long and paths are 15 B.
 
 use std::borrow::Cow;
 use std::hint::black_box;
@@ -17,7 +17,7 @@ use proto::record::{
     CreateResponse, GetDataResponse, ReplyHeader, Request, RequestHeader, SetDataResponse, Stat, WatcherEvent,
 };
 
-/// Under it lie the nodes that are asked for.
+/// The parent of the requested znodes.
 const PARENT: &str = "/load";
 const DATA: [u8; 100] = [b'x'; 100];
 /// Frames per iteration.
@@ -42,7 +42,7 @@ fn requests(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// What the server does with received bytes before it knows what they ask.
+/// Splits and decodes received bytes, as the server does before it handles the requests.
 fn decode_all(mut received: &[u8]) -> u32 {
     let mut decoded = 0;
     while let Ok(Split::Frame { body_len }) = split(received, LEN_MAX_DEFAULT) {

@@ -1,8 +1,9 @@
-//! What the benches share: servers as processes, loads over them, and figures with their spread.
+//! Code shared by the benchmarks: server processes, loads against them, and results with their spread.
 //!
-//! Flow       `cluster.rs` gives each program its turn at each experiment: a `Trial` starts servers (`server`), loads them with
-//!            `ringkeeper::load`, and puts what was seen into a `Report`.
-//! Invariant  the load generator is the one that users have: what it measures here, they can measure.
+//! `cluster.rs` runs each experiment for each program in turn. A `Trial` starts the servers (`server`), loads them with
+//! `ringkeeper::load`, and records the results in a `Report`.
+//!
+//! The load generator is the one that ships with Ringkeeper, so users can repeat these measurements.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -17,31 +18,31 @@ use std::env;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How large everything is.
+/// The sizes and durations that all experiments use.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// Where the servers' directories are made.
+    /// The directory under which the servers' directories are created.
     pub base: PathBuf,
     /// Rounds of each experiment.
     pub rounds: u32,
-    /// Of one measurement.
+    /// The duration of one measurement.
     pub time: Duration,
-    /// Of each fresh server.
+    /// The warm-up time of each newly started server.
     pub warm_up: Duration,
-    /// At saturation.
+    /// The number of sessions at saturation.
     pub sessions: usize,
-    /// Requests on each of them.
+    /// The number of outstanding requests per session at saturation.
     pub outstanding: usize,
-    /// Sets per second of the moderate rate.
+    /// The moderate write rate, in sets per second.
     pub rate: f64,
-    /// Nodes of the large tree.
+    /// The number of znodes in the large tree.
     pub million: u32,
-    /// Idle sessions, and watchers of one node.
+    /// The number of idle sessions, and of watchers on one znode.
     pub idle: usize,
 }
 
 impl Setup {
-    /// Enough to see that everything works.
+    /// Returns a setup just large enough to check that every experiment works.
     pub fn small() -> Self {
         Self {
             base: env::temp_dir(),

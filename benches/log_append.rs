@@ -1,13 +1,16 @@
-//! How long an acknowledged append takes, by each way to the disk.
+//! The latency of an acknowledged append with each log strategy.
 //!
-//! One iteration: append 1 or 64 records of 128 to 512 bytes and sync, through the log and the executor that the server
-//! uses. The strategies take turns in short rounds of one run, so that a change of the machine's mood hits all of them;
-//! each round reports its median, and the table shows min, median and max of those, and the 99th percentile of all.
+//! One iteration appends 1 or 64 records of 128 to 512 bytes and syncs them, using the server's log and executor. The
+//! strategies alternate in short rounds within one run, so that a change in the machine's performance affects all of
+//! them. Each round reports its median. The table shows the minimum, median and maximum of those medians, and the 99th
+//! percentile of all samples.
 //!
-//! Three situations, as they rank the strategies differently: back to back; paced, when everything has gone to sleep
-//! between two writes; and crowded, with a busy thread per CPU, as on a machine that clients share.
+//! There are three situations, because they rank the strategies differently:
+//! - back to back;
+//! - paced, where everything goes to sleep between two writes;
+//! - crowded, with one busy thread per CPU, as on a machine shared with clients.
 //!
-//! `cargo bench --bench log_append [-- <directory>]`. Under `cargo test` it runs a few iterations only.
+//! Run `cargo bench --bench log_append [-- <directory>]`. Under `cargo test` it runs only a few iterations.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -21,14 +24,14 @@ use criterion::Criterion;
 use glommio::timer::sleep;
 use storage::{Log, LogOptions, OsDisk, Strategy, Wait};
 
-/// How much of it to do.
+/// The number of rounds, and of iterations per round.
 #[derive(Clone, Copy)]
 struct Size {
     rounds: usize,
     iterations: usize,
 }
 
-/// By the names of `ringkeeper.log.strategy`.
+/// A log strategy and wait mode, with its name in `ringkeeper.log.strategy`.
 type Way = (&'static str, Strategy, Wait);
 const WAYS: [Way; 5] = [
     ("buffered", Strategy::Buffered, Wait::Async),
@@ -41,7 +44,8 @@ const WAYS: [Way; 5] = [
 const SMALL: Size = Size { rounds: 1, iterations: 3 };
 const FULL: Size = Size { rounds: 9, iterations: 150 };
 
-/// Long enough that a round seldom goes on to another segment, short enough that making one isn't most of the run.
+/// Returns a segment length large enough that a round rarely needs a second segment, and small enough that creating one
+/// does not dominate the run.
 fn segment_len(batch: usize) -> u64 {
     if batch == 1 { 1 << 20 } else { 8 << 20 }
 }
@@ -61,7 +65,7 @@ fn main() {
     let dir = tempfile::tempdir_in(base).expect("a directory to write in");
     print_host(dir.path());
     let is_full = size.rounds == FULL.rounds;
-    // Large batches want large segments, and a crowd takes the CPUs: both would make a test long.
+    // Large batches need large segments, and the busy threads occupy the CPUs. Both would make a test run slow.
     let (situations, batches): (&[Situation], &[usize]) = match is_full {
         true => (&[Situation::BackToBack, Situation::Paced, Situation::Crowded], &[1, 64]),
         false => (&[Situation::BackToBack, Situation::Paced], &[1]),
@@ -76,7 +80,7 @@ fn main() {
     }
 }
 
-/// All ways, in turns.
+/// Measures all strategies in turn and prints their table.
 fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
     let crowd = Crowd::gather(situation);
     let mut rounds: Vec<Vec<Vec<u64>>> = vec![Vec::new(); WAYS.len()];
@@ -86,7 +90,7 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
         }
     }
     crowd.disperse();
-    println!("\n{situation:?}, {batch} records a batch, {} rounds of {}, us:", size.rounds, size.iterations);
+    println!("\n{situation:?}, {batch} records per batch, {} rounds of {}, us:", size.rounds, size.iterations);
     println!("{:>14} {:>9} {:>9} {:>9} {:>9}", "strategy", "min", "median", "max", "p99");
     for (of_way, (name, ..)) in rounds.iter().zip(WAYS) {
         let mut medians: Vec<u64> = of_way.iter().map(|round| quantile(round, 50)).collect();
@@ -98,7 +102,7 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
     }
 }
 
-/// One round: a new log, some iterations to warm up, then the measured ones. Nanoseconds of each.
+/// Runs one round on a new log. Returns the time of each iteration after the warm-up, in nanoseconds.
 fn round(dir: &Path, (name, strategy, wait): Way, situation: Situation, batch: usize, size: Size) -> Vec<u64> {
     let dir = dir.join(name);
     let (times, dir) = on_executor(move || async move {
@@ -138,7 +142,7 @@ fn append(log: &Log<OsDisk>, batch: usize) {
     }
 }
 
-/// Criterion's history of the default, for comparison between commits.
+/// Records the default strategy in Criterion's history, for comparison between commits.
 fn track(dir: &Path) {
     let mut criterion = Criterion::default().sample_size(20).without_plots();
     for batch in [1usize, 64] {
@@ -169,7 +173,7 @@ fn on_executor<R: Future>(run: impl FnOnce() -> R) -> R::Output {
     runtime::run_with_files(run()).expect("an executor")
 }
 
-/// Threads that use up the machine.
+/// Busy threads that occupy every CPU.
 struct Crowd {
     stop: Arc<AtomicBool>,
     threads: Vec<thread::JoinHandle<()>>,

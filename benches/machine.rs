@@ -1,7 +1,7 @@
-//! The pure part of a server, driven directly: prep, apply and watches, without wire, log and sockets.
+//! The pure part of a server, driven directly: prep, apply and watches, without the wire protocol, the log or sockets.
 //!
-//! Flow       request -> `Prep::prepare` -> `Tree::apply` -> `Watches::fire`, one after the other.
-//! Invariant  every request succeeds: no figure counts a failure.
+//! Each request passes through `Prep::prepare`, `Tree::apply` and `Watches::fire`. Every request must succeed, so no
+//! measurement includes a failure.
 
 use ids::{SessionId, Xid, Zxid};
 use tree::acl::AclEntry;
@@ -12,18 +12,18 @@ use tree::session::SessionState;
 use tree::tree::{Tree, TreeOptions};
 use tree::watch::Watches;
 
-/// Wall clock of every transaction.
+/// The wall-clock time of every transaction.
 const TIME: i64 = 1_700_000_000_000;
 const OPEN: AclEntry<'static> = AclEntry { perms: 31, scheme: Some("world"), id: Some("anyone") };
 
-/// One tree and what changes it.
+/// A tree with the state needed to run requests against it.
 #[derive(Debug)]
 pub struct Machine {
     /// The tree.
     pub tree: Tree,
-    /// Who is told.
+    /// The registered watches.
     pub watches: Watches,
-    /// Notifications so far.
+    /// The number of notifications so far.
     pub told: u64,
     prep: Prep,
     settings: PrepSettings,
@@ -32,7 +32,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// With a new tree.
+    /// Creates a machine with an empty tree.
     pub fn new() -> Self {
         Self {
             tree: Tree::new(7, TreeOptions::default()),
@@ -45,10 +45,10 @@ impl Machine {
         }
     }
 
-    /// Prepares, applies, tells.
+    /// Prepares and applies a request, then fires its watches.
     ///
     /// # Panics
-    /// If the request fails.
+    /// Panics if the request fails.
     pub fn run(&mut self, request: &Request<'_>) {
         self.zxid = self.zxid.next().expect("a bench does not use up an epoch");
         let context = PrepContext {
@@ -71,14 +71,14 @@ impl Machine {
         self.prep.applied(txn.zxid);
     }
 
-    /// Creates a persistent node.
+    /// Creates a persistent znode.
     pub fn create(&mut self, path: &str, data: &[u8]) {
         let acl = Some(vec![OPEN]);
         let (kind, path, data) = (CreateKind::Create, Some(path), Some(data));
         self.run(&Request::Create(Create { kind, path, data, acl, flags: 0, ttl: -1 }));
     }
 
-    /// Replaces data.
+    /// Replaces a znode's data.
     pub fn set(&mut self, path: &str, data: &[u8]) {
         self.run(&Request::SetData { path: Some(path), data: Some(data), version: -1 });
     }
@@ -88,12 +88,12 @@ impl Machine {
         self.run(&Request::Delete { path: Some(path), version: -1 });
     }
 
-    /// Length of a node's data, with its Stat looked at as a reply would.
+    /// Returns the length of a znode's data, and reads its Stat as a reply would.
     ///
     /// # Panics
-    /// If there is no such node.
+    /// Panics if the znode does not exist.
     pub fn read(&self, path: &str) -> usize {
-        let node = self.tree.get(path).expect("the bench made it");
+        let node = self.tree.get(path).expect("the benchmark created the znode");
         std::hint::black_box(node.stat());
         node.data().map_or(0, |data| data.as_slice().len())
     }

@@ -1,6 +1,7 @@
-//! Figures with their spread: one row per quantity, one column per program, and how ours compares with each other one.
+//! Result tables: one row per metric, one column per program, and the ratio of Ringkeeper to each other program.
 //!
-//! Invariant  nothing but medians, minima and maxima over rounds: no mean hides an outlier, no best round is picked.
+//! Only the median, minimum and maximum over the rounds are reported. No mean hides an outlier, and no best round is
+//! picked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -10,16 +11,16 @@ use load::report::Measurement;
 
 use crate::server::Program;
 
-/// What was measured in one experiment.
+/// The results of one experiment.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// In the order in which they were first seen.
+    /// The row names, in the order in which they were first added.
     rows: Vec<String>,
     programs: Vec<&'static str>,
     values: BTreeMap<(String, &'static str), Vec<f64>>,
-    /// Of each program and what was asked, round by round.
+    /// The measurement of every load in every round, with its program's name.
     measurements: Vec<(&'static str, Measurement)>,
-    /// By name, the sizes at which there is a value.
+    /// For each curve name, the sizes that have a value.
     curves: BTreeMap<String, BTreeSet<usize>>,
 }
 
@@ -36,13 +37,13 @@ impl Report {
         self.values.entry((row.to_owned(), program.name())).or_default().push(value);
     }
 
-    /// Adds one round's value at a size.
+    /// Adds one round's value for a curve at `size`.
     pub fn add_point(&mut self, program: &Program, curve: &str, size: usize, value: f64) {
         self.add(program, &row_of(curve, size), value);
         self.curves.entry(curve.to_owned()).or_default().insert(size);
     }
 
-    /// Each curve by name, as an SVG of the medians; both scales are logarithmic.
+    /// Returns each curve's name with an SVG chart of its medians. Both scales are logarithmic.
     pub fn charts(&self) -> Vec<(&str, String)> {
         let line = |curve: &str, sizes: &BTreeSet<usize>, program| {
             let median = |size: &usize| Some((log(*size), self.cell(&row_of(curve, *size), program)?.median.log10()));
@@ -55,12 +56,12 @@ impl Report {
         self.curves.iter().map(|one| (one.0.as_str(), chart(one))).collect()
     }
 
-    /// Adds one round's load, for the page.
+    /// Adds one round's measurement of a load, for the HTML page.
     pub fn add_measurement(&mut self, program: &Program, measurement: Measurement) {
         self.measurements.push((program.name(), measurement));
     }
 
-    /// The middle round of each load of a program, by the p99 of what it asked first.
+    /// Returns the median round of each load of a program, ranked by the p99 of the load's first operation.
     pub fn middle_rounds(&self, program: &str) -> Vec<Measurement> {
         let mut rounds: BTreeMap<&str, Vec<&Measurement>> = BTreeMap::new();
         for (_, measurement) in self.measurements.iter().filter(|(name, _)| *name == program) {
@@ -108,30 +109,30 @@ fn log(size: usize) -> f64 {
     (size as f64).log10()
 }
 
-/// From bytes.
+/// Converts bytes to MiB.
 #[expect(clippy::cast_precision_loss, reason = "memory stays below 2^52 bytes")]
 pub fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Median, least and greatest.
+/// The median, minimum and maximum of some values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    /// The middle one; of an even count the mean of the middle two.
+    /// The middle value, or the mean of the middle two for an even count.
     pub median: f64,
-    /// The least.
+    /// The smallest value.
     pub min: f64,
-    /// The greatest.
+    /// The largest value.
     pub max: f64,
 }
 
 impl Spread {
-    /// Of one value or more.
+    /// Computes the spread of one or more values.
     pub fn of(values: &[f64]) -> Self {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
         let (count, middle) = (sorted.len(), sorted.len() / 2);
-        assert!(count > 0, "a spread of nothing");
+        assert!(count > 0, "a spread needs at least one value");
         let median = if count % 2 == 1 { sorted[middle] } else { f64::midpoint(sorted[middle - 1], sorted[middle]) };
         Self { median, min: sorted[0], max: sorted[count - 1] }
     }
@@ -143,7 +144,7 @@ impl Display for Spread {
     }
 }
 
-/// A number with three or four digits that say something.
+/// A number that is displayed with three or four significant digits.
 struct Figure(f64);
 
 impl Display for Figure {

@@ -1,8 +1,10 @@
-//! A server to measure: Ringkeeper or ZooKeeper, with the settings that production would have.
+//! A server process to measure: Ringkeeper or ZooKeeper, with production settings.
 //!
-//! Flow       `start_members` on empty directories, `restart` on the same, `stop` with SIGTERM; drop kills.
-//! Invariant  both get the same zoo.cfg, a directory on the same disk, and no log lines to write in between.
-//! Absent     the test suite's short ticks and small heaps (`support::server`): they would measure something else.
+//! `start_members` starts servers on empty directories, `restart` reuses the directory, and `stop` sends SIGTERM.
+//! Dropping a server kills it.
+//!
+//! Both programs get the same zoo.cfg and a directory on the same disk, and neither logs during a measurement. The test
+//! suite's short ticks and small heaps (`support::server`) are not used, because they would distort the results.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -19,38 +21,39 @@ use rustix::process::{Pid, Signal, kill_process};
 use support::peers;
 use tempfile::TempDir;
 
-/// Heap of the peer: what its documentation starts from, and what the goals were set against.
+/// ZooKeeper's heap size. Its documentation starts from this value, and the performance goals were set against it.
 const HEAP: &str = "-Xmx1g";
-/// How long a server may take to serve or to end. Only a hang gets near it.
+/// How long a server may take to start serving or to exit. Only a hang comes close to it.
 pub const LIMIT: Duration = Duration::from_secs(180);
-/// How long one try at start waits: a server that has accepted but does not serve yet may never answer.
+/// The timeout of one readiness probe. A server that accepts a connection before it serves may never reply.
 const TRY_MAX_MS: i64 = 50;
-/// Unit of CPU times in /proc: USER_HZ is 100 on every Linux.
+/// The unit of CPU times in /proc. USER_HZ is 100 on every Linux.
 const TICK_MS: u64 = 10;
-/// Between two tries. Each costs the starting server little, and the figure is as coarse as this.
+/// The interval between readiness probes, and so the resolution of the start time. A probe costs the starting server
+/// little.
 const TRY_EVERY: Duration = Duration::from_millis(2);
 
-/// Which program serves.
+/// The server program to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// A binary that takes `server <zoo.cfg>`.
+    /// A Ringkeeper binary, which takes `server <zoo.cfg>`.
     Ringkeeper(PathBuf),
-    /// Another build of it, to compare with.
+    /// Another build of Ringkeeper, to compare with.
     Baseline(PathBuf),
-    /// The first with another `ringkeeper.log.strategy`.
+    /// Ringkeeper with a different `ringkeeper.log.strategy`.
     Strategy(PathBuf, &'static str),
-    /// 3.9.5, from the jars of `tests/setup`.
+    /// ZooKeeper 3.9.5, from the jars of `tests/setup`.
     ZooKeeper395,
-    /// 3.8.0, from Debian's.
+    /// ZooKeeper 3.8.0, from Debian's jars.
     ZooKeeper380,
-    /// No server at all, but what answers like one; see `echo`.
+    /// A stateless server that sends a fixed reply; see `echo`.
     Echo,
-    /// Debian's 3.4, which speaks another protocol: see `experiments::etcd`.
+    /// Debian's etcd 3.4, which uses a different protocol; see `experiments::etcd`.
     Etcd,
 }
 
 impl Program {
-    /// For tables.
+    /// Returns the program's name in result tables.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Ringkeeper(_) => "ringkeeper",
@@ -74,11 +77,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts an ensemble of so many, or one that is alone, on empty directories below `base`, and waits until every member
-    /// serves. `lines` are added to their zoo.cfg.
+    /// Starts an ensemble of `count` members, or a standalone server if `count` is 1, and waits until every member
+    /// serves. The servers get empty directories under `base`, and `lines` are added to their zoo.cfg.
     ///
     /// # Errors
-    /// If one does not serve in time; its log's end is in the message.
+    /// Fails if a server does not start serving in time. The message includes the end of its log.
     pub fn start_members(program: &Program, base: &Path, count: usize, lines: &str) -> io::Result<Vec<Self>> {
         let mut ports = free_ports();
         let mut port = || ports.next().ok_or_else(|| io::Error::other("no free port"));
@@ -106,10 +109,10 @@ impl Server {
         Ok(members)
     }
 
-    /// Starts it on what it has and gives the time from the process's start to the first answered request.
+    /// Starts the server on its existing data. Returns the time from process start to the first reply.
     ///
     /// # Errors
-    /// As `start_members`.
+    /// The same as for `start_members`.
     pub fn restart(&mut self) -> io::Result<Duration> {
         let begin = Instant::now();
         self.spawn()?;
@@ -132,7 +135,11 @@ impl Server {
             if child.try_wait()?.is_some() || begin.elapsed() > LIMIT {
                 let log = fs::read_to_string(self.directory.path().join("server.log"))?;
                 let end = log.char_indices().rev().nth(4_000).map_or(0, |(at, _)| at);
-                return Err(io::Error::other(format!("{} does not serve:\n{}", self.program.name(), &log[end..])));
+                return Err(io::Error::other(format!(
+                    "{} did not start serving:\n{}",
+                    self.program.name(),
+                    &log[end..]
+                )));
             }
             thread::sleep(TRY_EVERY);
         }
@@ -181,7 +188,7 @@ impl Server {
                 let jars = if self.program == Program::ZooKeeper395 { "jars" } else { "jars-3.8.0" };
                 let mut command = Command::new("java");
                 command.arg(HEAP).arg("-cp").arg(peers::server_class_path(jars, false));
-                // Debian's logging library says nothing less than errors then; 3.9.5 has none.
+                // Makes Debian's logging library log only errors. The 3.9.5 jars have no logging library.
                 command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
                 command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
                 command
@@ -191,17 +198,17 @@ impl Server {
         Ok(command)
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// If it does not end in time.
+    /// Fails if the process does not exit in time.
     pub fn stop(&mut self) -> io::Result<()> {
         let child = self.child.as_mut().expect("only a running server is stopped");
         kill_process(Pid::from_child(child), Signal::TERM)?;
         let begin = Instant::now();
         while child.try_wait()?.is_none() {
             if begin.elapsed() > LIMIT {
-                return Err(io::Error::other("it ignored SIGTERM"));
+                return Err(io::Error::other("the server did not exit after SIGTERM"));
             }
             thread::sleep(TRY_EVERY);
         }
@@ -209,29 +216,29 @@ impl Server {
         Ok(())
     }
 
-    /// Removes what a server that was stopped has on disk, but for who it is.
+    /// Deletes a stopped server's data, except for its `myid` file.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Returns I/O errors.
     pub fn wipe(&mut self) -> io::Result<()> {
-        assert!(self.child.is_none(), "a running server's data stays");
+        assert!(self.child.is_none(), "only a stopped server can be wiped");
         fs::remove_dir_all(self.directory.path().join("data/version-2"))
     }
 
-    /// Where it listens.
+    /// Returns the client address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Which program it is.
+    /// Returns the program that this server runs.
     pub fn program(&self) -> &Program {
         &self.program
     }
 
-    /// Resident memory in bytes.
+    /// Returns the resident memory in bytes.
     ///
     /// # Errors
-    /// When the kernel does not say.
+    /// Fails if the value cannot be read from /proc.
     pub fn resident_bytes(&self) -> io::Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process_id()))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -239,22 +246,23 @@ impl Server {
         kib.map(|kib| kib << 10).ok_or_else(|| io::Error::other("no VmRSS in the process's status"))
     }
 
-    /// CPU time that it has used.
+    /// Returns the CPU time that the server has used.
     ///
     /// # Errors
-    /// When the kernel does not say.
+    /// Fails if the value cannot be read from /proc.
     pub fn cpu_time(&self) -> io::Result<Duration> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process_id()))?;
-        // Behind the name, which may hold anything, come state (field 3) and more; utime and stime are 14 and 15.
+        // The process name may contain any character. The state (field 3) follows it; utime and stime are fields 14 and
+        // 15.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
         let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
         Ok(Duration::from_millis(ticks * TICK_MS))
     }
 
-    /// Snapshots in its data directory, by name: those of both programs have "snapshot" in theirs.
+    /// Returns the names of the snapshots in the data directory. Both programs put "snapshot" in these names.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Returns I/O errors.
     pub fn snapshots(&self) -> io::Result<Vec<String>> {
         let mut found = Vec::new();
         let mut folders = vec![self.directory.path().join("data")];
@@ -273,18 +281,19 @@ impl Server {
         Ok(found)
     }
 
-    /// Of a running one.
+    /// Returns the process id of a running server.
     pub fn process_id(&self) -> u32 {
-        self.child.as_ref().expect("only a running server is asked").id()
+        self.child.as_ref().expect("the server is running").id()
     }
 }
 
-/// Ports of loopback that nobody has now. Below the ephemeral range nobody gets them by chance.
+/// Returns the loopback ports that are currently free. They are below the ephemeral range, so the kernel does not
+/// assign them to other sockets.
 pub fn free_ports() -> impl Iterator<Item = u16> {
     (20_000..32_000).filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
 }
 
-/// All programs get the same.
+/// Returns the zoo.cfg, which is the same for all programs.
 fn config(directory: &TempDir, address: SocketAddr, lines: &str) -> String {
     format!(
         "dataDir={}\nclientPort={}\ntickTime=2000\nmaxClientCnxns=0\nmaxSessionTimeout=600000\n\
@@ -297,7 +306,7 @@ fn config(directory: &TempDir, address: SocketAddr, lines: &str) -> String {
 impl Drop for Server {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself; there is nobody to tell.
+            // Ignore errors: the process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }

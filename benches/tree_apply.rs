@@ -1,12 +1,13 @@
-//! The tree's share of a request, its memory, and its longest steps.
+//! The tree's share of a request, its memory use, and its longest steps.
 //!
-//! Criterion: one iteration is one request prepared and applied (or one lookup with data and Stat) in a tree of 100 K
-//! znodes of 100 B. The tables behind it, by `--bench tree_apply -- table`:
-//! - by size: bytes of resident memory per znode beside path and value, requests per second, and the longest single step
-//!   while the tree grew to that size;
-//! - crowds: a parent with a million children, a node with 100 K watchers.
+//! In the Criterion benchmarks, one iteration prepares and applies one request (or looks up data and Stat) in a tree of
+//! 100,000 znodes of 100 B. Two tables follow, which `--bench tree_apply -- table` prints on their own:
+//! - By tree size: resident bytes per znode excluding path and value, requests per second, and the longest single steps
+//!   while the tree grew to that size.
+//! - Extreme cases: a parent with a million children, and a znode with 100,000 watchers.
 //!
-//! The tables are timed by this thread's CPU clock: page faults and the allocator count, other programs do not.
+//! The tables are timed with this thread's CPU clock, which includes page faults and the allocator but not other
+//! programs.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -24,18 +25,19 @@ use benches::machine::Machine;
 const DATA: [u8; 100] = [b'x'; 100];
 /// Children per parent in the trees that are measured by size.
 const FANOUT: u32 = 1_000;
-/// Names that a listing takes in one step. The server's own budget.
+/// The number of names listed per step. This is the server's own budget.
 const LISTING_STEP: usize = 512;
-/// The argument with which this starts itself: znodes, trees and steps follow.
+/// The argument with which this program runs itself. The numbers of znodes, trees and steps follow it.
 const ONE_SIZE: &str = "one-size";
 
-/// How large the tables are.
+/// The sizes that the benchmarks and tables use.
 struct Sizes {
-    /// Znodes, and how many trees of that size stand side by side so that pages do not blur the result.
+    /// Pairs of a znode count and a number of trees. Small trees are built many times, so that page granularity does
+    /// not distort the result.
     trees: &'static [(u32, u32)],
-    /// In the tree of the criterion benches.
+    /// The number of znodes in the tree of the Criterion benchmarks.
     steps: u32,
-    /// Requests that make a rate, at least.
+    /// The minimum number of requests from which a rate is computed.
     rate_steps: u32,
     children: u32,
     watchers: u32,
@@ -53,7 +55,8 @@ const SMALL: Sizes = Sizes { trees: &[(1_000, 2)], steps: 1_000, rate_steps: 1_0
 fn main() {
     let arguments: Vec<String> = env::args().skip(1).collect();
     if let Some((ONE_SIZE, numbers)) = arguments.split_first().map(|(first, rest)| (&**first, rest)) {
-        let numbers: Vec<u32> = numbers.iter().map(|number| number.parse().expect("we wrote it")).collect();
+        let numbers: Vec<u32> =
+            numbers.iter().map(|number| number.parse().expect("the parent process passes valid numbers")).collect();
         return one_size(numbers[0], numbers[1], numbers[2]);
     }
     let is_full = arguments.iter().any(|argument| argument == "--bench");
@@ -66,7 +69,7 @@ fn main() {
     }
     if filter.is_none_or(|filter| filter == "table") {
         by_size(&sizes);
-        println!("\n| crowd | value |\n|---|---|");
+        println!("\n| extreme case | value |\n|---|---|");
         million_children(sizes.children);
         many_watchers(sizes.watchers);
     }
@@ -76,7 +79,7 @@ fn path(number: u32) -> String {
     format!("/bench/p{:05}/n{number:08}", number / FANOUT)
 }
 
-/// A tree of `count` leaves, with parents of `FANOUT` each.
+/// Builds a tree of `count` leaves, with `FANOUT` leaves per parent.
 fn grow(count: u32, longest: &mut Longest) -> Machine {
     let mut machine = Machine::new();
     machine.create("/bench", &[]);
@@ -90,7 +93,8 @@ fn grow(count: u32, longest: &mut Longest) -> Machine {
     machine
 }
 
-/// The three longest steps: one alone may be the host's doing, a row of equals is ours.
+/// The three longest steps. A single outlier may be caused by the host, but several similar ones are caused by our
+/// code.
 #[derive(Default)]
 struct Longest([Duration; 3]);
 
@@ -109,7 +113,7 @@ impl fmt::Display for Longest {
     }
 }
 
-/// CPU time of a step.
+/// Returns the CPU time that `step` takes.
 fn timed(step: impl FnOnce()) -> Duration {
     let begin = thread_cpu();
     step();
@@ -136,19 +140,20 @@ fn steps(criterion: &mut Criterion, count: u32) {
     group.finish();
 }
 
-/// A process for each size: memory that one tree has given back would hide what the next one takes.
+/// Measures each size in its own process. Memory freed by one tree would hide what the next one uses.
 fn by_size(sizes: &Sizes) {
     println!(
-        "\n| znodes | B each beside path and value | beside name and value | get/s | set/s | create/s | delete/s | longest steps, us |"
+        "\n| znodes | B each excluding path and value | excluding name and value | get/s | set/s | create/s | \
+             delete/s | longest steps, us |"
     );
     println!("|---|---|---|---|---|---|---|---|");
     for (count, copies) in sizes.trees {
-        let bench = env::current_exe().expect("Linux knows it");
+        let bench = env::current_exe().expect("Linux reports the executable's path");
         let status = Command::new(bench)
             .arg(ONE_SIZE)
             .args([*count, *copies, sizes.rate_steps].map(|number| number.to_string()))
             .status();
-        assert!(status.is_ok_and(|status| status.success()), "the process of one size failed");
+        assert!(status.is_ok_and(|status| status.success()), "the child process for one size failed");
     }
 }
 
@@ -157,17 +162,17 @@ fn one_size(count: u32, copies: u32, rate_steps: u32) {
     let mut longest = Longest::default();
     let mut machines: Vec<Machine> = (0..copies).map(|_| grow(count, &mut longest)).collect();
     let resident = (resident_bytes() - before) as f64 / f64::from(count) / f64::from(copies);
-    // Parents are one in a thousand; their own memory is counted, their paths are not taken off.
+    // One znode in a thousand is a parent. The parents' memory is included, and their paths are not subtracted.
     let (name, whole) = ("n00000000".len(), path(0).len());
     let beside = |path_len: usize| resident - (path_len + DATA.len()) as f64;
     let rates = rates(&mut machines[0], count, rate_steps).map(|rate| format!("{rate:.0}")).join(" | ");
     println!("| {count} | {:.1} | {:.1} | {rates} | {longest} |", beside(whole), beside(name));
 }
 
-/// get, set, create and delete per second in a tree of `count` leaves.
+/// Returns the gets, sets, creates and deletes per second in a tree of `count` leaves.
 fn rates(machine: &mut Machine, count: u32, steps: u32) -> [f64; 4] {
     let times = count.min(steps);
-    // A step that shares no factor with the count visits every node before one comes again.
+    // A stride that is coprime with the count visits every znode before it repeats one.
     let any = |turn: u32| path(u32::try_from(u64::from(turn) * 7_919 % u64::from(count)).expect("below the count"));
     let new = |turn: u32| format!("/bench/p00000/x{turn:08}");
     let paths: Vec<String> = (0..times).map(any).collect();
@@ -222,12 +227,12 @@ fn many_watchers(count: u32) {
         longest.see(timed(|| machine.watches.add(WatcherId(watcher), "/watched", Watch::Data)));
     }
     row(&format!("{count} watchers of one node, adding each: longest, us"), &longest);
-    row("a change tells them all: us", &us(timed(|| machine.set("/watched", &DATA))));
+    row("a change notifies them all: us", &us(timed(|| machine.set("/watched", &DATA))));
     assert_eq!(machine.told, u64::from(count));
     for watcher in 0..count {
         machine.watches.add(WatcherId(watcher), "/watched", Watch::Persistent);
     }
-    row("a change tells as many persistent ones: us", &us(timed(|| machine.set("/watched", &DATA))));
+    row("a change notifies as many persistent watchers: us", &us(timed(|| machine.set("/watched", &DATA))));
     let mut longest = Longest::default();
     for watcher in 0..count {
         longest.see(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));
@@ -244,10 +249,11 @@ fn us(time: Duration) -> String {
     format!("{:.0}", time.as_nanos() as f64 / 1e3)
 }
 
-/// This process's.
+/// Returns this process's resident memory in bytes.
 fn resident_bytes() -> usize {
     const PAGE_BYTES: usize = 4096;
-    let statm = fs::read_to_string("/proc/self/statm").expect("Linux has it");
-    let pages: usize = statm.split(' ').nth(1).and_then(|field| field.parse().ok()).expect("the second is resident");
+    let statm = fs::read_to_string("/proc/self/statm").expect("Linux has /proc/self/statm");
+    let pages: usize =
+        statm.split(' ').nth(1).and_then(|field| field.parse().ok()).expect("the second field is the resident size");
     pages * PAGE_BYTES
 }

@@ -1,4 +1,4 @@
-//! One program's turn at one experiment: its servers, loads over them, and where the figures go.
+//! One run of one experiment for one program: starts its servers, runs loads against them, and records the results.
 
 use std::cell::RefCell;
 use std::io;
@@ -14,49 +14,49 @@ use crate::Setup;
 use crate::report::Report;
 use crate::server::{Program, Server};
 
-/// Nodes of a load, unless an experiment says otherwise.
+/// The default number of znodes in a load.
 const NODES: u32 = 10_000;
-/// Nothing here outlives it, and servers that are busy for long do not expire it.
+/// Long enough that no experiment outlasts it, and that a busy server does not expire the sessions.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// See the head of the file.
+/// One run of one experiment for one program.
 #[derive(Debug)]
 pub struct Trial<'t> {
-    /// Whose turn it is.
+    /// The program to measure.
     pub program: &'t Program,
-    /// Of its ensemble; one is a standalone server.
+    /// The ensemble size; 1 is a standalone server.
     pub members: usize,
-    /// How large everything is.
+    /// The sizes and durations to use.
     pub setup: &'t Setup,
-    /// Where figures go.
+    /// The report that receives the results.
     pub report: &'t mut Report,
 }
 
-/// Quantiles by their names.
+/// All reported quantiles, with their names.
 pub const ALL: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)];
 
 impl Trial<'_> {
-    /// Fresh servers that serve. `lines` are added to their zoo.cfg.
+    /// Starts new servers and waits until they serve. `lines` are added to their zoo.cfg.
     ///
     /// # Errors
-    /// If one does not serve in time.
+    /// Fails if a server does not start serving in time.
     pub fn start(&self, lines: &str) -> io::Result<Vec<Server>> {
         Server::start_members(self.program, &self.setup.base, self.members, lines)
     }
 
-    /// Sessions over all servers that keep requests on their way.
+    /// Returns a load whose sessions are spread over all servers and keep a window of requests outstanding.
     pub fn load(&self, servers: &[Server], mixes: &str) -> Load {
-        let Mixes(mixes) = mixes.parse().expect("an experiment's own words");
+        let Mixes(mixes) = mixes.parse().expect("experiments use valid mixes");
         Load {
             sessions: self.setup.sessions,
             session_timeout: SESSION_TIMEOUT,
-            // All warm a fresh server up together.
+            // The mixes share the warm-up time of a new server.
             warm_up: self.setup.warm_up / u32::try_from(mixes.len()).expect("a few"),
             mixes,
             pace: Pace::Outstanding(self.setup.outstanding),
             nodes: NODES.min(self.setup.million),
             time: self.setup.time,
-            // It has none, and cannot say so.
+            // The echo server has no znodes to delete, and cannot report that.
             keep: *self.program == Program::Echo,
             ..Load::of(servers.iter().map(Server::address).collect())
         }
@@ -67,12 +67,12 @@ impl Trial<'_> {
         self.report.add(self.program, row, value);
     }
 
-    /// Adds one round's value at a size: a row, and a point of the curve of that name.
+    /// Adds one round's value at `size`, both as a row and as a point on the named curve.
     pub fn add_point(&mut self, curve: &str, size: usize, value: f64) {
         self.report.add_point(self.program, curve, size, value);
     }
 
-    /// Adds latencies of a load in ms, and the load itself for the page.
+    /// Adds a load's latencies in ms, and the load's measurement for the HTML page.
     pub fn add_latencies(&mut self, name: &str, outcome: &Outcome, quantiles: &[(&str, f64)]) {
         for (label, quantile) in quantiles {
             self.add(&format!("{name}: {label} ms"), outcome.quantile(*quantile).as_secs_f64() * 1e3);
@@ -80,13 +80,13 @@ impl Trial<'_> {
         self.report.add_measurement(self.program, Measurement { mix: name.to_owned(), ..outcome.into() });
     }
 
-    /// Carries out a load. `seen` is told of each phase when it begins.
+    /// Runs a load. `seen` is called at the start of each phase.
     ///
     /// # Errors
-    /// When there is no result.
+    /// Fails if the load produces no result.
     ///
     /// # Panics
-    /// If a request was refused or lost: the figure would count a failure.
+    /// Panics if a request was refused or lost, because the result would include a failure.
     pub fn run(&self, load: &Load, seen: &dyn Fn()) -> io::Result<Vec<Outcome>> {
         let progress = |progress: Progress<'_>| {
             if let Progress::Phase(_) = progress {
@@ -101,16 +101,16 @@ impl Trial<'_> {
         Ok(outcomes)
     }
 
-    /// As `run`, with the CPU time that all servers together took for each mix.
+    /// Like `run`, but also returns the total CPU time of all servers for each mix.
     ///
     /// # Errors
-    /// As `run`.
+    /// The same as for `run`.
     pub fn run_timed(&self, load: &Load, servers: &[Server]) -> io::Result<Vec<(Outcome, Duration)>> {
         let phases = RefCell::new(Vec::new());
         let cpu_time = || servers.iter().map(Server::cpu_time).sum::<io::Result<Duration>>();
         let outcomes = self.run(load, &|| phases.borrow_mut().push(cpu_time()))?;
         phases.borrow_mut().push(cpu_time());
-        // Connecting and filling, then warming up and measuring for each mix.
+        // The phases are connecting and filling, then warming up and measuring for each mix.
         let phases = phases.take().into_iter().collect::<io::Result<Vec<_>>>()?;
         let measured = phases[3..].chunks_exact(2).map(|ends| ends[1] - ends[0]);
         Ok(outcomes.into_iter().zip(measured).collect())

@@ -1,9 +1,9 @@
-//! Counts: what a request costs, in figures that no noise of the host changes: system calls, context switches, allocations, and
-//! the instructions of the tree's part.
+//! Counts: the cost of a request in metrics that noise on the host does not affect. These are system calls, context
+//! switches, allocations, and the instructions executed in the tree.
 //!
-//! One iteration is one request of one client that waits for each answer. Context switches are the kernel's own account;
-//! system calls and allocations need `perf` and root, instructions need `valgrind`: rows that cannot be had are left out.
-//! Allocations are counted where the program's allocator has a symbol, which is in builds that were not stripped.
+//! One iteration is one request from one client that waits for each reply. The kernel counts context switches. Counting
+//! system calls and allocations needs `perf` and root, and counting instructions needs `valgrind`; unavailable rows are
+//! left out. Allocations are counted only if the allocator has a symbol, that is, in unstripped builds.
 
 use std::cell::{Cell, OnceCell};
 use std::path::{Path, PathBuf};
@@ -19,21 +19,22 @@ use crate::machine::Machine;
 use crate::server::{Program, Server};
 use crate::trial::Trial;
 
-/// The argument with which this program starts itself below valgrind: an operation and how often follow.
+/// The argument with which this program runs itself under valgrind. An operation and a count follow it.
 pub const STEPS: &str = "steps";
-/// What of the tree is counted.
+/// The tree operations whose instructions are counted.
 const OPERATIONS: [&str; 3] = ["get", "set", "create"];
-/// Twice as many have been done in the second run: the difference is theirs alone.
+/// The steps in the first run. The second run does twice as many, so the difference is the cost of this many steps
+/// alone.
 const STEPS_COUNT: u32 = 20_000;
-/// What frees memory in mimalloc: once for each allocation, in the long run.
+/// The mimalloc function that frees memory. In the long run it is called once per allocation.
 const FREE: &str = "mi_free";
-/// Of a load's phases, connecting and filling, then warming up, then this.
+/// The number of a load's measuring phase. It follows connecting, filling and warming up.
 const MEASURING: u32 = 4;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     for mix in ["get", "set"] {
@@ -53,10 +54,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Context switches, system calls and allocations of each request.
+/// Returns the context switches, system calls and allocations per request.
 fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option<f64>; 3]> {
     let server = &servers[0];
-    // Each has nodes of its own, as they are kept: removing them would be counted.
+    // Each load keeps its znodes, because deleting them would be counted too.
     let load = || Load { sessions: 1, pace: Pace::Outstanding(1), keep: true, ..trial.load(servers, mix) };
     let (outcome, switches) = counted(trial, &load(), || switches(server))?;
     let calls = events(trial, &load(), server, "raw_syscalls:sys_enter")?;
@@ -65,7 +66,7 @@ fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option
     Ok([Some(switches / answers(&outcome)), calls, freed])
 }
 
-/// Does a load, and takes a count of what was seen from the first request that counts to the last.
+/// Runs a load and returns how much `count` grew between the first measured request and the last.
 fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) -> io::Result<(Outcome, f64)> {
     let (phase, before) = (Cell::new(0), OnceCell::new());
     let outcomes = trial.run(load, &|| {
@@ -75,7 +76,7 @@ fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) 
         }
     });
     let outcome = outcomes?.remove(0);
-    let before = before.into_inner().expect("it has measured")?;
+    let before = before.into_inner().expect("the load reached its measuring phase")?;
     Ok((outcome, count()? - before))
 }
 
@@ -84,7 +85,7 @@ fn answers(outcome: &Outcome) -> f64 {
     outcome.answered() as f64
 }
 
-/// Times that threads of a server have left a CPU.
+/// Returns the total context switches of the server's threads.
 fn switches(server: &Server) -> io::Result<f64> {
     let mut count = 0.0;
     for task in fs::read_dir(format!("/proc/{}/task", server.process_id()))? {
@@ -95,7 +96,7 @@ fn switches(server: &Server) -> io::Result<f64> {
     Ok(count)
 }
 
-/// How many events of a kind an answer costs a server; `None` when `perf` is not there, or may not look.
+/// Returns how often `event` occurs in the server per reply, or `None` if `perf` is missing or lacks permission.
 fn events(trial: &Trial<'_>, load: &Load, server: &Server, event: &str) -> io::Result<Option<f64>> {
     let (phase, perf) = (Cell::new(0), Cell::new(None));
     let outcomes = trial.run(load, &|| {
@@ -112,7 +113,7 @@ fn events(trial: &Trial<'_>, load: &Load, server: &Server, event: &str) -> io::R
     Ok(per_second.map(|per_second| per_second * outcome.elapsed().as_secs_f64() / answers(&outcome)))
 }
 
-/// It begins a moment later than the load, and must end before.
+/// Returns how long `perf` runs. It starts slightly after the load and must end before the load does.
 fn watched(load: &Load) -> Duration {
     load.time / 2
 }
@@ -124,7 +125,7 @@ fn watch(server: &Server, event: &str, time: Duration) -> io::Result<Child> {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()
 }
 
-/// A place in a program at which the kernel counts. It is taken away in the end.
+/// A `perf` probe on a function of the server. It is removed on drop.
 struct Probe(String);
 
 impl Probe {
@@ -152,7 +153,8 @@ fn perf_probe(arguments: &[&str]) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// What preparing and applying a request, or looking a node up, takes. `None` without `valgrind`.
+/// Returns the instructions needed to prepare and apply a request, or to look up a znode. Returns `None` without
+/// `valgrind`.
 fn instructions(operation: &str) -> io::Result<Option<f64>> {
     let program = std::env::current_exe()?;
     let collected = |count: u32| collected(&program, operation, count);
@@ -171,16 +173,16 @@ fn collected(program: &Path, operation: &str, count: u32) -> io::Result<Option<f
     let line = told.lines().find_map(|line| line.split_once("Collected :"));
     let count = line.and_then(|(_, count)| count.trim().parse().ok());
     if count.is_none() {
-        // It does not know every processor.
+        // valgrind does not support every processor.
         eprintln!("valgrind counted nothing:\n{told}");
     }
     Ok(count)
 }
 
-/// What is counted by `instructions`, in a process of its own.
+/// Performs the steps that `instructions` counts. This runs in a separate process.
 ///
 /// # Panics
-/// For an operation that it does not know.
+/// Panics if the operation is unknown.
 pub fn steps(operation: &str, count: u32) {
     const NODES: u32 = 1_000;
     const DATA: [u8; 100] = [b'x'; 100];
@@ -192,7 +194,7 @@ pub fn steps(operation: &str, count: u32) {
             "get" => assert_eq!(machine.read(&path(step % NODES)), DATA.len()),
             "set" => machine.set(&path(step % NODES), &DATA),
             "create" => machine.create(&path(NODES + step), &DATA),
-            other => panic!("{other} is not counted"),
+            other => panic!("unknown operation {other}"),
         }
     }
 }

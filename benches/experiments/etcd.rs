@@ -1,7 +1,7 @@
-//! etcd under the same loads, as far as both know them: sets and gets of 100 B on 10,000 nodes.
+//! Runs etcd under the loads that both systems support: sets and gets of 100 B on 10,000 keys.
 //!
-//! It speaks gRPC, so its load comes from a program that uses its own client library (`etcd/load.go`), which `benches/compare`
-//! builds. It gets its defaults, as its manual advises for a local network.
+//! etcd uses gRPC, so its load comes from a program built on its own client library (`etcd/load.go`), which
+//! `benches/compare` builds. etcd runs with its defaults, as its manual advises for a local network.
 
 use std::env;
 use std::ffi::OsString;
@@ -14,10 +14,10 @@ use tempfile::TempDir;
 use crate::server::free_ports;
 use crate::trial::Trial;
 
-/// Names the program that loads.
+/// The environment variable that holds the path of the load generator.
 const LOAD: &str = "RINGKEEPER_ETCD_LOAD";
 
-/// A running member with its directory; drop kills it.
+/// A running etcd member and its directory. The process is killed on drop.
 struct Member {
     child: Child,
     _directory: TempDir,
@@ -25,16 +25,16 @@ struct Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nobody to tell.
+        // Ignore errors: the process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// What `saturate` asks of it.
+/// Runs the `saturate` experiment against etcd.
 ///
 /// # Errors
-/// The kernel's, or when one of the programs is missing.
+/// Returns I/O errors, including when etcd or its load generator is missing.
 pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
     let (_members, endpoints) = start(trial)?;
     for operation in ["set", "get"] {
@@ -46,10 +46,10 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// What `latency` asks of it.
+/// Runs the `latency` experiment against etcd.
 ///
 /// # Errors
-/// As `saturate`.
+/// The same as for `saturate`.
 pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
     let (_members, endpoints) = start(trial)?;
     for (name, clients) in [("one client", 1), ("16 clients", 16)] {
@@ -86,7 +86,8 @@ fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
     Ok((members, endpoints.join(",")))
 }
 
-/// Answers per second, then p50, p99, p99.9 and the longest in ms. Waits until the members serve.
+/// Waits until the members serve, then runs a load. Returns replies per second, then the p50, p99, p99.9 and maximum
+/// latency in ms.
 fn load(
     trial: &Trial<'_>,
     endpoints: &str,
@@ -94,7 +95,9 @@ fn load(
     clients: usize,
     outstanding: usize,
 ) -> io::Result<[f64; 5]> {
-    let missing = || io::Error::other(format!("{LOAD} names no load generator for etcd: benches/compare builds one"));
+    let missing = || {
+        io::Error::other(format!("{LOAD} is not set; run benches/compare, which builds the load generator for etcd"))
+    };
     let program: OsString = env::var_os(LOAD).ok_or_else(missing)?;
     let time = |time: Duration| format!("{}ms", time.as_millis());
     let output = Command::new(program)
@@ -105,5 +108,5 @@ fn load(
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let figures: Vec<f64> = text.split_whitespace().filter_map(|figure| figure.parse().ok()).collect();
-    figures.try_into().map_err(|_| io::Error::other(format!("etcd's load generator says {text:?}")))
+    figures.try_into().map_err(|_| io::Error::other(format!("unexpected output from etcd's load generator: {text:?}")))
 }

@@ -1,6 +1,8 @@
-//! Fail-over: the leader is killed while clients write. For how long none of them has success, and the one that waits longest.
+//! Failover: kills the leader while clients write. Measures how long no write succeeds at all, and the longest gap of
+//! any one session.
 //!
-//! One iteration is one death; sessions write one node after the other and go to another member when they lose theirs.
+//! One iteration is one kill. Each session writes one znode at a time and moves to another member when it loses its
+//! connection.
 
 use std::io;
 
@@ -12,13 +14,13 @@ use support::four_letter;
 use crate::server::Server;
 use crate::trial::Trial;
 
-/// Who writes.
+/// The number of writing sessions.
 const SESSIONS: usize = 6;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let leader = find(&servers, "leader")?;
@@ -27,13 +29,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let load = Load { sessions: SESSIONS, pace: Pace::Outstanding(1), faults: vec![kill], ..load };
     let outcome = trial.run(&load, &|| {})?.remove(0);
     let longest = outcome.sessions.iter().map(|one| one.gap.longest).max().expect("there are sessions");
-    trial.add("leader killed: no success of anybody for ms", outcome.count.gap.longest.as_secs_f64() * 1e3);
-    trial.add("leader killed: no success of one session for ms", longest.as_secs_f64() * 1e3);
+    trial.add("leader killed: longest gap across all sessions, ms", outcome.count.gap.longest.as_secs_f64() * 1e3);
+    trial.add("leader killed: longest gap of one session, ms", longest.as_secs_f64() * 1e3);
     trial.add_latencies("set while the leader is killed", &outcome, &[("max", 1.0)]);
     Ok(())
 }
 
-/// The first member with such a role.
+/// Returns the index of the first member that has `role`.
 pub(super) fn find(members: &[Server], role: &str) -> io::Result<usize> {
     for (index, member) in members.iter().enumerate() {
         if four_letter::ask(member.address(), "srvr")?.contains(&format!("Mode: {role}")) {

@@ -1,7 +1,9 @@
-//! Growth: throughput and p99 of gets and sets against the number of sessions, the number of nodes, and the length of values.
+//! Growth: throughput and p99 of gets and sets against the number of sessions, the number of znodes, and the value
+//! length.
 //!
-//! One iteration is one request of a closed loop. While one quantity grows, the others stay at 64 sessions with 16 requests
-//! outstanding each, 10,000 nodes and 100 B; single sessions wait for every answer.
+//! One iteration is one request in a closed loop. While one quantity grows, the others stay at 64 sessions with 16
+//! outstanding requests each, 10,000 znodes and 100 B. When the number of sessions grows, each session waits for every
+//! reply.
 
 use std::io;
 use std::time::Duration;
@@ -11,15 +13,16 @@ use load::workload::Pace;
 
 use crate::trial::Trial;
 
-/// Outstanding on each session while sessions grow: the more there are, the more is asked at once.
+/// The outstanding requests per session while the number of sessions grows. More sessions therefore mean more
+/// concurrent requests.
 const WINDOW: Pace = Pace::Outstanding(1);
-/// Values that are longer than this are fewer nodes, or they would be gigabytes.
+/// Values longer than this use fewer znodes, because they would otherwise take gigabytes.
 const LONG: u32 = 10_000;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let most = trial.setup.million.saturating_mul(10);
     for sessions in [1, 10, 100, 1_000, 10_000].into_iter().filter(|sessions| *sessions <= trial.setup.idle) {
@@ -31,17 +34,17 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     for len in [10, 100, 1_000, 10_000, 100_000, 1_000_000] {
         let values = len.to_string().parse().expect("a length");
         let nodes = if len > LONG { 100 } else { 1_000 };
-        // As many bytes on their way as the longest values allow.
+        // Long values get one outstanding request per session, to limit the bytes in flight.
         let pace = Pace::Outstanding(if len > LONG { 1 } else { trial.setup.outstanding });
         grow(trial, "bytes", len as usize, |load| Load { values, nodes, pace, ..load })?;
     }
     Ok(())
 }
 
-/// A fresh server for each size.
+/// Measures one size on a newly started server.
 fn grow(trial: &mut Trial<'_>, what: &'static str, size: usize, change: impl FnOnce(Load) -> Load) -> io::Result<()> {
     let servers = trial.start("")?;
-    // It goes away with its nodes.
+    // There is no need to delete the znodes, because the server is discarded.
     let load = Load { keep: true, ..change(trial.load(&servers, "get;set")) };
     for outcome in trial.run(&Load { warm_up: load.warm_up.max(Duration::from_millis(100)), ..load }, &|| {})? {
         let (mix, seconds) = (outcome.mix.to_string(), outcome.elapsed().as_secs_f64());

@@ -1,7 +1,7 @@
-//! Idle sessions: what each costs the server, whether the others slow down one that works, and how long it takes until all
-//! of them have been told of a change.
+//! Idle sessions: their memory cost, whether they slow down an active session, and how long it takes to notify all of
+//! them of a change.
 //!
-//! Kernel memory of sockets is not in a process's RSS.
+//! A process's RSS does not include the kernel memory of its sockets.
 
 use std::cell::Cell;
 use std::io;
@@ -13,10 +13,10 @@ use tuning::probe;
 use crate::report::mebibytes;
 use crate::trial::Trial;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let load = |trial: &Trial<'_>, idle, mixes| {
@@ -37,9 +37,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     trial.add("RSS per idle session, KiB", per_session);
     for watchers in [idle / 10, idle] {
         let told = trial.run(&load(trial, watchers, "notify"), &|| {})?;
-        trial.add_latencies(&format!("{watchers} watchers, last one told"), &told[0], &[("p50", 0.5), ("max", 1.0)]);
+        trial.add_latencies(
+            &format!("{watchers} watchers, last one notified"),
+            &told[0],
+            &[("p50", 0.5), ("max", 1.0)],
+        );
     }
-    // Two descriptors each.
+    // Each socket pair needs two descriptors.
     let sockets = idle / 2;
     let floor = probe::fan_out(sockets)?;
     trial.add(&format!("{sockets} sockets written to by a bare loop: p50 ms"), floor.p50.as_secs_f64() * 1e3);

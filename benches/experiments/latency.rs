@@ -1,6 +1,7 @@
-//! Latency: what one client feels alone, what 16 feel that each wait for every answer, and what many feel at a moderate rate.
+//! Latency: for a single client, for 16 clients that each wait for every reply, and at a moderate request rate.
 //!
-//! One iteration is one request; at a rate, a Poisson process over 16 sessions, timed from the intended moment of sending.
+//! One iteration is one request. At a fixed rate, requests follow a Poisson process over 16 sessions and are timed from
+//! their intended send time.
 
 use std::time::Duration;
 use std::{io, thread};
@@ -14,13 +15,13 @@ use crate::trial::{ALL, Trial};
 
 /// Sessions that share a load.
 const SESSIONS: usize = 16;
-/// In which servers do what a load has left to be done: snapshots, new segments.
+/// The pause in which servers finish the background work that a load has caused: snapshots and new log segments.
 const REST: Duration = Duration::from_secs(10);
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if *trial.program == Program::Etcd {
         return etcd::latency(trial);

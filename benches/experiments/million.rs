@@ -1,6 +1,7 @@
-//! A million znodes of 100 B: memory, what writes feel of a snapshot, and the time from the process's start to the first answer.
+//! A million znodes of 100 B: memory use, write latency during a snapshot, and the time from process start to the first
+//! reply.
 //!
-//! One iteration is one set; and, of a server alone, one stop by SIGTERM with one restart.
+//! One iteration is one set. A standalone server is also stopped with SIGTERM and restarted once.
 
 use std::time::Duration;
 use std::{io, thread};
@@ -14,15 +15,15 @@ use crate::trial::{ALL, Trial};
 
 /// Sets per second while a snapshot is due.
 const SETS_PER_SECOND: f64 = 5_000.0;
-/// In which servers write the snapshots that the filling has made due.
+/// The pause in which servers write the snapshots that filling the tree has triggered.
 const REST: Duration = Duration::from_secs(20);
-/// ZooKeeper's default snapCount is 100,000: after so many sets a snapshot has begun.
+/// The number of sets after which a snapshot has begun. ZooKeeper's default snapCount is 100,000.
 const SNAPSHOT_SETS: f64 = 105_000.0;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut servers = trial.start("")?;
     let nodes = trial.setup.million;
@@ -32,7 +33,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     thread::sleep(REST.min(trial.setup.warm_up * 4));
     let steady = Load { sessions: 16, pace: Pace::Random(SETS_PER_SECOND), ..trial.load(&servers, "set") };
     let until_snapshot = Duration::from_secs_f64(SNAPSHOT_SETS.min(f64::from(nodes)) / SETS_PER_SECOND);
-    for (name, time) in [("set in quiet", trial.setup.time), ("set beside a snapshot", until_snapshot)] {
+    for (name, time) in [("set without a snapshot", trial.setup.time), ("set during a snapshot", until_snapshot)] {
         let before = snapshots(&servers)?;
         let outcome = trial.run(&Load { time, warm_up: trial.setup.warm_up / 10, ..steady.clone() }, &|| {})?;
         let new = snapshots(&servers)?.iter().filter(|name| !before.contains(name)).count();
@@ -51,7 +52,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// The names of all members' snapshots, each with its member.
+/// Returns the names of all members' snapshots, each with the index of its member.
 fn snapshots(servers: &[Server]) -> io::Result<Vec<(usize, String)>> {
     let mut all = Vec::new();
     for (member, server) in servers.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What is compared. Each experiment is a function of a `Trial`, and starts its own servers.
+//! The experiments. Each is a function that takes a `Trial` and starts its own servers.
 
 pub mod counts;
 pub mod etcd;

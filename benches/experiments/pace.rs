@@ -1,9 +1,9 @@
-//! Pace: what a write takes when so many come a second, from a rate at which everything sleeps in between to as many as are
-//! answered, and what reads take beside writes.
+//! Pace: write latency at different rates, from one at which everything sleeps between writes up to saturation. Also
+//! measures read latency during writes.
 //!
-//! One iteration is one request over 32 sessions, at even distances and timed from the intended moment. Beside each latency of a
-//! write stands its floor: what a sync and the round trips take on this host when they come at that pace, measured right
-//! behind it. An ensemble's leader needs a round trip of its own.
+//! One iteration is one request. Requests are evenly spaced over 32 sessions and timed from their intended send time.
+//! Each write latency is reported with its floor: the time that a sync and the round trips take on this host at that
+//! rate, measured immediately afterwards. An ensemble's leader needs one additional round trip.
 
 use std::io;
 use std::time::Duration;
@@ -16,19 +16,19 @@ use tuning::probe;
 use crate::server::Server;
 use crate::trial::Trial;
 
-/// Sets a second.
+/// The write rates, in sets per second.
 const RATES: [u32; 5] = [100, 500, 2_000, 4_000, 8_000];
 /// Sessions that share a rate.
 const SESSIONS: usize = 32;
-/// Requests a second of which most are reads.
+/// Requests per second in the read-heavy mix.
 const MIXED_RATE: f64 = 30_000.0;
-/// Of a warm-up that has been: for each rate to settle.
+/// The servers are already warm, so each rate settles for the warm-up time divided by this.
 const SETTLE_PART: u32 = 10;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let warm_up = trial.load(&servers, "set;get");
@@ -55,7 +55,7 @@ fn one(trial: &Trial<'_>, servers: &[Server], sessions: usize, pace: Pace, mix: 
     Ok(trial.run(&load, &|| {})?.remove(0))
 }
 
-/// p50 and p99, us.
+/// Records p50 and p99 in microseconds, and returns p50.
 fn add(trial: &mut Trial<'_>, name: &str, outcome: &Outcome, operation: Operation) -> f64 {
     let latencies = &outcome.of(operation).latencies;
     let [p50, p99] = [0.5, 0.99].map(|quantile| us(Duration::from_nanos(latencies.value_at_quantile(quantile))));

@@ -1,8 +1,9 @@
-//! What people build on znodes: locks, items and messages a second, by our recipes and by those of Curator and kazoo, all on the same
-//! server and in turns.
+//! Recipes: locks, queue items and messages per second with our recipes and with those of Curator and kazoo, in turn on
+//! the same server.
 //!
-//! One iteration is a lock taken and given back, an item put into a queue and done, a message published and read, each by one
-//! client that waits for every step. Libraries that have no topics do the same with nodes by hand.
+//! One iteration acquires and releases a lock, pushes and completes a queue item, or publishes and reads a message. One
+//! client does this and waits for every step. For libraries without topics, the benchmark performs the equivalent znode
+//! operations.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -21,14 +22,14 @@ use support::peers;
 use crate::server::Server;
 use crate::trial::Trial;
 
-/// What is done, and how both programs of the peers call it.
+/// The measured recipes, by the names that the Curator and kazoo programs use.
 const USES: [&str; 3] = ["lock", "queue", "topic"];
 const SESSION_MS: i32 = 10_000;
 
-/// One round on one server.
+/// Runs one round on one server.
 ///
 /// # Errors
-/// The kernel's, or the server's.
+/// Returns I/O errors and errors from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let classes = peers::compile_java("CuratorRecipes.java", &trial.setup.base.join("ringkeeper-classes"));
@@ -39,7 +40,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut curator = Peer::start(java, &servers[0])?;
     let mut kazoo = Peer::start(python, &servers[0])?;
     for used in USES {
-        // The first time a JVM compiles what it does.
+        // The first pass lets the JVM compile its hot code.
         for time in [trial.setup.warm_up, trial.setup.time] {
             let done = [
                 ("Ringkeeper", ours(&servers[0], used, time)?),
@@ -47,7 +48,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
                 ("kazoo", kazoo.rate(used, time)?),
             ];
             if time == trial.setup.time {
-                done.iter().for_each(|(library, rate)| trial.add(&format!("{used}: {library}, a second"), *rate));
+                done.iter().for_each(|(library, rate)| trial.add(&format!("{used}: {library}, 1/s"), *rate));
             }
         }
     }
@@ -76,13 +77,13 @@ async fn repeat(client: &Client, used: &str, path: &str, time: Duration) -> Resu
     let mut topic = Topic::new(client, path, Retention::default());
     while begin.elapsed() < time {
         match used {
-            "lock" => lock.acquire(None).await?.expect("it waits for ever").remove().await,
+            "lock" => lock.acquire(None).await?.expect("there is no timeout").remove().await,
             "queue" => {
                 queue.push(&[b"item"], PRIORITY).await?;
-                queue.take(None).await?.expect("it waits for ever").done().await?;
+                queue.take(None).await?.expect("there is no timeout").done().await?;
             }
             _ => {
-                let offset = topic.publish(b"message").await?.expect("the connection holds");
+                let offset = topic.publish(b"message").await?.expect("the connection stays open");
                 topic.read(offset, None).await?;
             }
         }
@@ -91,7 +92,7 @@ async fn repeat(client: &Client, used: &str, path: &str, time: Duration) -> Resu
     Ok(count)
 }
 
-/// A program that does the same with another library.
+/// A process that runs the same recipes with another library.
 struct Peer(Child);
 
 impl Peer {
@@ -103,15 +104,15 @@ impl Peer {
         let request = format!("rate /bench/{}/{used} {used} {}\n", self.0.id(), time.as_millis());
         self.0.stdin.as_mut().expect("it is a pipe").write_all(request.as_bytes())?;
         let mut answer = String::new();
-        // It answers one line to each request, so that nothing is lost with the buffer.
+        // The process writes one line per request, so dropping the buffer loses nothing.
         BufReader::new(self.0.stdout.as_mut().expect("it is a pipe")).read_line(&mut answer)?;
-        answer.trim().parse().map_err(|_| io::Error::other(format!("{used}: {answer:?} is no rate")))
+        answer.trim().parse().map_err(|_| io::Error::other(format!("{used}: {answer:?} is not a rate")))
     }
 }
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        // It may have ended.
+        // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,8 +1,10 @@
-//! Rejoin: one of three members comes back, once as many transactions behind as there are nodes, and once with nothing. When it
-//! is in step again, and what clients of the others feel meanwhile.
+//! Rejoin: one of three members restarts, first after missing as many transactions as there are znodes, then with an
+//! empty data directory. Measures how long it takes to catch up, and the latency that the other members' clients see
+//! meanwhile.
 //!
-//! One iteration is one return: from the process's start to the first answer to a client of its own, for which it must have
-//! applied what was committed before. The others' clients set nodes all the time, at a quarter of the moderate rate.
+//! One iteration is one restart, timed from process start to the member's first reply to a client. To reply, it must
+//! have applied everything committed earlier. The other members' clients keep setting znodes at a quarter of the
+//! moderate rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +18,16 @@ use super::failover::find;
 use crate::server::LIMIT;
 use crate::trial::Trial;
 
-/// Sessions that feel what happens.
+/// The number of sessions that measure latency on the other members.
 const FEELERS: usize = 16;
-/// Of the moderate rate: members share two CPUs with all the rest here.
+/// The fraction of the moderate rate to use. The members share two CPUs with everything else here.
 const RATE_SHARE: f64 = 0.25;
 const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99), ("max", 1.0)];
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut members = trial.start("")?;
     let nodes = trial.setup.million;
@@ -35,13 +37,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let pace = Pace::Random(trial.setup.rate * RATE_SHARE);
     let feel = Load { sessions: FEELERS, pace, warm_up: Duration::ZERO, ..trial.load(&members, "set") };
     let quiet = trial.run(&feel, &|| {})?.remove(0);
-    trial.add_latencies("others' set, nobody is away", &quiet, QUANTILES);
+    trial.add_latencies("others' set, all members up", &quiet, QUANTILES);
     for name in ["behind", "wiped"] {
         away.stop()?;
         if name == "wiped" {
             away.wipe()?;
         } else {
-            // Each node is made and removed.
+            // Each znode is created and deleted, which makes two transactions.
             let miss = Load { nodes: nodes / 2, time: Duration::from_millis(1), ..trial.load(&members, "set") };
             trial.run(&miss, &|| {})?;
         }
@@ -53,9 +55,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
                 stop.store(true, Ordering::Relaxed);
                 took
             });
-            (trial.run(&feel, &|| {}), coming.join().expect("it gives an error where it fails"))
+            (trial.run(&feel, &|| {}), coming.join().expect("the thread returns errors instead of panicking"))
         });
-        trial.add(&format!("{name}: in step after s"), took?.as_secs_f64());
+        trial.add(&format!("{name}: time to catch up, s"), took?.as_secs_f64());
         if let Some(outcome) = outcomes?.first() {
             trial.add_latencies(&format!("others' set, {name}"), outcome, QUANTILES);
         }

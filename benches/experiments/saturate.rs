@@ -1,6 +1,6 @@
-//! Saturation: how many requests per second, with a window of requests outstanding on every session.
+//! Saturation: requests per second with a window of outstanding requests on every session.
 //!
-//! One iteration is one request of a closed loop. create is last, as it makes the tree larger.
+//! One iteration is one request in a closed loop. Creates run last, because they make the tree larger.
 
 use std::io;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::etcd;
 use crate::server::Program;
 use crate::trial::Trial;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if *trial.program == Program::Etcd {
         return etcd::saturate(trial);

@@ -1,7 +1,7 @@
-//! Soak: three members at full load and nothing wrong with any of them. How often one looked for a leader all the same, or
-//! gave another one up: zero is asked.
+//! Soak: three healthy members at full load. Counts how often a member nevertheless starts an election or suspects
+//! another member of having failed. Both counts should be zero.
 //!
-//! One iteration is one request, three gets to one set. The members count themselves (`mntr`).
+//! One iteration is one request, with three gets per set. The counts come from the members' `mntr` output.
 
 use std::io;
 
@@ -10,14 +10,14 @@ use support::four_letter;
 use crate::server::Server;
 use crate::trial::Trial;
 
-/// What members count, and what it is called here. ZooKeeper has no count of the second.
+/// The `mntr` counters and their row names. ZooKeeper does not have the second counter.
 const COUNTS: [(&str, &str); 2] =
-    [("zk_looking_count", "elections begun"), ("zk_suspicions_count", "members given up")];
+    [("zk_looking_count", "elections begun"), ("zk_suspicions_count", "members suspected")];
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let members = trial.start("")?;
     let before = COUNTS.map(|(counter, _)| sum(&members, counter));
@@ -32,7 +32,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// A counter of all members together; `None` if they do not have it.
+/// Returns the sum of a counter over all members, or `None` if they do not report it.
 fn sum(members: &[Server], counter: &str) -> io::Result<Option<f64>> {
     let mut sum = 0.0;
     for member in members {

@@ -1,7 +1,8 @@
-//! Stalls: the longest wait of a client that gets a node a thousand times a second while another asks for much.
+//! Stalls: the longest wait of a client that reads a znode 1,000 times per second while another client makes expensive
+//! requests.
 //!
-//! One iteration is one get, due every millisecond whether the last was answered or not. The disturbances: nothing, the names
-//! of a million children, and a change that all watchers are told.
+//! One iteration is one get, sent every millisecond whether or not the previous one was answered. The gets run alone,
+//! during listings of a million children, and during changes that notify all watchers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,16 +21,16 @@ use crate::trial::Trial;
 /// Gets per second.
 const RATE: f64 = 1_000.0;
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let load = |trial: &Trial<'_>, mixes| Load { sessions: 1, nodes: 1, ..trial.load(&servers, mixes) };
     let getting = Load { pace: Pace::Even(RATE), ..load(trial, "get") };
     let quiet = trial.run(&getting, &|| {})?.remove(0);
-    trial.add_latencies("get in quiet", &quiet, &[("p99", 0.99), ("max", 1.0)]);
+    trial.add_latencies("get without other load", &quiet, &[("p99", 0.99), ("max", 1.0)]);
     let million = trial.setup.million;
     let disturbances = [
         ("listing", Load { pace: Pace::Outstanding(1), nodes: million, ..load(trial, "children") }),
@@ -43,7 +44,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Gets while another load is measured.
+/// Runs the `getting` load during the measuring phase of `disturbance`.
 fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Result<Outcome> {
     let stop = Arc::new(AtomicBool::new(false));
     let getting = Load { time: LIMIT, warm_up: Duration::ZERO, stop: Arc::clone(&stop), ..getting.clone() };
@@ -52,20 +53,20 @@ fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Resu
         let disturbing = scope.spawn(move || {
             let ended = disturbance.run(&|progress| {
                 if let Progress::Phase(Phase::Measuring(_)) = progress {
-                    // Who does not wait has failed already.
+                    // If the receiver is gone, its thread has already failed.
                     let _ = begun.send(());
                 }
             });
             stop.store(true, Ordering::Relaxed);
             ended
         });
-        // An error means that it will never begin; it is told below.
+        // An error means that the disturbance never started. That is reported below.
         let _ = begins.recv();
         let got = trial.run(&getting, &|| {});
         disturbing
             .join()
-            .expect("it gives an error where it fails")
+            .expect("the thread returns errors instead of panicking")
             .map_err(|error| io::Error::other(error.to_string()))?;
-        got?.pop().ok_or_else(|| io::Error::other("the disturbance was over before anybody got anything"))
+        got?.pop().ok_or_else(|| io::Error::other("the disturbance ended before any get was measured"))
     })
 }

@@ -1,7 +1,7 @@
-//! TLS: what it costs beside the same server's plain port, for many clients, for one, and for ten thousand that say nothing; and how long
-//! those take to come back when the server starts again.
+//! TLS: its cost compared with the same server's plain port, for many clients, for one client, and for 10,000 idle
+//! sessions. Also measures how long the idle sessions take to reconnect after a restart.
 //!
-//! Clients show certificates. The generator seals and opens as much as the server, on the same CPUs.
+//! Clients present certificates. The load generator encrypts and decrypts as much as the server does, on the same CPUs.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use crate::report::mebibytes;
 use crate::server::free_ports;
 use crate::trial::Trial;
 
-/// How long ten thousand handshakes may take.
+/// The timeout for 10,000 handshakes.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// One round of one program.
+/// Runs one round for one program.
 ///
 /// # Errors
-/// The kernel's, or the server's code.
+/// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", LOOPBACK);
     authority.issue("client", "/CN=client", "basicConstraints=CA:FALSE");
-    // The others are for the servers themselves.
+    // Take the last free port, because the servers take the first ones.
     let port = free_ports().last().ok_or_else(|| io::Error::other("no free port"))?;
     let stores = authority.settings("ssl.", "server").map(|(key, value)| format!("{key}={value}\n"));
     let lines = format!(
@@ -99,19 +99,20 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// How many clients have a session.
+/// Returns the number of clients that have a session.
 fn sessions(address: SocketAddr) -> usize {
-    // One that has none yet is listed too, as sid=0x0 or without.
+    // A connection without a session is listed too, with sid=0x0 or without a sid.
     let listed = four_letter::ask(address, "cons").unwrap_or_default();
     listed.lines().filter(|line| line.contains("sid=0x") && !line.contains("sid=0x0,")).count()
 }
 
-/// How long it takes until it is so, unless the generator gives up.
+/// Waits until the condition holds and returns the time taken. Fails if the generator stops or the timeout expires
+/// first.
 fn wait(is_so: &dyn Fn() -> bool, has_given_up: &dyn Fn() -> bool) -> io::Result<Duration> {
     let begun = Instant::now();
     while !is_so() {
         if has_given_up() || begun.elapsed() > PATIENCE {
-            return Err(io::Error::other("the idle sessions are not all there"));
+            return Err(io::Error::other("not all idle sessions connected"));
         }
         thread::sleep(Duration::from_millis(50));
     }

@@ -1,7 +1,8 @@
-//! Memory in proportion to the input. A parser that reserves what a length merely claims, or keeps many times what it
-//! read, would pass unseen on a machine with memory to spare; here it aborts.
+//! Limits a parser's memory in proportion to its input.
 //!
-//! Invariant  outside `run` there is no limit: the fuzzer's own bookkeeping must not count.
+//! A parser that reserves whatever a length field claims, or keeps many times what it read, would go unnoticed on a
+//! machine with spare memory. Here it aborts. Outside `run` there is no limit, so the fuzzer's own bookkeeping is not
+//! counted.
 
 use std::alloc::System;
 
@@ -14,32 +15,34 @@ static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 /// How much a parser may have allocated at any one time.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
-    /// For every byte of input.
+    /// The bytes allowed per byte of input.
     per_byte: usize,
-    /// For any input: tables, messages.
+    /// The bytes allowed regardless of the input, for tables and messages.
     fixed_bytes: usize,
 }
 
-/// Records from a peer. The dearest byte is one of a vector of empty strings: 4 bytes of it are 24 in memory, twice while
-/// the vector grows, in two copies when the target decodes its own encoding again.
+/// The budget for records from a peer. The worst case is a vector of empty strings: 4 input bytes take 24 in memory,
+/// twice that while the vector grows, and there are two copies when the target decodes its own encoding again.
 pub const WIRE: Budget = Budget { per_byte: 64, fixed_bytes: 16 << 10 };
 
-/// Files of ours. The parsers copy nothing; their fuzz functions copy the input, to put its checksums right, and list seqs.
+/// The budget for Ringkeeper's own files. The parsers copy nothing, but their fuzz functions copy the input to fix its
+/// checksums, and collect sequence numbers.
 pub const STORED: Budget = Budget { per_byte: 6, fixed_bytes: 64 << 10 };
 
-/// Text from the administrator: a line of two bytes may earn a whole sentence.
+/// The budget for text written by an administrator. A two-byte line can produce a full error message.
 pub const TEXT: Budget = Budget { per_byte: 1024, fixed_bytes: 256 << 10 };
 
-/// Rules with regular expressions. A short expression can compile to the 10 MiB that the `regex` crate allows.
+/// The budget for rules with regular expressions. A short expression can compile to the 10 MiB that the `regex` crate
+/// allows.
 pub const RULES: Budget = Budget { per_byte: 1 << 20, fixed_bytes: 64 << 20 };
 
-/// Two TLS sessions. Two bytes of input write up to 255, which are kept in four growing vectors.
+/// The budget for two TLS sessions. Two input bytes write up to 255 bytes, which are kept in four growing vectors.
 pub const TLS: Budget = Budget { per_byte: 2048, fixed_bytes: 512 << 10 };
 
-/// Gives `bytes` to `parser`, which aborts when it allocates beyond `budget`.
+/// Passes `bytes` to `parser`. The process aborts if the parser allocates more than `budget` allows.
 pub fn run(budget: Budget, bytes: &[u8], parser: impl FnOnce(&[u8])) {
     let limit = ALLOCATOR.allocated() + budget.per_byte * bytes.len() + budget.fixed_bytes;
     ALLOCATOR.set_limit(limit).expect("the limit is above what is allocated");
     parser(bytes);
-    ALLOCATOR.set_limit(usize::MAX).expect("no limit is above everything");
+    ALLOCATOR.set_limit(usize::MAX).expect("the maximum limit is above what is allocated");
 }

@@ -1,4 +1,4 @@
-//! What fuzz targets share: a memory budget per input, and checksums and ciphers that mutations don't break.
+//! Code shared by the fuzz targets: a memory budget per input, and checksums and ciphers that survive mutation.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 

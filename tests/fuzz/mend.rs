@@ -1,11 +1,11 @@
-//! Makes a snapshot file's checksums hold again after a mutation. Without this a fuzzer tests the checksums only.
+//! Recomputes a snapshot file's checksums after a mutation. Without this, a fuzzer would test only the checksum
+//! validation.
 //!
-//! Flow       mutated bytes -> the checksums that the bytes' own lengths point at are computed anew -> the parser.
-//! Invariant  only checksum fields change; all else stays as the fuzzer made it.
-//! Absent     the log's checksums, which `fuzz_segment` and `fuzz_record` put right themselves. The crate's own writer:
-//!            that writes what is right, and here everything but the checksums may be wrong.
+//! The length fields in the mutated bytes determine which checksums are recomputed. Only checksum fields change;
+//! everything else stays as the fuzzer produced it. The storage crate's own writer cannot be used, because it writes
+//! only valid files. `fuzz_segment` and `fuzz_record` fix the log's checksums themselves.
 //!
-//! The layout is that of `storage/snapshot/mod.rs`. When that changes, coverage falls here and nothing else happens.
+//! The layout is that of `storage/snapshot/mod.rs`. If that changes, the only symptom here is lower coverage.
 
 const BLOCK: usize = 4096;
 const CHUNK_LEN: usize = 256 * 1024;
@@ -13,12 +13,13 @@ const CHUNK_HEADER_LEN: usize = 16;
 const TRAILER_HEADER_LEN: usize = 36;
 const FOOTER_LEN: usize = 16;
 
-/// Whether to mend the input that came of `seed`: one in eight keeps its broken checksums, which are inputs too.
+/// Returns whether to fix the input that was mutated with `seed`. One in eight keeps its broken checksums, so that
+/// those are tested too.
 pub fn wanted(seed: u32) -> bool {
     !seed.is_multiple_of(8)
 }
 
-/// A snapshot file: header, chunks, trailer and footer.
+/// Fixes the checksums of a snapshot file's header, chunks, trailer and footer.
 pub fn snapshot_file(bytes: &mut [u8]) {
     let Some(header) = bytes.get_mut(..BLOCK) else { return };
     put(header, 12, crc(0, &[&header[16..32]]));

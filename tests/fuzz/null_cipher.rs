@@ -15,7 +15,7 @@ use rustls::{
     ConnectionTrafficSecrets, Error, ProtocolVersion, SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite,
 };
 
-/// Stands in for the authentication tag.
+/// A substitute for the authentication tag.
 pub const TAG: u8 = 0xa5;
 
 const KEY_LEN: usize = 16;

@@ -1,7 +1,7 @@
-//! Writes the seed corpora to `fuzz/corpus/<target>/`: what ZooKeeper and its clients sent (from the repository's
-//! captures), what our own encoders write, and a dictionary for zoo.cfg.
+//! Writes the seed corpora to `fuzz/corpus/<target>/`: the repository's captures of ZooKeeper and its clients, the
+//! output of our own encoders, and a dictionary for zoo.cfg.
 //!
-//! Seeds are made and not kept, so that they follow the formats and a change of one can't leave stale ones behind.
+//! Seeds are generated instead of checked in, so that a format change cannot leave stale ones.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -145,7 +145,7 @@ fn acl() -> Vec<Acl<'static>> {
     vec![Acl::new(31, "world", "anyone"), Acl::new(5, "digest", "a:b=")]
 }
 
-/// The place of the opcode in its list, and the body.
+/// Returns the index of the request's opcode in `OpCode::ALL`, followed by the request's body.
 fn request_seed(request: &Request<'_>) -> Vec<u8> {
     let place = OpCode::ALL.iter().position(|op| *op == request.op()).expect("all opcodes are listed");
     let mut seed = vec![u8::try_from(place).expect("fewer than 256 opcodes")];
@@ -158,7 +158,7 @@ fn frames(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
     vec![b"ruok".to_vec(), bodies.iter().take(4).flat_map(framed).collect(), framed(&vec![])]
 }
 
-/// Of clients that know the readOnly byte and of older ones: a new session, a known one, and the answers.
+/// Returns handshakes with and without the readOnly byte: a new session, a resumed session, and the responses.
 fn handshakes() -> Vec<Vec<u8>> {
     let password = Some(&[7; PASSWORD_LEN][..]);
     let new = ConnectRequest {
@@ -216,19 +216,20 @@ fn multis() -> Vec<Vec<u8>> {
     vec![encode(&writes()), encode(&reads()), encode(&MultiResponse { results })]
 }
 
-/// A capture of some test's.
+/// Reads a test's capture file, which is one line of hex.
 fn captured(path: &Path) -> Vec<u8> {
     let hex = fs::read_to_string(path).expect("a capture is one line of hex");
     let digit_pairs = hex.trim().as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("hex is ASCII"));
     digit_pairs.map(|pair| u8::from_str_radix(pair, 16).expect("hex")).collect()
 }
 
-/// The captures of the codec's tests whose names contain `part`, in their names' order.
+/// Returns the codec tests' captures whose names contain `part`, sorted by name.
 fn captures(part: &str) -> Vec<Vec<u8>> {
     captures_in(&["../../src/codec/testdata", "../../net/proto/testdata"], part)
 }
 
-/// Connections from their start, and single notifications without their length; one of them as servers of ours send it.
+/// Returns whole connections, and single notifications without their length prefix. One notification is in Ringkeeper's
+/// extended form.
 fn elections() -> Vec<Vec<u8>> {
     let notifications = captures_in(&["../../net/proto/testdata"], "_notification_");
     let connections = captures_in(&["../../net/proto/testdata"], "_initial_").into_iter().map(|initial| {
@@ -243,7 +244,7 @@ fn elections() -> Vec<Vec<u8>> {
     connections.chain(bodies).collect()
 }
 
-/// What the captured notifications carry, and a configuration with every kind of line.
+/// Returns the configurations in the captured notifications, and one with every kind of line.
 fn ensemble_configs() -> Vec<Vec<u8>> {
     let every = "server.1=a:1:2|b:3:4:observer;2181\nserver.2=[::1]:5:6;[::]:7\ngroup.1=1:2\nweight.2=3\nversion=1f";
     let frames = captures_in(&["../../net/proto/testdata"], "_notification_");
@@ -263,14 +264,14 @@ fn captures_in(folders: &[&str], part: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| captured(path)).collect()
 }
 
-/// Packets of the quorum port: each alone, and all in a row.
+/// Returns each quorum port packet on its own, and all of them concatenated.
 fn quorum() -> Vec<Vec<u8>> {
     let mut packets = captures_in(&["../../net/proto/testdata"], "");
     packets.push(packets.concat());
     packets
 }
 
-/// The data of captured packets: type i32, zxid i64, data buffer.
+/// Returns the data of captured packets. A packet is a type (i32), a zxid (i64) and a data buffer.
 fn txns() -> Vec<Vec<u8>> {
     let entry = |packet: Vec<u8>| {
         let mut reader = Reader::new(packet.get(12..).expect("a packet has a header"));
@@ -279,13 +280,13 @@ fn txns() -> Vec<Vec<u8>> {
     ["_INFORM_", "_PROPOSAL_"].into_iter().flat_map(captures).map(entry).collect()
 }
 
-/// Snapshot bodies: a file's begins behind 16 bytes, a stream is one.
+/// Returns snapshot bodies. In a file the body starts after 16 bytes; a stream is only the body.
 fn snapshots() -> Vec<Vec<u8>> {
     let files = captures("_snapshot_").into_iter().map(|file| file[16..].to_vec());
     files.chain(captures("_SNAP_stream")).collect()
 }
 
-/// A file as most have it, one with every syntax of the format, one per form of server line.
+/// Returns a typical file, one with every syntax feature, and one with every form of server line.
 fn zoo_cfgs() -> Vec<Vec<u8>> {
     let usual = "tickTime=2000\ndataDir=/var/lib/zookeeper\nclientPort=2181\nmaxClientCnxns=60\n\
                  autopurge.snapRetainCount=3\nautopurge.purgeInterval=1\n4lw.commands.whitelist=ruok, stat\n";
@@ -296,14 +297,14 @@ fn zoo_cfgs() -> Vec<Vec<u8>> {
     [usual, syntax, servers].map(|text| text.as_bytes().to_vec()).to_vec()
 }
 
-/// As ZooKeeper's tools write them, of one version and another.
+/// Returns quotas as two versions of ZooKeeper's tools write them.
 fn quotas() -> Vec<Vec<u8>> {
     ["count=5,bytes=10", "count=5,bytes=-1=;byteHardLimit=2;countHardLimit=3"]
         .map(|text| text.as_bytes().to_vec())
         .to_vec()
 }
 
-/// Names of settings, from the list of the effective ones that the configuration's tests keep.
+/// Returns a fuzzer dictionary of setting names, taken from the golden file of effective settings.
 fn dictionary() -> String {
     let listed = home().join("../../src/config/load/effective.golden");
     let listed = fs::read_to_string(listed).expect("the list is there");
@@ -312,7 +313,7 @@ fn dictionary() -> String {
     names.map(|name| format!("\"{name}=\"\n")).chain(words.map(|word| format!("\"{word}\"\n"))).collect()
 }
 
-/// A segment of three batches with two records each. The target also takes batches without a header.
+/// Returns a segment of three batches with two records each. The target also accepts batches without a segment header.
 fn segment() -> Vec<u8> {
     let home = Home { salt: 3, index: 1 };
     let mut bytes = vec![0; BATCHES_AT as usize];
@@ -331,14 +332,14 @@ fn segment() -> Vec<u8> {
     bytes
 }
 
-/// The number of records in a byte, and the records.
+/// Returns a one-byte record count followed by the records.
 fn records() -> Vec<u8> {
     let mut bytes = vec![2];
     append_records(1, 0, &mut bytes);
     bytes
 }
 
-/// Two records; returns the chain behind them.
+/// Appends two records and returns the checksum chain after them.
 fn append_records(first_seq: u64, mut chain: u32, out: &mut Vec<u8>) -> u32 {
     for (seq, payload) in [(first_seq, &b"a payload"[..]), (first_seq + 1, b"")] {
         let at = out.len();
@@ -348,7 +349,7 @@ fn append_records(first_seq: u64, mut chain: u32, out: &mut Vec<u8>) -> u32 {
     chain
 }
 
-/// With a value in each slot.
+/// Returns a register with a value in each slot.
 fn register() -> Vec<u8> {
     let (disk, path) = (MemDisk::new(), PathBuf::from("/r/register"));
     block_on(async {

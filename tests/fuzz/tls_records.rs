@@ -1,7 +1,9 @@
 //! A client's and a server's `net::tls::Session`, with the fuzzer as the network between them.
 //!
-//! Flow       a byte of options, then steps of two bytes: the side (lowest bit) with an action, and its argument.
-//! Invariant  nothing panics; unless bytes were tampered with, no side fails and each reads what the other wrote.
+//! The input is one byte of options, followed by two-byte steps. A step's first byte is the side (lowest bit) and an
+//! action, and its second byte is the argument.
+//!
+//! Invariant: nothing panics. Unless bytes were tampered with, neither side fails and each reads what the other wrote.
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,20 +18,20 @@ use crate::null_cipher::{TAG, TLS12, TLS13};
 
 /// Option: TLS 1.3 instead of 1.2.
 const USE_TLS13: u8 = 1;
-/// Option: both sides cut messages into the shortest records that rustls writes.
+/// Option: both sides split messages into the shortest records that rustls writes.
 const FRAGMENT: u8 = 2;
 
 /// Action: receive everything that is in flight.
 const RECEIVE_ALL: u8 = 0;
-/// Action: receive so many bytes of it.
+/// Action: receive the given number of bytes.
 const RECEIVE: u8 = 2;
-/// Action: write so many bytes.
+/// Action: write the given number of bytes.
 const WRITE: u8 = 4;
 /// Action: send `close_notify`.
 const CLOSE: u8 = 6;
-/// Action: put a record in front of what is in flight. So many bytes of the input are its type and payload.
+/// Action: insert a record before the bytes in flight. The given number of input bytes are its type and payload.
 const FORGE: u8 = 8;
-/// Action: overwrite the front of what is in flight with so many bytes of the input.
+/// Action: overwrite the first bytes in flight with the given number of input bytes.
 const OVERWRITE: u8 = 10;
 /// Action: connect again, which resumes the session if it can.
 const RECONNECT: u8 = 12;
@@ -38,18 +40,18 @@ const CLIENT: u8 = 0;
 const SERVER: u8 = 1;
 const ROUND_TRIP: [u8; 4] = [CLIENT | RECEIVE_ALL, 0, SERVER | RECEIVE_ALL, 0];
 
-/// Both sides show this certificate and trust it.
+/// The certificate that both sides present and trust.
 static STORE: LazyLock<Store> =
     LazyLock::new(|| store::open(include_bytes!("../../src/tls/testdata/self.pem"), "").expect("it is PEM"));
 
-/// Plays `bytes` as a script.
+/// Runs `bytes` as a script.
 pub fn fuzz_tls_records(bytes: &[u8]) {
     if let Some((&options, steps)) = bytes.split_first() {
         play(options, steps);
     }
 }
 
-/// Scripts that forge one record for either side after each flight of the handshake, and go on.
+/// Returns scripts that forge one record for either side after each flight of the handshake, and then continue.
 pub fn seeds() -> Vec<Vec<u8>> {
     // Half a KeyUpdate, a whole one, a HelloRequest, a warning, and data.
     let records: [&[u8]; 5] =
@@ -74,7 +76,7 @@ fn forge(side: u8, record: &[u8]) -> Vec<u8> {
 
 struct Side {
     session: Session,
-    /// On its way to this side.
+    /// The bytes in flight to this side.
     in_flight: Vec<u8>,
     received: Vec<u8>,
     written: Vec<u8>,
@@ -88,7 +90,7 @@ impl Side {
         Side { session, in_flight, received, written, read, failure: None }
     }
 
-    /// Opens up to the first record with data, as a connection does that writes between two reads.
+    /// Decrypts up to the first record that has data, like a connection that writes between two reads.
     fn receive(&mut self, count: usize, outgoing: &mut Vec<u8>) -> bool {
         self.received.extend(self.in_flight.drain(..count.min(self.in_flight.len())));
         let (used, opened) = self.session.open(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
@@ -146,7 +148,7 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
     sides
 }
 
-/// New for each input, so that none resumes the session of another.
+/// Creates new configurations for each input, so that no input resumes another input's session.
 fn configs(options: u8) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
     let suite = if options & USE_TLS13 == 0 { (&*TLS12).into() } else { (&*TLS13).into() };
     let provider = Arc::new(CryptoProvider { cipher_suites: vec![suite], ..aws_lc_rs::default_provider() });
@@ -190,7 +192,7 @@ mod tests {
         }
     }
 
-    /// rustls bounds the message, but not the headers and padding of the records that it comes in.
+    /// rustls limits the size of a message, but not the headers and padding of the records that carry it.
     #[test]
     fn a_message_in_tiny_records_is_held_only_up_to_a_bound() {
         let failure_after = |records| {

@@ -1,4 +1,4 @@
-//! The ports for operators, beside those of ZooKeeper 3.9.5.
+//! The admin port, compared with that of ZooKeeper 3.9.5.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -13,13 +13,13 @@ use support::wire::{Writer, opcode};
 use crate::reaping::until;
 use crate::under_test;
 
-/// Status and body.
+/// Sends a GET request and returns the status and body.
 pub fn get(address: SocketAddr, path: &str) -> (u16, String) {
     let (status, _, body) = get_as(address, path, None);
     (status, String::from_utf8(body).expect("it answers in text"))
 }
 
-/// The same for what is sent.
+/// Sends a POST request and returns the status and body.
 pub fn post(address: SocketAddr, path: &str, body: &[u8]) -> (u16, String) {
     let head = format!(
         "POST {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
@@ -29,7 +29,7 @@ pub fn post(address: SocketAddr, path: &str, body: &[u8]) -> (u16, String) {
     (status, String::from_utf8(body).expect("it answers in text"))
 }
 
-/// Status, headers and body for somebody who says who he is.
+/// Sends a GET request with an optional `Authorization` header. Returns the status, headers and body.
 pub fn get_as(address: SocketAddr, path: &str, auth: Option<&str>) -> (u16, String, Vec<u8>) {
     let auth = auth.map_or_else(String::new, |auth| format!("Authorization: {auth}\r\n"));
     exchange(address, format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{auth}\r\n").as_bytes())
@@ -61,11 +61,11 @@ fn start_unlimited(kind: &Kind) -> (Server, SocketAddr) {
     (Server::start(kind, settings), admin)
 }
 
-/// What ours lacks of ZooKeeper's, by name, or has of another kind.
+/// Collects in `found` the fields of ZooKeeper's JSON that ours lacks or has with a different type.
 fn lacks(java: &Value, ours: &Value, at: &str, found: &mut Vec<String>) {
     match (java, ours) {
         (Value::Object(java), Value::Object(ours)) => {
-            // Sessions and times have keys of their own.
+            // Numeric keys are session ids and times, which differ between the servers.
             for (key, java) in java.iter().filter(|(key, _)| key.parse::<i64>().is_err()) {
                 let at = format!("{at}/{key}");
                 match ours.get(key) {
@@ -78,18 +78,18 @@ fn lacks(java: &Value, ours: &Value, at: &str, found: &mut Vec<String>) {
             if let Some((java, ours)) = java.first().zip(ours.first()) {
                 lacks(java, ours, at, found);
             } else if java.len() != ours.len() {
-                found.push(format!("{at}: {} in place of {}", ours.len(), java.len()));
+                found.push(format!("{at}: {} elements instead of {}", ours.len(), java.len()));
             }
         }
         (Value::Number(_), Value::Number(_))
         | (Value::String(_), Value::String(_))
         | (Value::Bool(_), Value::Bool(_))
         | (Value::Null, Value::Null) => {}
-        (java, ours) => found.push(format!("{at}: {ours} in place of {java}")),
+        (java, ours) => found.push(format!("{at}: {ours} instead of {java}")),
     }
 }
 
-/// Of these, names are those of a JVM.
+/// Commands whose field names are specific to a JVM.
 const OF_THE_JVM: [&str; 3] = ["environment", "system_properties", "monitor"];
 
 #[test]
@@ -122,7 +122,7 @@ fn commands_answer_field_by_field_as_zookeepers() {
     assert!(shown.contains("tickTime=") && !shown.contains("nobodys-business"), "{shown}");
 }
 
-/// A header's value.
+/// Returns the value of a response header.
 fn header(head: &str, name: &str) -> Option<String> {
     head.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
 }
@@ -133,7 +133,7 @@ fn a_snapshot_is_given_to_whom_zookeeper_gives_it() {
     let [java, ours] = servers.each_ref().map(|(server, admin)| {
         Session::open(server.address()).create("/e", b"", 0).expect("it serves");
         [None, Some("nonsense x"), Some("digest"), Some("digest a:b"), Some("ip")].map(|auth| {
-            // Each has its own pause between two, and one that was refused does not count.
+            // Both servers rate-limit snapshots. Rejected requests do not count towards the limit.
             let (status, head, body) = loop {
                 let answer = get_as(*admin, "/commands/snapshot?streaming=true", auth);
                 if answer.0 != 429 {
@@ -146,7 +146,7 @@ fn a_snapshot_is_given_to_whom_zookeeper_gives_it() {
         })
     });
     assert_eq!(ours, java);
-    // A site whose name was given this address (DNS rebinding) would have the rights of the browser's host.
+    // With DNS rebinding, a web site would otherwise get the permissions of the browser's host.
     let request = "GET /commands/snapshot HTTP/1.0\r\nHost: rebound.example:8080\r\nAuthorization: ip\r\n\r\n";
     assert_eq!(exchange(servers[1].1, request.as_bytes()).0, 401);
     assert!(ours[4].3, "{ours:?}");
@@ -158,7 +158,11 @@ fn a_snapshot_that_is_sent_becomes_the_data() {
     let mut session = Session::open(server.address());
     session.create("/a", b"", 0).expect("it serves");
     let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", Some("ip"));
-    assert_eq!(post(admin, "/commands/restore", &snapshot[..snapshot.len() / 2]).0, 500, "half of it");
+    assert_eq!(
+        post(admin, "/commands/restore", &snapshot[..snapshot.len() / 2]).0,
+        500,
+        "a truncated snapshot must be rejected"
+    );
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 429);
     assert!(session.exists("/a", false).is_ok(), "nothing has changed");
     for (server, admin) in [start_unlimited(&Kind::ZooKeeper395), start_unlimited(&under_test())] {
@@ -176,7 +180,7 @@ fn a_snapshot_that_is_sent_becomes_the_data() {
                 session.exists("/gone", false).is_err() && session.exists("/kept", false).is_ok()
             })
         });
-        // Whoever has seen more than the snapshot is served, too.
+        // A client that has seen a later zxid than the snapshot's can still reconnect.
         if !kind.is_java() {
             assert!(session.reattach(server.address()).is_ok(), "{}", server.log());
         }
@@ -251,7 +255,7 @@ fn metrics_are_what_prometheus_reads_and_health_what_orchestrators_ask() {
             assert!(kinds.insert(kind.to_owned()), "{kind} comes twice");
         } else if !line.starts_with('#') {
             let (name, value) = line.rsplit_once(' ').expect("a name and a value");
-            assert!(name.starts_with(&current), "{line} stands below {current}");
+            assert!(name.starts_with(&current), "{line} is listed under {current}");
             assert!(value.parse::<f64>().is_ok(), "{line}");
         }
     }

@@ -143,7 +143,7 @@ impl Caller {
 
 fn exchange(mut stream: impl Read + Write, request: &str) -> String {
     let mut response = Vec::new();
-    // A rejected handshake shows as an error on either call.
+    // A rejected handshake appears as an error from either call.
     let _ = stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_end(&mut response));
     String::from_utf8_lossy(&response).into_owned()
 }
@@ -344,7 +344,7 @@ fn an_exposed_admin_port_is_warned_of_while_the_root_is_open() {
     let mut server = server;
     server.kill();
     server.restart();
-    // The check runs on the admin thread, and asks before this request does.
+    // The check runs on the admin thread, and reads the root's ACL before this request is handled.
     assert_eq!(get_as(admin, "/ready", None).0, 200);
     assert_eq!(get_as(admin, "/commands/snapshot", Some(SUPER)).0, 200);
     until("the request is logged", || server.log().contains("snapshot request succeeded"));

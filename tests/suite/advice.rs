@@ -1,8 +1,8 @@
-//! Commands that messages give, pasted into a shell as an operator would: they do what was promised, whatever the directories are
-//! called, and touch nothing else.
+//! Commands that error messages suggest, pasted into a shell as an operator would. They must fix the problem for any
+//! directory name, and change nothing else.
 //!
-//! Flow       a server is refused its directory; the test runs what it said, with a `sudo` that only runs its arguments, and
-//!            starts the server again.
+//! In each test the server cannot use its directory. The test runs the suggested command, with a stub `sudo` that only
+//! runs its arguments, and then checks the directory again.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -18,28 +18,29 @@ use tempfile::TempDir;
 use crate::commands::ringkeeper;
 use crate::refusals::below;
 
-/// How long a command may take. Only one that serves by mistake gets near it.
+/// How long a command may take. Only a server that starts by mistake comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
-/// A name with all that a shell or a unit file could take for its own.
+/// A file name with every character that is special to a shell or a systemd unit file.
 const NASTY: &str = "-it's $HOME;\"`id`\" 50% &";
 
 fn folder() -> TempDir {
     TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made")
 }
 
-/// Puts a program there. By another process: a file that a process of ours may have inherited open for writing cannot be run.
+/// Installs a program with install(1). A separate process writes the file, because it could not be executed if one of
+/// our children had inherited it open for writing.
 pub fn install(from: &Path, to: &Path) {
     run(Command::new("install").args(["-m", "755"]).args([from, to]), LIMIT).expect_success("install");
 }
 
-/// The same for lines of shell.
+/// Installs a shell script that consists of `lines`.
 pub fn install_script(to: &Path, lines: &str) {
     let text = to.with_extension("txt");
     fs::write(&text, format!("#!/bin/sh\n{lines}\n")).expect("the folder is ours");
     install(&text, to);
 }
 
-/// A zoo.cfg whose data belongs there.
+/// Writes a zoo.cfg with the given data directory and returns its path.
 fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
     let path = folder.join("zoo.cfg");
     let port = free_address().port();
@@ -48,14 +49,14 @@ fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
     path
 }
 
-/// Runs the binary as somebody whom permissions hold back, which root's do not.
+/// Runs the binary without capabilities, so that file permissions apply even to root.
 fn without_rights(words: &[&str], zoo_cfg: &Path) -> Finished {
     let mut command = Command::new("setpriv");
     command.args(["--bounding-set=-all", "--inh-caps=-all", env!("CARGO_BIN_EXE_ringkeeper")]);
     run(command.args(words).arg(zoo_cfg), LIMIT)
 }
 
-/// Runs a printed command, in a folder of its own.
+/// Runs a suggested command in a temporary directory.
 fn paste(command: &str) -> Finished {
     let tools = folder();
     let sudo = tools.path().join("sudo");
@@ -64,12 +65,12 @@ fn paste(command: &str) -> Finished {
     run(Command::new("sh").args(["-c", command]).env("PATH", path).current_dir(tools.path()), LIMIT)
 }
 
-/// Owner and permissions of everything below `folder`.
+/// Returns the owner and permissions of everything under `folder`.
 fn rights(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
     below(folder, |metadata| (metadata.uid(), metadata.mode()))
 }
 
-/// For a directory that was missing below `/` the advice was `sudo chown -R $(id -un) /`.
+/// For a missing directory directly under `/`, the suggestion used to be `sudo chown -R $(id -un) /`.
 #[test]
 fn a_directory_that_cannot_be_made_is_made_by_the_printed_command_and_nothing_else_changes() {
     let folder = folder();
@@ -86,17 +87,17 @@ fn a_directory_that_cannot_be_made_is_made_by_the_printed_command_and_nothing_el
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
     let (wrong, command) = said.stderr.rsplit_once("; to mend it: ").expect("a command");
     assert!(wrong.contains("is not writable for user"), "{wrong}");
-    assert!(refused.stderr.contains(command.trim()), "the same words: {}", refused.stderr);
+    assert!(refused.stderr.contains(command.trim()), "check-config must suggest the same command: {}", refused.stderr);
 
-    paste(command).expect_success("what it said; it needs root");
+    paste(command).expect_success("the suggested command (needs root)");
     let mut after = rights(&closed);
-    assert!(after.remove(&data_dir).is_some(), "it is there now");
+    assert!(after.remove(&data_dir).is_some(), "the data directory must exist now");
     assert_eq!(after, before);
     without_rights(&["check-config"], &zoo_cfg).expect_success("check-config");
     fs::set_permissions(&closed, Permissions::from_mode(0o755)).expect("ours");
 }
 
-/// What a server left behind that was once started as somebody else.
+/// The files were left by a server that once ran as another user.
 #[test]
 fn files_of_another_user_are_handed_over_and_the_rest_of_the_directory_is_left_alone() {
     let folder = folder();
@@ -113,7 +114,7 @@ fn files_of_another_user_are_handed_over_and_the_rest_of_the_directory_is_left_a
     let said = without_rights(&["server"], &zoo_cfg);
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
     let (_, command) = said.stderr.rsplit_once("; to mend it: ").expect("a command");
-    paste(command).expect_success("what it said");
+    paste(command).expect_success("the suggested command");
     let owner = |path: &Path| fs::metadata(path).expect("it is there").uid();
     assert_eq!((owner(&lock), owner(&data_dir.join("myid"))), (0, 65_534));
     without_rights(&["check-config"], &zoo_cfg).expect_success("check-config");
@@ -133,7 +134,8 @@ fn a_link_to_nowhere_is_named_with_where_it_leads() {
     }
 }
 
-/// Nothing of the host is changed here: what would be installed is read by systemd's own check, and directories are ours.
+/// This test does not change the host. The unit file is only checked by `systemd-analyze verify`, and all directories
+/// are temporary.
 #[test]
 fn a_profile_names_paths_as_shells_and_systemd_read_them() {
     let folder = folder();
@@ -149,13 +151,13 @@ fn a_profile_names_paths_as_shells_and_systemd_read_them() {
     let lines: Vec<&str> = said.lines().filter(|line| line.contains(ours)).collect();
     assert_eq!(lines.len(), 4, "a directory and three files: {said}");
     for line in lines {
-        // The words as the shell has them, one a line.
+        // Print the words as the shell splits them, one per line.
         let words = paste(&format!("set -- {}; printf '%s\\n' \"$@\"", line.replace("&&", "AND"))).stdout;
         let is_whole = |word: &str| !word.contains(ours) || Path::new(word).starts_with(&home);
         assert!(words.lines().all(is_whole) && words.contains(NASTY), "{line}\n{words}");
     }
     assert!(said.lines().any(|line| line.contains("install -d -o ringkeeper ")), "{said}");
-    assert!(!said.contains("chown -R"), "there is nothing to hand over yet: {said}");
+    assert!(!said.contains("chown -R"), "no files need a new owner yet: {said}");
 
     let unit = target.join("ringkeeper.service");
     let text = fs::read_to_string(&unit).expect("written");

@@ -1,9 +1,11 @@
-//! What monitoring made for ZooKeeper reads is there, in the form that it reads. `testdata/monitoring/reads.toml` names tools, their
-//! sources and their fields.
+//! Monitoring agents written for ZooKeeper find the fields that they read, in the format that they expect.
 //!
-//! Flow       an ensemble and a server alone -> each tool's questions to each role -> fields that are missing or of another form.
-//! Invariant  what `lacks` names is missing: who adds a metric takes it out there.
-//! Absent     the tools themselves. `monitoring` compares values with the original's.
+//! `testdata/monitoring/reads.toml` lists the tools, their sources and their fields. The test starts an ensemble and a
+//! standalone server, sends each tool's requests to each role, and collects the fields that are missing or have the
+//! wrong format.
+//!
+//! The metrics listed under `lacks` must really be missing, so remove a metric from that list when you add it. The
+//! tools themselves are not run. The `monitoring` tests compare values with ZooKeeper's.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,12 +21,11 @@ use support::server::{self, Server, free_address};
 
 use crate::{admin, under_test};
 
-/// What `mntr` puts before a summary's name.
+/// The prefixes that `mntr` puts before a summary's name.
 const STATISTICS: [&str; 9] = ["avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"];
 
-static READS: LazyLock<Reads> = LazyLock::new(|| {
-    toml::from_str(include_str!("../testdata/monitoring/reads.toml")).expect("it is ours, and says what its keys are")
-});
+static READS: LazyLock<Reads> =
+    LazyLock::new(|| toml::from_str(include_str!("../testdata/monitoring/reads.toml")).expect("reads.toml is valid"));
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,7 +34,8 @@ struct Reads {
     lacks: BTreeMap<String, String>,
 }
 
-/// One tool's question, and what it takes from the answer. Names stand in one text, with blanks between them.
+/// One tool's request, and the fields that it reads from the response. Each list of names is one space-separated
+/// string.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Reader {
@@ -55,7 +57,7 @@ struct Reader {
     by_prefix: bool,
 }
 
-/// Whether this metric, or the summary that it belongs to in `mntr`, is among `names`.
+/// Returns whether `names` contains this metric, or the summary that it belongs to in `mntr`.
 fn is_among(name: &str, names: &str) -> bool {
     let summary = STATISTICS.iter().find_map(|statistic| name.strip_prefix(statistic));
     names.split_whitespace().any(|other| other == name || Some(other) == summary)
@@ -65,14 +67,14 @@ fn is_lacking(name: &str) -> bool {
     READS.lacks.values().any(|names| is_among(name, names))
 }
 
-/// Whether some tool would miss this metric of `mntr`.
+/// Returns whether any tool reads this `mntr` metric, unless it is listed as lacking.
 pub fn is_read(name: &str) -> bool {
     let reads =
         |reader: &Reader| [&reader.number, &reader.whole, &reader.leader].iter().any(|names| is_among(name, names));
     !is_lacking(name) && READS.reader.iter().any(reads)
 }
 
-/// A server that can be asked.
+/// A server's role and addresses.
 struct Asked {
     role: &'static str,
     clients: SocketAddr,
@@ -108,7 +110,7 @@ fn fields(question: &str, answer: &str) -> Fields {
     found
 }
 
-/// A summary is there if its quantiles, its sum and its count are.
+/// Collects the Prometheus samples. A summary counts as present only if its quantiles, sum and count all are.
 fn samples(answer: &str, found: &mut Fields) {
     for (sample, value) in answer.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
     {
@@ -122,7 +124,7 @@ fn samples(answer: &str, found: &mut Fields) {
     }
 }
 
-/// Of a list, its first element.
+/// Collects the JSON leaves under dotted names. Only the first element of a list is used.
 fn flatten(name: &str, value: &Value, found: &mut Fields) {
     match value {
         Value::Object(object) => {
@@ -144,18 +146,18 @@ fn pattern(text: &str) -> Regex {
 }
 
 impl Reader {
-    /// What this tool would complain about, or not get.
+    /// Returns the problems that this tool would have with the server's response.
     fn complaints(&self, asked: &Asked) -> Vec<String> {
         let answer = asked.answer(&self.asks);
         let mut complaints = Vec::new();
         if self.form.as_ref().is_some_and(|form| !pattern(form).is_match(&answer)) {
-            complaints.push(format!("an answer of another form: {answer}"));
+            complaints.push(format!("unexpected response format: {answer}"));
         }
         if let Some(each_line) = self.each_line.as_deref().map(pattern) {
             let others = answer.lines().filter(|line| !each_line.is_match(line));
-            complaints.extend(others.map(|line| format!("a line of another form: {line}")));
+            complaints.extend(others.map(|line| format!("unexpected line format: {line}")));
         }
-        // The last line that it reads may be cut.
+        // The last line that the tool reads may be truncated.
         let read = self.first_bytes.and_then(|len| answer.get(..len)?.rsplit_once('\n'));
         let fields = fields(&self.asks, read.map_or(&*answer, |(lines, _)| lines));
         self.check_fields(&fields, asked.role == "leader", &mut complaints);
@@ -173,7 +175,7 @@ impl Reader {
                 }
                 let mut longer = fields.keys().filter(|other| *other != name && other.starts_with(name));
                 if let Some(other) = longer.next().filter(|_| self.by_prefix) {
-                    complaints.push(format!("{other} is taken for {name}"));
+                    complaints.push(format!("{other} would be mistaken for {name}"));
                 }
             }
         };
@@ -181,7 +183,7 @@ impl Reader {
         check(&self.whole, |value| value.parse::<i64>().is_ok());
         check(&self.text, |value| !value.is_empty());
         if is_leader {
-            // Prometheus knows no whole numbers.
+            // Prometheus has no integer type.
             check(&self.leader, |value| value.trim_end_matches(".0").parse::<i64>().is_ok());
         }
     }
@@ -198,7 +200,7 @@ fn monitoring_made_for_zookeeper_finds_what_it_reads() {
         let index = ensemble.wait_for(role, member);
         everybody.push(Asked { role, clients: ensemble.address(index), operators: ensemble.operators_address(index) });
     }
-    // Some tools read what servers say of their clients.
+    // Some tools read the servers' per-client statistics.
     let _sessions: Vec<Session> = everybody.iter().map(|asked| Session::open(asked.clients)).collect();
     let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.complaints(asked));
     let complaints: Vec<String> = everybody.iter().flat_map(complaints_at).collect();

@@ -1,4 +1,4 @@
-//! The audit log beside a real ZooKeeper's: the same requests, the same lines.
+//! The audit log, compared with a real ZooKeeper's: the same requests must produce the same lines.
 
 use std::fs;
 
@@ -19,7 +19,7 @@ fn settings(kind: &Kind) -> Settings {
     }
 }
 
-/// Some of everything, by a client that says who it is.
+/// Sends every kind of audited request from an authenticated client.
 fn act(server: &Server) {
     let mut session = Session::open(server.address());
     let bob = Writer::new().int(0).string("digest").buffer(Some(b"bob:secret")).done();
@@ -49,7 +49,7 @@ fn act(server: &Server) {
     session.close();
 }
 
-/// The events of a log, without what differs by nature.
+/// Returns the audit events in a log, without the fields that differ between runs.
 fn events(text: &str) -> Vec<String> {
     let begin = |line: &str| line.find("session=0x").or_else(|| line.find("user="));
     let audited = text.lines().filter(|line| line.contains("Slf4jAuditLogger"));
@@ -60,7 +60,7 @@ fn events(text: &str) -> Vec<String> {
         format!("{level} {}", fields.collect::<Vec<_>>().join("\t"))
     };
     let mut events: Vec<String> = audited.map(event).collect();
-    // The order in which a session's nodes go is nobody's promise.
+    // A session's ephemeral znodes are deleted in no specified order.
     let is_of_end = |line: &String| line.contains("OnSessionClose");
     let first = events.iter().position(is_of_end).unwrap_or(events.len());
     let last = events.iter().rposition(is_of_end).map_or(first, |last| last + 1);
@@ -78,7 +78,7 @@ fn lines_are_those_of_zookeeper() {
         server.terminate();
         events(&server.log())
     });
-    // Users stand in no order there, and a tab of a path's is a tab.
+    // ZooKeeper lists users in arbitrary order, and does not escape a tab in a path.
     let expected: Vec<String> = expected
         .iter()
         .map(|line| line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1").replace("/a\tb", "/a\\u0009b"))
@@ -88,7 +88,7 @@ fn lines_are_those_of_zookeeper() {
     assert_eq!(said, expected);
 }
 
-/// A file of its own, which is moved away while the server runs.
+/// The audit log has its own file, which is renamed while the server runs.
 #[test]
 fn a_file_can_be_rotated() {
     let directory = tempfile::TempDir::new().expect("a temporary directory can be made");
@@ -100,11 +100,11 @@ fn a_file_can_be_rotated() {
     let admin = Writer::new().int(0).string("digest").buffer(Some(b"admin:x")).done();
     assert!(session.call(opcode::AUTH, &admin).is_ok());
     assert!(session.create("/before", b"", 0).is_ok());
-    // Before it is answered.
+    // The line is written before the reply is sent.
     assert!(fs::read_to_string(&file).is_ok_and(|text| text.contains("znode=/before\t")));
     fs::rename(&file, &old).expect("it is ours");
     server.send_signal("HUP");
-    until("there is another file", || file.exists());
+    until("a new audit file exists", || file.exists());
     assert!(session.create("/behind", b"", 0).is_ok());
     server.terminate();
     let [first, second] = [&old, &file].map(|file| events(&fs::read_to_string(file).expect("it is a file")));

@@ -1,4 +1,5 @@
-//! Backups of a running server: taken, gone on with, proven, and restored to any of their states; also by ZooKeeper.
+//! Backups of a running server: taking, continuing and verifying them, and restoring any of their states, also with
+//! ZooKeeper.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -32,7 +33,7 @@ pub fn start(kind: &Kind) -> (Server, SocketAddr) {
 }
 
 fn dump(server: &Server) -> Dump {
-    Dump::of(&mut Session::open(server.address())).expect("nobody else reads it")
+    Dump::of(&mut Session::open(server.address())).expect("the tree is readable")
 }
 
 pub fn backup(admin: SocketAddr, dir: &Path) -> Finished {
@@ -45,7 +46,7 @@ pub fn zxid(server: &Server) -> String {
     zxid.to_owned()
 }
 
-/// Every file and directory below `dir`, sorted.
+/// Returns every file and directory under `dir`, sorted.
 pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut paths: Vec<PathBuf> = entries.flat_map(|path| [paths_below(&path), vec![path]].concat()).collect();
@@ -63,13 +64,13 @@ pub fn restore_elsewhere(backups: &Path, at: &str, lines: &str) -> Finished {
     ringkeeper(&["restore", "--at", at, &backups.display().to_string()], Some(&zoo_cfg))
 }
 
-/// Runs a command of `cli` on a backup.
+/// Runs a `cli` command on a backup.
 pub fn look(backups: &Path, words: &str) -> Finished {
     let dir = backups.display().to_string();
     ringkeeper(&["cli", "--backup", &dir].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), None)
 }
 
-/// The server without its data, and then with a state of a backup.
+/// Deletes the server's data, restores the backup's state at `at`, and returns the resulting tree.
 pub fn restore(server: &mut Server, backups: &Path, at: &str) -> Dump {
     server.kill();
     fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
@@ -103,23 +104,23 @@ fn each_state_of_a_backup_can_be_restored() {
     assert!(proof.stdout.contains("digests, all the same"), "{}", proof.stdout);
 
     assert_eq!(restore(&mut server, &backups, &at).difference(&before), None);
-    Session::open(server.address()).create("/another-history", b"", 0).expect("it goes on");
-    assert!(zxid(&server).len() > at.len(), "no zxid that a client may have seen is given again");
+    Session::open(server.address()).create("/another-history", b"", 0).expect("the restored server accepts writes");
+    assert!(zxid(&server).len() > at.len(), "a zxid that a client may have seen must not be reused");
     let other = dump(&server);
     let third = backup(admin, &backups).expect_success("a backup");
     assert!(third.stderr.contains("a new timeline begins"), "{}", third.stderr);
     assert_eq!(restore(&mut server, &backups, "newest").difference(&other), None);
     let last = newest.difference(&restore(&mut server, &backups, &second_last(&second)));
-    assert_eq!(last, None, "the timeline before is still there");
+    assert_eq!(last, None, "the previous timeline must still be restorable");
 }
 
-/// What the command said that it has reached.
+/// Returns the zxid that the command reports having reached.
 fn second_last(finished: &Finished) -> String {
     let last = finished.stdout.lines().find_map(|line| line.strip_prefix("reached    zxid "));
-    last.expect("it says so").to_owned()
+    last.expect("the output has the zxid").to_owned()
 }
 
-/// A backup that follows until it is dropped.
+/// A `backup --follow` process, which is killed on drop.
 pub struct Following(Child);
 
 impl Following {
@@ -136,7 +137,7 @@ impl Drop for Following {
     }
 }
 
-/// The member that is copied is killed, and so is who copies; one history comes of it all the same.
+/// The source member and the backup process are both killed, but the backup still has a single timeline.
 #[test]
 fn an_ensemble_is_restored_member_by_member() {
     let kinds = [under_test(), under_test(), under_test()];
@@ -171,16 +172,17 @@ fn an_ensemble_is_restored_member_by_member() {
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
-    // Without a write the zxid is still below the backup's, and the ensemble was refused.
+    // Before its first write, the restored ensemble's zxid is below the backup's. This used to make `backup` reject the
+    // ensemble.
     drop(following);
     let continued = backup(operators, backups.path()).expect_success("a backup of the restored ensemble");
     assert!(!continued.stderr.contains("shares no node"), "{}", continued.stderr);
     assert_eq!(second_last(&continued), at);
     assert_eq!(ensemble.check_equal().difference(&before), None);
-    ensemble.session(0).create("/later", b"", 0).expect("it goes on");
+    ensemble.session(0).create("/later", b"", 0).expect("the restored ensemble accepts writes");
 }
 
-/// ZooKeeper takes a timeline for a data directory, and gives its own snapshots away.
+/// ZooKeeper can use a timeline as its data directory, and its own snapshots can be backed up.
 #[test]
 fn a_zookeeper_can_be_copied_and_goes_on_with_a_copy() {
     let (mut server, admin) = start(&under_test());
@@ -232,7 +234,7 @@ fn a_backup_is_for_those_who_may_do_everything() {
     }
 }
 
-/// A time that differs from that of every transaction before and after the call.
+/// Returns a time that differs from that of every transaction before and after the call.
 fn now() -> String {
     thread::sleep(Duration::from_millis(2));
     let now = Timestamp::now().to_string();
@@ -240,7 +242,7 @@ fn now() -> String {
     now
 }
 
-/// Times in a gap or after the end returned the last state before them, without a warning.
+/// Times in a gap or after the end used to return the last state before them, without a warning.
 #[test]
 fn a_time_that_the_backup_does_not_cover_is_refused() {
     let (mut server, admin) = start(&under_test());
@@ -269,7 +271,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     assert!(!between.status.success() && between.stderr.contains("in a gap"), "{}", between.stderr);
 }
 
-/// Each member counted the age from its own start, and so got another state.
+/// Each member used to compute the age from the start of its own restore, and so got a different state.
 #[test]
 fn an_age_is_refused_for_a_member_and_translated_to_a_zxid() {
     let (server, admin) = start(&under_test());
@@ -294,7 +296,7 @@ fn assert_private(backups: &Path) {
     }
 }
 
-/// Files had mode 0644, although they hold the values of protected nodes.
+/// Files used to have mode 0644, although they hold the values of protected znodes.
 #[test]
 fn a_backup_is_private_whatever_the_umask() {
     let (server, admin) = start(&under_test());
@@ -338,7 +340,7 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
     assert_eq!(restore(&mut server, &backups, "newest").difference(&before), None);
 }
 
-/// The first transactions were a gap, because an empty log has nothing to compare with the server's.
+/// The first transactions used to be treated as a gap, because an empty log has nothing to compare with the server's.
 #[test]
 fn a_backup_of_an_empty_server_is_continued() {
     let (server, admin) = start(&under_test());

@@ -88,13 +88,13 @@ impl Fixture {
     }
 }
 
-/// What `restore` reports about the state, regardless of the files that it came from.
+/// Returns what `restore` reports about the state, regardless of the files that it came from.
 fn summary(restored: &Finished) -> Vec<String> {
     let is_state = |line: &&str| ["nodes", "sessions", "reached", "digest"].iter().any(|key| line.starts_with(key));
     restored.stdout.lines().filter(is_state).map(str::to_owned).collect()
 }
 
-/// The paths below `dir` whose name starts with `prefix`, oldest first.
+/// Returns the paths under `dir` whose name starts with `prefix`, oldest first.
 fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     let is_named = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
     let mut paths: Vec<PathBuf> = paths_below(dir).into_iter().filter(is_named).collect();
@@ -120,7 +120,7 @@ fn assert_kept(backups: &Path, bytes: &[u8], case: &str) {
     assert!(is_kept, "{case}: the damaged file was changed or removed");
 }
 
-/// `verify` and `restore` succeeded with a part of the data, and the next `backup` truncated the damaged log.
+/// `verify` and `restore` used to succeed with only part of the data, and the next `backup` truncated the damaged log.
 #[test]
 fn each_file_survives_each_kind_of_damage_or_is_named() {
     let fixture = Fixture::new();
@@ -152,7 +152,7 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
         // Damage that the backup has reported is also repaired, as the server still has the whole log.
         let verified = ringkeeper(&["verify"], Some(backups));
         assert!(continued.status.success() || verified.status.success(), "{case}: {}", verified.stderr);
-        // Older damage can be given up as advised, which leaves the newest state.
+        // Older damaged files can be set aside as advised, and the newest state remains.
         if let Some((_, advice)) = verified.stderr.split_once("`ringkeeper backup --set-aside ") {
             let what = advice.split(' ').next().expect("it names something");
             ringkeeper(&["backup", "--set-aside", what], Some(backups)).expect_success(&case);
@@ -177,7 +177,7 @@ fn a_missing_timeline_is_an_error_until_it_is_given_up() {
         fixture.assert_restores(backups, "after a backup");
         assert_explained(&ringkeeper(&["verify"], Some(backups)), &timeline, "after a backup");
         let name = timeline.file_name().expect("it has one").to_string_lossy();
-        ringkeeper(&["backup", "--set-aside", &name], Some(backups)).expect_success("giving it up");
+        ringkeeper(&["backup", "--set-aside", &name], Some(backups)).expect_success("setting it aside");
         ringkeeper(&["verify"], Some(backups)).expect_success("verify");
     }
 }
@@ -231,7 +231,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     ringkeeper(&["verify"], Some(copy.path())).expect_success("verify");
     fixture.assert_restores(copy.path(), "pruned");
 
-    // As for a following backup, which checked the files before they were damaged.
+    // This simulates a following backup, which checked the files before they were damaged.
     let store = backup::store::Store::open(&fixture.backups).expect("no backup runs");
     let before = paths_below(&fixture.backups);
     Damage::FlippedBit.apply(&named(&fixture.backups, "snapshot.").pop().expect("there is one"));
@@ -242,7 +242,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     fixture.assert_restores(&fixture.backups, "pruned with a damaged snapshot");
 }
 
-/// Without a manifest, only a lost end goes unnoticed.
+/// Without a manifest, the only undetected damage is a missing end.
 #[test]
 fn damage_within_a_backup_without_a_manifest_is_found() {
     let cases = [
@@ -261,7 +261,7 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
     }
 }
 
-/// `verify` stopped at the oldest damage, and advised a restore of the state before it.
+/// `verify` used to stop at the oldest damage, and advised restoring the state before it.
 #[test]
 fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
     for (name, later) in [("log.19", "0x70"), ("log.5b", "0xba"), ("snapshot.19", "0x70"), ("snapshot.70", "0x19")] {
@@ -277,7 +277,7 @@ fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
     }
 }
 
-/// The empty tree became the newest state, and `--keep` then removed the only real data.
+/// The empty tree used to become the newest state, and `--keep` then removed the only real data.
 #[test]
 fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     let mut fixture = Fixture::new();
@@ -334,7 +334,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     assert!(!real.exists() && !warns(), "the restored server continues the first history");
 }
 
-/// A snapshot that did not fit blocked both the log and pruning.
+/// A snapshot that did not fit used to block both the log and pruning.
 #[test]
 fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
     let fixture = Fixture::new();
@@ -365,7 +365,7 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
     assert_eq!(look(&fixture.backups, "get /new").stdout, "1\n");
 }
 
-/// Each of these moved good files, created a directory, or did nothing and succeeded.
+/// Each of these cases used to move good files, create a directory, or do nothing and succeed.
 #[test]
 fn only_a_file_of_this_backup_can_be_set_aside() {
     let folder = TempDir::new().expect("a temporary directory can be made");
@@ -384,11 +384,11 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
     // `verify` names a log that was lost before there was a manifest.
     let lost = named(&backups, "log.5b").remove(0);
     Damage::Missing.apply(&lost);
-    ringkeeper(&["backup", "--set-aside", &lost.to_string_lossy()], Some(&backups)).expect_success("giving it up");
+    ringkeeper(&["backup", "--set-aside", &lost.to_string_lossy()], Some(&backups)).expect_success("setting it aside");
     ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
 }
 
-/// The only snapshot after a damaged log was set aside, and the newest state with it.
+/// The only snapshot after a damaged log used to be set aside, which lost the newest state.
 #[test]
 fn a_snapshot_that_the_newest_state_needs_is_not_set_aside() {
     let folder = TempDir::new().expect("a temporary directory can be made");

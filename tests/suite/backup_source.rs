@@ -1,4 +1,4 @@
-//! The servers that a backup reads from: members that are cut off, failover, the log that is kept for it, and a busy ZooKeeper.
+//! The servers that a backup reads from: partitioned members, failover, log retention, and a busy ZooKeeper.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use crate::reaping::until;
 use crate::saved::long_session;
 use crate::under_test;
 
-/// So long that no member notices a silent link during a test.
+/// Long enough that no member notices a silent link during a test.
 const SYNC_LIMIT_TICKS: u32 = 1000;
 
 fn assert_cut_off(failed: &Finished) {
@@ -28,7 +28,7 @@ fn assert_one_timeline(backups: &Path) {
     assert_eq!(verified.stdout.matches("timeline ").count(), 1, "{}", verified.stdout);
 }
 
-/// The member still calls itself a follower, and its backup succeeded without the acknowledged write.
+/// The member still reports itself as a follower. Its backup used to succeed without the acknowledged write.
 #[test]
 fn a_follower_that_is_cut_off_from_a_java_leader_is_passed_over() {
     network::within(3, |network| {
@@ -117,7 +117,7 @@ fn fall_behind(settings: Settings) -> (Server, impl Fn() -> Finished, Finished) 
     (server, take, second)
 }
 
-/// The server purged what the backup had not fetched, which left a gap.
+/// The server used to purge log segments that the backup had not fetched, which left a gap.
 #[test]
 fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
     let (server, take, second) = fall_behind(Settings::new());
@@ -134,7 +134,7 @@ fn the_log_that_is_kept_for_a_backup_is_bounded() {
     assert_eq!(look(&server.directory().join("backups"), "get /a").stdout, "\n");
 }
 
-/// Its fuzzy snapshot passed `verify`, and `restore` found no snapshot that it could use.
+/// ZooKeeper's fuzzy snapshot used to pass `verify`, but `restore` then found no usable snapshot.
 #[test]
 fn a_backup_of_a_busy_zookeeper_can_be_restored() {
     let admin = free_address();

@@ -1,4 +1,4 @@
-//! What connections may hold: one client's load is not another one's outage.
+//! Limits on connection memory and fairness between clients: one client's load must not cause another's outage.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,10 +13,10 @@ use crate::reaping::until;
 use crate::room::metric;
 use crate::start;
 
-/// Nearly the longest that a request may carry.
+/// A value length close to the maximum that a request may carry.
 const LARGE: usize = 1_000_000;
 
-/// Clients that write large values, and how many requests each has under way.
+/// The number of clients that write large values, and the outstanding requests of each.
 const WRITERS: usize = 20;
 const UNDER_WAY: usize = 10;
 
@@ -26,7 +26,7 @@ fn rss_mib(server: &Server) -> usize {
     line.split_whitespace().next().and_then(|kib| kib.parse::<usize>().ok()).expect("a number") / 1024
 }
 
-/// Has writers keep the log busy while `act` runs, which is given the number of their answers.
+/// Keeps the log busy with large writes while `act` runs. `act` receives the count of answered writes.
 fn among_large_writers(server: &Server, act: impl FnOnce(&AtomicUsize)) {
     let (answers, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let body = Writer::new().string("/large").buffer(Some(&vec![7; LARGE])).int(-1).done();
@@ -47,13 +47,13 @@ fn among_large_writers(server: &Server, act: impl FnOnce(&AtomicUsize)) {
                 }
             });
         }
-        until("the writers are at it", || answers.load(Ordering::Relaxed) > WRITERS);
+        until("the writers are running", || answers.load(Ordering::Relaxed) > WRITERS);
         let _over = OnDrop(|| is_over.store(true, Ordering::Relaxed));
         act(&answers);
     });
 }
 
-/// Runs when a test ends, however it does: threads that go on until they are told would keep it for ever.
+/// Runs a closure on drop. Without it, threads that wait for a stop flag would hang a failing test.
 struct OnDrop<F: Fn()>(F);
 
 impl<F: Fn()> Drop for OnDrop<F> {
@@ -78,20 +78,23 @@ fn nobody_waits_for_large_writes_that_came_later() {
                     small.set("/small", &[turn], -1).expect(layout);
                 }
                 let overtaken = answers.load(Ordering::Relaxed) - before;
-                // What was under way when it asked may be answered first, and nothing else.
-                assert!(overtaken <= WRITERS * UNDER_WAY, "{layout}, turn {turn}: {overtaken} writes were first");
+                // Only the writes that were already outstanding may be answered first.
+                assert!(
+                    overtaken <= WRITERS * UNDER_WAY,
+                    "{layout}, turn {turn}: {overtaken} writes were answered first"
+                );
             }
         });
     });
 }
 
-/// How much memory a server has now beyond what it had, MiB.
+/// Returns by how many MiB the server's RSS exceeds `before`.
 fn grown(server: &Server, before: usize) -> usize {
     rss_mib(server).saturating_sub(before)
 }
 
-/// What connections may hold in these tests, and what a server may have beside it: for blocks that are kept, and for a
-/// debug build's allocator.
+/// The connection memory budget in these tests, and the additional memory allowed for pooled blocks and a debug build's
+/// allocator.
 const BUDGET_MIB: usize = 16;
 const BESIDE_MIB: usize = 48;
 
@@ -99,7 +102,7 @@ fn with_small_budget() -> Settings {
     Settings::new().line("ringkeeper.connectionMemoryMb", BUDGET_MIB)
 }
 
-/// Somebody with ordinary needs, who must not notice what others do.
+/// Checks that a client with small requests is still served.
 fn is_served(session: &mut Session) {
     session.set("/small", b"1", -1).expect("a small write is answered");
     assert_eq!(session.get("/small", false).expect("a small read is answered").0.as_deref(), Some(&b"1"[..]));
@@ -118,7 +121,7 @@ fn half_frames_share_one_budget() {
         is_served(&mut small);
     }
     assert!(grown(&server, before) < BUDGET_MIB + BESIDE_MIB, "{} MiB more", grown(&server, before));
-    // Whoever stands still makes room for who does not.
+    // Stalled connections are closed to make room for active ones.
     let large = vec![7; 900_000];
     small.set("/small", &large, -1).expect("a large write finds room");
     assert_eq!(small.get("/small", false).expect("a large read, too").0, Some(large));
@@ -132,7 +135,7 @@ fn before_its_handshake_a_connection_holds_next_to_nothing() {
         connection.send(&length.to_be_bytes());
         assert!(connection.closes(), "a first frame of {length} bytes");
     }
-    until("it says why", || server.log().contains("whose first bytes are no ConnectRequest"));
+    until("the server logs the reason", || server.log().contains("whose first bytes are no ConnectRequest"));
 }
 
 #[test]
@@ -173,7 +176,7 @@ fn answers_that_nobody_takes_share_one_budget() {
     small.create("/small", b"", 0).expect("a fresh server");
     small.create("/value", &[5; VALUE], 0).expect("a fresh server");
     let before = rss_mib(&server);
-    // 7 MB in answer to 27 kB, from each.
+    // Each client's 27 kB request produces a 7 MB reply.
     let body = multi_read(&["/value"; 900]);
     let mut deaf: Vec<Session> = (0..60).map(|_| Session::open(server.address())).collect();
     let mut most = 0;
@@ -183,10 +186,11 @@ fn answers_that_nobody_takes_share_one_budget() {
         is_served(&mut small);
         most = most.max(grown(&server, before));
     }
-    until("a client that takes its answer gets it", || {
+    until("a client that reads its reply gets all of it", || {
         is_served(&mut small);
         most = most.max(grown(&server, before));
-        // On a busy machine it may hold most itself before it has taken anything, and comes back.
+        // On a busy machine this client may become the heaviest before it reads anything. It is then closed and
+        // retries.
         let mut reader = Session::open(server.address());
         reader.try_call(opcode::MULTI_READ, &body).is_ok_and(|reply| reply.body.len() > 900 * VALUE)
     });
@@ -200,7 +204,7 @@ fn a_long_multi_read_sees_one_moment() {
     for path in ["/first", "/middle", "/last"] {
         writer.create(path, &[0; 4], 0).expect("a fresh server");
     }
-    // Both change in one transaction, and far more than one turn's work is between them.
+    // Both znodes change in one transaction, and the multiRead does far more than one turn's work between them.
     let both = |value: u32| {
         let set = |writer: Writer, path: &str| {
             writer.int(opcode::SET_DATA).byte(0).int(-1).string(path).buffer(Some(&value.to_be_bytes())).int(-1)
@@ -225,10 +229,11 @@ fn a_long_multi_read_sees_one_moment() {
             reader.exists("/first", true).expect("it is there");
             let answer = reader.call(opcode::MULTI_READ, &body).expect("an answer");
             let value = |at: usize| u32::from_be_bytes(answer[at..at + 4].try_into().expect("four bytes"));
-            // Each: a header of 9 bytes, the value with its length, 68 bytes of Stat; and 9 at the end.
+            // Each result is a 9-byte header, the value with its length, and a 68-byte Stat. The reply ends with 9 more
+            // bytes.
             let (first, last_one) = (value(13), value(answer.len() - 9 - 68 - 4));
-            assert_eq!(first, last_one, "two moments in one answer");
-            assert!(first >= last, "it went back");
+            assert_eq!(first, last_one, "one reply mixes two states of the tree");
+            assert!(first >= last, "the value went backwards");
             last = first;
         }
     });
@@ -237,7 +242,7 @@ fn a_long_multi_read_sees_one_moment() {
 #[test]
 fn sessions_live_while_the_server_does_not_read_them() {
     on_each_layout(|layout, settings| {
-        // Where the log has an executor to itself, the others go on while the disk stands still.
+        // If the log has its own executor, the other roles keep running while the disk is stalled.
         if layout.starts_with("log=") {
             live_while_the_disk_stands_still(settings);
         }
@@ -254,20 +259,21 @@ fn live_while_the_disk_stands_still(settings: Settings) {
     writer.create("/large", b"", 0).expect("a fresh server");
     let (mut held, _silent) = (of(1_500), of(6_000));
     let body = Writer::new().string("/large").buffer(Some(&vec![7; LARGE])).int(-1).done();
-    let disk = server.disk().expect("it has one of its own").stall();
-    // More than may wait for the disk.
+    let disk = server.disk().expect("the server has its own disk").stall();
+    // Send more writes than may be queued for the disk.
     let asked: Vec<i32> = (0..6).map(|_| writer.send(opcode::SET_DATA, &body)).collect();
-    until("its writes wait", || metric(&server, "zk_connections_not_read") > 0);
+    until("the server stops reading the writer", || metric(&server, "zk_connections_not_read") > 0);
     held.send(opcode::SET_DATA, &body);
-    // Its pings stand behind a request that is not read. Another one, with four times its timeout, is silent.
-    until("the silent one expires", || {
+    // This session's pings are queued after a request that the server does not read. Another session, with four times
+    // its timeout, sends nothing.
+    until("the silent session expires", || {
         held.connection().send_frame(&Writer::new().int(-2).int(opcode::PING).done());
         metric(&server, "zk_stale_sessions_expired") > 0
     });
     drop(disk);
-    assert_eq!(held.receive_reply().expect("its session lives").err, code::OK);
+    assert_eq!(held.receive_reply().expect("the session is still alive").err, code::OK);
     for _ in asked {
-        assert_eq!(writer.receive_reply().expect("its session lives").err, code::OK);
+        assert_eq!(writer.receive_reply().expect("the session is still alive").err, code::OK);
     }
 }
 
@@ -291,10 +297,10 @@ fn memory_goes_back_after_long_answers() {
     for reader in &mut readers {
         reader.send(opcode::GET_CHILDREN, &list);
     }
-    // Reading earlier could keep pace with a slow server, which would then have nothing to give back.
-    until("the answers take memory", || grown(&server, before) > 50);
+    // If the clients read earlier, they could keep pace with a slow server, which would then have no memory to release.
+    until("the replies use memory", || grown(&server, before) > 50);
     for reader in &mut readers {
         reader.receive_reply().expect("a list");
     }
-    until("the memory is given back", || grown(&server, before) < 30);
+    until("the memory is released", || grown(&server, before) < 30);
 }

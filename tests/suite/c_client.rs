@@ -1,4 +1,4 @@
-//! The C client's calls, unchanged.
+//! Runs the unmodified ZooKeeper C client against the server.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `ringkeeper cli` and `status`: scripts made for zkCli, what is beyond it, and a person at a terminal.
+//! `ringkeeper cli` and `status`: scripts written for zkCli, the additional commands, and interactive use.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use support::server::{Server, Settings};
 
 use crate::{start, under_test, zkcli};
 
-/// How long anything here may take. Only a hang gets near it.
+/// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn cli(server: &Server) -> Command {
@@ -28,7 +28,7 @@ fn answer(server: &Server, words: &[&str]) -> String {
     one(server, words).expect_success(&words.join(" ")).stdout.trim_end().to_owned()
 }
 
-/// What zkCli prints of itself: how it greets, that it is connected, and its list of commands.
+/// Removes the lines that are specific to zkCli: its greeting, its connection event, and its list of commands.
 fn without_itself(golden: &str) -> String {
     let is_own = |line: &&str| {
         line.starts_with('\t')
@@ -130,7 +130,7 @@ fn subtrees_go_to_other_ensembles_and_to_files() {
     let name = file.to_str().expect("a plain name");
     answer(&server, &["export", "/a", name]);
     let whole = fs::read_to_string(&file).expect("it was written");
-    // Interrupted in the middle of a line, it goes on.
+    // An export that was interrupted in the middle of a line can be continued.
     fs::write(&file, &whole[..whole.len() / 2]).expect("ours");
     assert!(one(&server, &["export", "/a", name]).stderr.contains("-c"));
     answer(&server, &["export", "-c", "/a", name]);
@@ -144,7 +144,7 @@ fn subtrees_go_to_other_ensembles_and_to_files() {
     assert!(refused.stderr.contains("line 2"), "{}", refused.stderr);
 }
 
-/// Somebody at a terminal, which `script` makes.
+/// An interactive `cli` on a pseudo-terminal, which script(1) provides.
 struct Person {
     script: Child,
     keys: ChildStdin,
@@ -166,7 +166,7 @@ impl Person {
         Person { script, keys, screen, seen: String::new() }
     }
 
-    /// Types when this is on the screen, behind what was waited for before.
+    /// Waits until `when` appears on the screen after the previous match, then types `keys`.
     fn types(&mut self, when: &str, keys: &str) {
         let mut piece = [0; 4096];
         while !self.seen.contains(when) {
@@ -185,7 +185,7 @@ fn a_person_gets_prompts_completion_and_an_end() {
     let server = start(Settings::new());
     fill(&server);
     let mut person = Person::sit_down(&server);
-    // A tab completes the command, another the path from the live tree.
+    // One tab completes the command, and another completes the path from the live tree.
     person.types("(CONNECTED) 0]", "ge\t");
     person.types("get ", "/a/b/\t");
     person.types("/a/b/c", "\n");
@@ -194,14 +194,14 @@ fn a_person_gets_prompts_completion_and_an_end() {
     person.types("(CONNECTED) 2]", "get -w /a/b\n");
     person.types("with blank", "");
     person.types("(CONNECTED) 3]", "");
-    // What others do is shown while nothing is typed.
+    // Watch events are printed while the prompt is idle.
     answer(&server, &["set", "/a/b", "new"]);
     person.types("NodeDataChanged path:/a/b", "nonsense\n");
     person.types("Command not found", "");
     person.types("help lists the commands", "");
     person.types("(CONNECTED) 4]", "\x04");
     let status = person.script.wait().expect("it is ours");
-    assert_eq!(status.code(), Some(127), "the last command's");
+    assert_eq!(status.code(), Some(127), "the exit code must be that of the last command");
     assert!(!person.seen.contains("\x1b[2m"), "NO_COLOR is honoured: {:?}", person.seen);
     let kept = fs::read_to_string(server.directory().join(".local/state/ringkeeper/history")).expect("lines are kept");
     assert!(kept.contains("get -w /a/b"), "{kept}");
@@ -219,7 +219,7 @@ fn status_says_who_leads_and_is_a_probe() {
     let line = |text: &str, at: usize| text.lines().find(|line| line.starts_with(&all[at])).map(str::to_owned);
     assert!(line(&told, leader).is_some_and(|line| line.contains("leader")), "{told}");
     assert_eq!(told.matches("follower").count(), 2, "{told}");
-    // On one host they differ by ports, which their own lists do not have.
+    // The members run on one host and differ only in their client ports, which their member lists do not include.
     let known = status(&[&all[0], "--all", "--json"]).expect_success("one that serves");
     assert!(known.stdout.lines().count() == 1 && known.stderr.contains("name them with --server"), "{}", known.stderr);
     ensemble.kill(leader);

@@ -19,7 +19,7 @@ use support::wire::{Writer, frame, opcode};
 use crate::commands::{binary, ringkeeper};
 use crate::start;
 
-/// Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 /// More nodes than one transaction moves.
 const LARGE: usize = 520;
@@ -46,7 +46,7 @@ fn count(session: &mut Session, root: &str) -> Option<usize> {
     session.children(root, false).ok().map(|children| children.len())
 }
 
-/// What happens before the held request is forwarded. Returns whether the reply is lost.
+/// Runs before the held request is forwarded. Returns whether the proxy should drop the reply.
 type Hook = Box<dyn FnOnce() -> bool + Send>;
 
 /// Starts a proxy that calls `hook` before it forwards the first request with this opcode.
@@ -86,7 +86,7 @@ fn dump(server: &Server) -> Dump {
     Dump::of(&mut Session::open(server.address())).expect("the server answers")
 }
 
-/// `mv /app HOST:PORT/app` found every node already in place, and deleted the subtree.
+/// `mv /app HOST:PORT/app` used to find every znode already in place, and then deleted the subtree.
 #[test]
 fn overlapping_subtrees_are_refused_under_any_name() {
     let server = start(Settings::new());
@@ -115,7 +115,7 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     assert_eq!((count(&mut session, "/app"), count(&mut session, "/apple")), (None, Some(2)));
 }
 
-/// Both have the same metadata in every node.
+/// The original and the copy have the same metadata in every znode.
 #[test]
 fn a_copy_of_an_ensemble_is_another_ensemble() {
     let mut original = start(Settings::new());
@@ -135,7 +135,7 @@ fn a_copy_of_an_ensemble_is_another_ensemble() {
     assert_eq!((count(&mut session, "/app"), count(&mut Session::open(copy.address()), "/app")), (Some(2), None));
 }
 
-/// A write to a node that has been read, with the node that then holds `new`.
+/// A write to a znode that the command has already read. Returns the path of the changed or created znode.
 type Change = fn(&mut Session, &str) -> String;
 
 fn set(session: &mut Session, path: &str) -> String {
@@ -162,7 +162,7 @@ fn set_acl(session: &mut Session, path: &str) -> String {
 fn a_concurrent_write_survives_a_move_and_fails_it() {
     let server = start(Settings::new());
     let (address, mut session) = (server.address(), Session::open(server.address()));
-    // The first create begins the copy, and the first multi begins the deletes, which reach `n000` last.
+    // The first create starts the copy. The first multi starts the deletes, which reach `n000` last.
     let cases: [(usize, i32, Change); 9] = [
         (3, opcode::MULTI, set),
         (3, opcode::MULTI, add_child),
@@ -237,7 +237,7 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
     assert_eq!((finished.status.code(), count(&mut session, "/app")), (Some(1), Some(2)), "{finished:?}");
 }
 
-/// A misspelled `acl` created a node with the open ACL.
+/// A misspelled `acl` key used to create a znode with the open ACL.
 #[test]
 fn import_refuses_a_bad_line_before_it_changes_anything() {
     let server = start(Settings::new());
@@ -293,7 +293,7 @@ fn import_waits_for_a_slow_pipe() {
     assert_eq!(count(&mut Session::open(server.address()), "/slow"), Some(0));
 }
 
-/// An import into `/` ignored the line for the root, which left it with the open ACL.
+/// An import into `/` used to ignore the line for the root, which left it with the open ACL.
 #[test]
 fn the_root_is_compared_and_overwritten_like_any_other_node() {
     let (server, other) = (start(Settings::new()), start(Settings::new()));

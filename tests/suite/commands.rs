@@ -1,7 +1,7 @@
-//! The binary's commands as an operator meets them: what they print, where, and with which exit code they end.
+//! The binary's commands as an operator uses them: what they print, on which stream, and their exit codes.
 //!
-//! Flow       a test writes a zoo.cfg or starts a server, runs the binary on it, and reads both outputs.
-//! Absent     the original: its command line is another one. With `RINGKEEPER_SERVER=zookeeper` this is Ringkeeper still.
+//! Each test writes a zoo.cfg or starts a server, runs the binary, and reads stdout and stderr. ZooKeeper has a
+//! different command line, so these tests run Ringkeeper even with `RINGKEEPER_SERVER=zookeeper`.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -18,16 +18,16 @@ use tempfile::TempDir;
 
 use crate::under_test;
 
-/// How long a command may take that does not serve. Only one that serves by mistake gets near it.
+/// How long a command other than a running server may take. Only a server that starts by mistake comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Nodes that a test creates, one transaction and one batch of the log each.
+/// The number of znodes that a test creates. Each is one transaction and one log batch.
 const NODES: usize = 200;
-/// Writes that a client has outstanding.
+/// The number of writes that a client keeps outstanding.
 const UNDER_WAY: usize = 100;
-/// What is written over the log: neither zeros nor anything that a server writes.
+/// The bytes that overwrite part of the log. They are neither zeros nor anything that a server writes.
 const DAMAGE: [u8; 64] = [0xa5; 64];
 
-/// The program.
+/// Returns the path of the Ringkeeper binary.
 pub fn binary() -> PathBuf {
     match under_test() {
         Kind::Ringkeeper(path) => path,
@@ -39,12 +39,12 @@ fn start() -> Server {
     Server::start(&Kind::Ringkeeper(binary()), Settings::new())
 }
 
-/// Runs the binary with these words, and `zoo_cfg` behind them if there is one.
+/// Runs the binary with `words` as arguments, followed by `zoo_cfg` if given.
 pub fn ringkeeper(words: &[&str], zoo_cfg: Option<&Path>) -> Finished {
     run(Command::new(binary()).args(words).args(zoo_cfg), LIMIT)
 }
 
-/// A folder with this zoo.cfg in it.
+/// Writes `text` to a zoo.cfg in a new temporary directory.
 fn zoo_cfg(text: &str) -> (TempDir, PathBuf) {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let path = folder.path().join("zoo.cfg");
@@ -52,7 +52,7 @@ fn zoo_cfg(text: &str) -> (TempDir, PathBuf) {
     (folder, path)
 }
 
-/// The log's files whose names begin with `prefix`, in their names' order.
+/// Returns the log files whose names start with `prefix`, sorted by name.
 fn log_files(server: &Server, prefix: &str) -> Vec<PathBuf> {
     let folder = server.data_dir().join("version-2/ringkeeper/log");
     let entries = fs::read_dir(folder).expect("the server has made its log");
@@ -66,7 +66,7 @@ fn node(number: usize) -> String {
     format!("/node{number:03}")
 }
 
-/// Overwrites the middle of what the first segment holds, and returns the segment and where it was hit.
+/// Overwrites the middle of the first segment's contents. Returns the segment's path and the damaged offset.
 fn damage_log(server: &Server) -> (PathBuf, u64) {
     let path = log_files(server, "segment.").remove(0);
     let used = fs::read(&path).expect("readable").iter().rposition(|byte| *byte != 0).expect("something was written");
@@ -84,7 +84,7 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
         session.create(&node(number), b"value", 0).expect("it serves");
     }
     let seen = session.last_zxid;
-    // Not in good order, or there might be a snapshot, below which nothing of the log is read.
+    // Kill the server, because a clean shutdown might write a snapshot, and the log before a snapshot is not read.
     server.kill();
     let (path, at) = damage_log(&server);
 
@@ -95,7 +95,7 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     let offset: u64 = rest.split(':').next().and_then(|digits| digits.parse().ok()).expect("an offset in bytes");
     let way_out = format!("ringkeeper repair {}", server.config_path().display());
     assert!(refused.stderr.contains(&way_out), "{way_out} in\n{}", refused.stderr);
-    // It is the record, or the batch, that the damage begins in.
+    // The reported offset is the start of the record or batch in which the damage begins.
     assert!(offset <= at && at - offset < 4096, "damaged at {at}, found at {offset}");
 
     let repaired = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("repair");
@@ -104,7 +104,7 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     assert_eq!(saved.len(), 1, "{saved:?}");
     assert!(repaired.stdout.contains(&format!("cut off    {}", saved[0].display())), "{}", repaired.stdout);
     let saved = fs::read(&saved[0]).expect("readable");
-    assert!(saved.windows(DAMAGE.len()).any(|bytes| bytes == DAMAGE), "the damage is kept too");
+    assert!(saved.windows(DAMAGE.len()).any(|bytes| bytes == DAMAGE), "the damaged bytes must be saved too");
 
     let again = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("a second repair");
     assert!(again.stdout.contains("there is nothing to repair"), "{}", again.stdout);
@@ -112,12 +112,16 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     server.restart();
     let mut session = Session::open(server.address());
     let kept = (0..NODES).take_while(|number| session.exists(&node(*number), false).is_ok()).count();
-    assert!((NODES / 4..NODES).contains(&kept), "what is before the damage is served: {kept} of {NODES}");
+    assert!((NODES / 4..NODES).contains(&kept), "the znodes before the damage must be served: {kept} of {NODES}");
     for number in kept..NODES {
-        assert!(session.exists(&node(number), false).is_err(), "{} is from behind the damage", node(number));
-        session.create(&node(number), b"again", 0).expect("it goes on from there");
+        assert!(
+            session.exists(&node(number), false).is_err(),
+            "{} was written after the damaged position",
+            node(number)
+        );
+        session.create(&node(number), b"again", 0).expect("the repaired server accepts writes");
         let made = session.exists(&node(number), false).expect("just made").czxid;
-        assert!(made > seen, "0x{made:x} was given before the repair, up to 0x{seen:x}");
+        assert!(made > seen, "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before the repair");
     }
 }
 
@@ -127,7 +131,7 @@ fn repair_keeps_away_from_a_directory_that_is_served() {
     let refused = ringkeeper(&["repair"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
     assert!(refused.stderr.contains("is locked by process"), "{}", refused.stderr);
-    Session::open(server.address()).create("/a", b"", 0).expect("it serves on");
+    Session::open(server.address()).create("/a", b"", 0).expect("the server still serves");
 }
 
 #[test]
@@ -146,7 +150,7 @@ fn check_config_shows_settings_with_their_origin() {
     for line in lines {
         assert!(shown.stdout.lines().any(|shown| shown == line), "{line} in\n{}", shown.stdout);
     }
-    assert!(!data_dir.exists(), "whoever only looks makes no directory");
+    assert!(!data_dir.exists(), "check-config must not create the data directory");
 }
 
 #[test]
@@ -223,7 +227,7 @@ fn polite_signals_end_a_server_with_success_and_nothing_is_lost() {
     }
 }
 
-/// They got a SystemError, which clients do not try again.
+/// Such writes used to get a SystemError, which clients do not retry.
 #[test]
 fn a_write_that_comes_while_a_server_stops_gets_no_answer_but_the_end_of_its_connection() {
     let mut server = start();
@@ -252,10 +256,10 @@ fn a_write_that_comes_while_a_server_stops_gets_no_answer_but_the_end_of_its_con
 #[test]
 fn a_second_server_on_the_same_data_is_told_who_has_it() {
     let server = start();
-    // The same words twice, which is how it happens; that the port is taken too would say less.
+    // The usual cause is running the same command twice. The port is in use too, but that error would be less helpful.
     let refused = ringkeeper(&["server"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
     let owner = server.process_id().expect("it runs");
     assert!(refused.stderr.contains(&format!("lock is locked by process {owner}:")), "{}", refused.stderr);
-    Session::open(server.address()).create("/a", b"", 0).expect("the first serves on");
+    Session::open(server.address()).create("/a", b"", 0).expect("the first server still serves");
 }

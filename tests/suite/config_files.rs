@@ -1,9 +1,8 @@
-//! The configurations that ZooKeeper's images, charts, operators and packages come with: each serves here, or is refused
-//! with the cause by name; and `check-config`, `tune` and `server` agree on it.
+//! The configurations shipped with ZooKeeper's images, charts, Kubernetes operators and packages. Each one either
+//! serves or is rejected with its cause, and `check-config`, `tune` and `server` agree.
 //!
-//! Flow       a file of testdata/config -> a zoo.cfg for each member, with our directories, ports and addresses in the place
-//!            of theirs -> the binary's three commands.
-//! Absent     what the settings do, which other tests ask.
+//! A file from testdata/config becomes a zoo.cfg for each member, with the test's own directories, ports and addresses.
+//! Other tests check what the settings do.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,16 +21,16 @@ use crate::commands::ringkeeper;
 use crate::reaping::until;
 use crate::under_test;
 
-/// Ports of one member: for clients, for followers, for elections.
+/// One member's client, quorum and election ports.
 type Ports = [u16; 3];
 
-/// A server's configuration, and where it is to serve.
+/// A server's configuration file and client address.
 struct Member {
     config: PathBuf,
     client: SocketAddr,
 }
 
-/// A process that ends with its test.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Running {
@@ -42,7 +41,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended; then neither does anything.
+        // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -52,7 +51,7 @@ fn folder() -> TempDir {
     TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made")
 }
 
-/// Writes a distribution's configuration for every member that it lists, each in a folder of its own.
+/// Writes a distribution's configuration for every member that it lists, each in its own directory.
 fn lay_out(name: &str, folder: &Path) -> Vec<Member> {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/config");
     let text = fs::read_to_string(files.join(format!("{name}.cfg"))).expect("each name has its file");
@@ -77,7 +76,7 @@ fn lay_out(name: &str, folder: &Path) -> Vec<Member> {
     ids.iter().map(member).collect()
 }
 
-/// A line of a distribution's file as member `id` has it here.
+/// Adapts one line of a distribution's file to this test's member `id`.
 fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> String {
     let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else { return line.to_owned() };
     let value = match key {
@@ -100,7 +99,7 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
     format!("{key}={value}")
 }
 
-/// `host:port:port[:role][;[address:]port]` on this host.
+/// Rewrites `host:port:port[:role][;[address:]port]` to use this host and the given ports.
 fn listed(value: &str, [client, quorum, election]: &Ports) -> String {
     let (servers, clients) = value.split_once(';').map_or((value, None), |(servers, clients)| (servers, Some(clients)));
     let role = servers.splitn(4, ':').nth(3).map_or_else(String::new, |role| format!(":{role}"));
@@ -111,7 +110,7 @@ fn listed(value: &str, [client, quorum, election]: &Ports) -> String {
     format!("127.0.0.1:{quorum}:{election}{role}{clients}")
 }
 
-/// As that charm writes it.
+/// The login file as the `charm` distribution writes it.
 const LOGINS: &str = r#"QuorumServer {
     org.apache.zookeeper.server.auth.DigestLoginModule required
     user_sync="password";
@@ -153,11 +152,11 @@ fn what_distributions_come_with_serves() {
     for name in names {
         let folder = folder();
         let members = lay_out(name, folder.path());
-        // Only one speaks TLS.
+        // Only one distribution uses TLS.
         for (store, used) in [("server.p12", "cluster.keystore.p12"), ("trust.p12", "cluster.truststore.p12")] {
             fs::copy(authority.path(store), folder.path().join(used)).expect("our own directory is writable");
         }
-        // Only one has members that log in.
+        // Only one distribution uses SASL between members.
         let logins = folder.path().join("jaas.conf");
         fs::write(&logins, LOGINS).expect("our own directory is writable");
         let define = format!("-Djava.security.auth.login.config={}", logins.display());
@@ -182,12 +181,12 @@ fn what_distributions_come_with_serves() {
 #[test]
 fn what_cannot_be_had_yet_is_refused_with_its_cause_by_every_command() {
     let cases: [(&str, &[&str]); 2] = [
-        // Its stores are made by its operator.
+        // Its key stores are created by its Kubernetes operator.
         (
             "strimzi",
             &["ssl.keyStore.location: /", "cluster.keystore.p12: No such file", "ssl.quorum.keyStore.location: /"],
         ),
-        // Its login file is named to the JVM.
+        // Its login file is set by a JVM option.
         ("charm", &["quorum.auth.enableSasl: needs a login file, as in ringkeeper.loginFile="]),
     ];
     for (name, causes) in cases {
@@ -203,7 +202,7 @@ fn what_cannot_be_had_yet_is_refused_with_its_cause_by_every_command() {
     }
 }
 
-/// `localhost` is two addresses on most hosts, and clients that tried the other one found nobody.
+/// `localhost` has two addresses on most hosts. Clients that tried the second one used to be refused.
 #[test]
 fn a_server_listens_on_every_address_of_a_name() {
     let folder = folder();
@@ -217,7 +216,7 @@ fn a_server_listens_on_every_address_of_a_name() {
     let mut command = under_test().command(iter::empty(), false);
     let _running = Running::start(&mut namespace.inside(command.arg(&config)));
     until("it serves", || serves((Ipv4Addr::LOCALHOST, port).into()));
-    // A kernel without IPv6 has the name's other address alone.
+    // Without IPv6 in the kernel, only the IPv4 address is available.
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
         assert!(serves((Ipv6Addr::LOCALHOST, port).into()));
     }

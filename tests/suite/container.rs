@@ -1,7 +1,7 @@
-//! The container's entry point, without an engine: with the variables of ZooKeeper's official image it writes the same zoo.cfg, and
-//! the server runs as the user, behind the seccomp profile that we ship.
+//! The container's entry point, tested without a container engine.
 //!
-//! Absent     the image itself, which is built where an engine is.
+//! Given the variables of ZooKeeper's official image, it writes the same zoo.cfg. The server runs as the configured
+//! user, under the seccomp profile that we ship. The image itself is not built here, because that needs an engine.
 
 use std::fs;
 use std::net::TcpStream;
@@ -20,10 +20,10 @@ use crate::advice::{install, install_script};
 use crate::reaping::until;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Somebody whom every Linux has.
+/// A user that exists on every Linux system.
 const USER: &str = "nobody";
 
-/// The places that a container has.
+/// A temporary directory with the directories that a container has.
 struct Container {
     folder: TempDir,
 }
@@ -41,7 +41,7 @@ impl Container {
         self.folder.path().join(name)
     }
 
-    /// The entry point, with these variables and no others, and these words as the container's command.
+    /// Returns the entry point with only these environment variables, and `words` as the container's command.
     fn command(&self, variables: &[(&str, &str)], words: &[&str]) -> Command {
         let mut command =
             Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package/docker-entrypoint.sh"));
@@ -56,7 +56,7 @@ impl Container {
         command
     }
 
-    /// Runs it with a server that only says how it was called, and by whom.
+    /// Runs the entry point with a stub server that prints its user and its arguments.
     fn try_out(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
         install_script(&self.path("bin/ringkeeper"), "id -un; echo \"$@\"");
         run(&mut self.command(variables, words), LIMIT).expect_success("the entry point")
@@ -124,7 +124,7 @@ fn every_variable_has_its_line_and_those_of_a_jvm_reach_the_server() {
     ] {
         assert!(written.lines().any(|found| found == line), "{line} in\n{written}");
     }
-    assert!(!written.contains("clientPort="), "the list of servers has it:\n{written}");
+    assert!(!written.contains("clientPort="), "the server list already has the client port:\n{written}");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn other_commands_are_just_run() {
     assert!(!container.path("conf").exists());
 }
 
-/// A server that is ended with the test.
+/// A server process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -203,7 +203,7 @@ fn a_server_starts_from_the_variables_behind_the_profile() {
     let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
     let entry = container.command(&variables, &["ringkeeper", "server"]);
     let mut confined = Command::new(peers::python().get_program());
-    // As root, who gives the directories away and goes on as the user: the profile must allow that, too.
+    // Start as root, which changes the directories' owner and then switches user. The profile must allow that too.
     confined.arg(peers::sources().join("confined.py")).args(["/", "root"]);
     confined.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package/seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();

@@ -1,4 +1,4 @@
-//! Curator's recipes on the Java client, unchanged.
+//! Runs Curator's unmodified recipes and the Java client against the server.
 
 use std::time::Duration;
 

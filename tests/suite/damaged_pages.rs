@@ -1,8 +1,11 @@
-//! A page of the log or of a snapshot that the disk cannot read, which would end a process that has the file mapped.
+//! Unreadable pages in the log or a snapshot. Touching one kills a process that has the file mapped, unless it handles
+//! the signal.
 //!
-//! Flow       data on a disk in memory -> a page is taken out of a file, and all the room that it would need to come back ->
-//!            whoever touches it in a map gets SIGBUS, as from a disk that answers with EIO.
-//! Absent     the original: it has no maps. A page of a real disk: no device of the kernel's that fails is everywhere.
+//! The data is on an in-memory disk. A test punches a hole in a file and then fills the disk, so that the page cannot
+//! be allocated again. Accessing the page through a mapping then raises SIGBUS, as with a disk that returns EIO.
+//!
+//! ZooKeeper is not tested, because it does not map its files. No real disk is used, because no kernel device that
+//! injects errors is available everywhere.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -21,14 +24,15 @@ use crate::{start, under_test};
 
 /// How long a command may take.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Two segments of the log and some snapshots.
+/// Enough for two log segments and some snapshots.
 const DISK_MIB: u64 = 64;
 const PAGE: u64 = 4096;
 const NODES: usize = 200;
-/// What says that it was the disk.
+/// The part of an error message that blames the disk.
 const SAID: &str = "the disk can't read it";
 
-/// The files in a folder of the server's data whose names begin with `prefix`, in their order, as we see them.
+/// Returns the files in a data subdirectory whose names start with `prefix`, sorted, with paths that this process can
+/// open.
 fn files(server: &Server, folder: &str, prefix: &str) -> Vec<PathBuf> {
     let folder = server.data_dir_from_here().join("version-2/ringkeeper").join(folder);
     let entries = fs::read_dir(folder).expect("the server has made it").map(|entry| entry.expect("listed").path());
@@ -38,22 +42,22 @@ fn files(server: &Server, folder: &str, prefix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// What takes the room.
+/// Returns the path of the file that fills the disk.
 fn ballast(server: &Server) -> PathBuf {
     server.data_dir_from_here().join("ballast")
 }
 
-/// Makes a page unreadable, until the ballast is gone.
+/// Makes a page unreadable until the ballast file is removed.
 fn lose_page(server: &Server, file: &Path, offset: u64) {
     let (offset, len) = (offset.to_string(), PAGE.to_string());
     let mut punch = Command::new("fallocate");
     run(punch.args(["--punch-hole", "--offset", &offset, "--length", &len]).arg(file), LIMIT)
         .expect_success("fallocate");
-    let mut ballast = File::create(ballast(server)).expect("names take no room");
+    let mut ballast = File::create(ballast(server)).expect("an empty file needs no space");
     while ballast.write_all(&[1; PAGE as usize]).is_ok() {}
 }
 
-/// Behind the last byte of a file that is not zero.
+/// Returns the offset after the file's last non-zero byte.
 fn used(file: &Path) -> u64 {
     let bytes = fs::read(file).expect("readable");
     bytes.iter().rposition(|byte| *byte != 0).expect("something was written") as u64 + 1
@@ -79,7 +83,7 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     lose_page(&server, &log, at);
     for _ in 0..2 {
         let before = server.log().len();
-        let ended = server.try_restart().expect_err("it would serve without its data");
+        let ended = server.try_restart().expect_err("it must not start without its data");
         let said = &server.log()[before..];
         assert!(ended.contains("exit status: 1"), "{ended}\n{said}");
         let name = log.file_name().expect("a segment").to_string_lossy();
@@ -88,7 +92,8 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
         }
     }
 
-    // A copy of what is cut needs room; with it the page comes back, empty.
+    // `repair` needs space for a copy of the truncated part. With free space, the page becomes readable again, as
+    // zeros.
     fs::remove_file(ballast(&server)).expect("it is ours");
     let mut repair = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     let mut repair = server.disk().expect("it has one").inside(repair.arg("repair").arg(server.config_path()));
@@ -96,7 +101,7 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     server.restart();
     let mut session = Session::open(server.address());
     let kept = (0..NODES).take_while(|number| session.exists(&node(*number), false).is_ok()).count();
-    assert!((NODES / 4..NODES).contains(&kept), "what is before the page is served: {kept} of {NODES}");
+    assert!((NODES / 4..NODES).contains(&kept), "the znodes before the page must be served: {kept} of {NODES}");
 }
 
 #[test]
@@ -114,7 +119,7 @@ fn a_snapshot_with_a_page_that_cannot_be_read_means_the_one_before() {
     });
     server.kill();
     let newest = complete(&server).pop().expect("there are two");
-    // What was being written goes first at the next start, and would leave the page its room.
+    // The next start would first delete unfinished snapshots, which would free space for the page.
     let begun = files(&server, "snapshots", "snapshot.")
         .into_iter()
         .filter(|path| path.extension().is_some_and(|name| name == "tmp"));
@@ -132,7 +137,7 @@ fn a_snapshot_with_a_page_that_cannot_be_read_means_the_one_before() {
     assert!((0..NODES).all(|number| session.exists(&node(number), false).is_ok()));
 }
 
-/// Three members, each with a disk of its own in memory.
+/// Starts three members, each with its own in-memory disk.
 fn members() -> Vec<Server> {
     let mut settings = Settings::new().disk_mib(DISK_MIB).line("initLimit", 20).line("syncLimit", 10);
     for member in 1..=3 {
@@ -156,7 +161,8 @@ fn leads(server: &Server) -> bool {
     ask(server.address(), "srvr").is_ok_and(|answer| answer.contains("Mode: leader"))
 }
 
-/// What a member was sent is kept in memory for others, but for what it had when it started.
+/// A member caches the transactions that it receives, but not those it had at start. The restart makes the leader read
+/// them from disk.
 #[test]
 fn a_leader_that_cannot_read_a_page_brings_a_learner_up_to_date_and_serves_on() {
     let mut members = members();
@@ -173,8 +179,8 @@ fn a_leader_that_cannot_read_a_page_brings_a_learner_up_to_date_and_serves_on() 
 
     let leader = *others.iter().find(|member| leads(&members[**member])).expect("one of them leads");
     let mut session = Session::open(members[leader].address());
-    // If it did not get it, what it has got of it would be free again.
-    until("the next segment has its room", || {
+    // Wait until the next segment is fully allocated. A failed allocation would free its space again.
+    until("the next segment is allocated", || {
         let others = files(&members[leader], "log", "").into_iter().filter(|path| *path != log(&members[leader]));
         others
             .filter_map(|path| path.metadata().ok())
@@ -185,7 +191,7 @@ fn a_leader_that_cannot_read_a_page_brings_a_learner_up_to_date_and_serves_on() 
     let mut at_learner = Session::open(members[learner].address());
     at_learner.sync();
     assert!((0..NODES).all(|number| at_learner.exists(&node(number), false).is_ok()));
-    assert_eq!(members[leader].ended(), None, "it ended, and another one led");
+    assert_eq!(members[leader].ended(), None, "the leader exited, and another member took over");
     let said = members[leader].log();
     assert!(said.contains(SAID), "{said}");
     session.set(&node(0), b"it leads on", -1).expect("the same session at the same leader");

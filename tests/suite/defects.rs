@@ -1,9 +1,9 @@
-//! The original's known defects: each test says to Ringkeeper what breaks ZooKeeper, and the server answers, serves on
-//! and restarts on the same data.
+//! ZooKeeper's known defects. Each test sends Ringkeeper the requests that break ZooKeeper. The server must reply, keep
+//! serving, and restart on the same data.
 //!
-//! Absent     9 (a read-only server refuses sessions in a malformed way), which is in `modes`; 12 (the sequential counter
-//!            stays at 2147483647, kept) would take 2^31 creates here and is tested in the tree. These tests do not run
-//!            against the original: most of them stop it for good.
+//! Defect 9 (a read-only server rejects sessions with a malformed reply) is tested in `modes`. Defect 12 (the
+//! sequential counter stays at 2147483647, which Ringkeeper keeps) would need 2^31 creates here, and is tested in the
+//! tree. These tests do not run against ZooKeeper, because most of them stop it permanently.
 
 use support::client::{Connection, Handshake, Received, Session};
 use support::differential::pool;
@@ -15,7 +15,7 @@ use crate::start;
 const PERSISTENT: i32 = 0;
 const CONTAINER: i32 = 4;
 
-/// The server serves another client now, and all its data after a crash and a restart.
+/// Checks that the server serves another client, and still has its data after a crash and a restart.
 fn still_serves_and_restarts(mut server: Server) {
     let mut other = Session::open(server.address());
     assert_eq!(other.create("/still", b"here", PERSISTENT), Ok("/still".to_owned()));
@@ -28,7 +28,7 @@ fn still_serves_and_restarts(mut server: Server) {
     assert_eq!(again.create("/more", b"", PERSISTENT), Ok("/more".to_owned()));
 }
 
-/// An opcode that is none gets a header of zxid -1 and the end of the connection.
+/// Checks that the opcode is treated as unknown: the reply header has zxid -1, and the connection is closed.
 fn is_unknown(session: &mut Session, op: i32, body: &[u8]) {
     let reply = session.try_call(op, body).expect("unknown opcodes are answered");
     assert_eq!((reply.zxid, reply.err, reply.body.len()), (-1, code::UNIMPLEMENTED, 0));
@@ -71,7 +71,7 @@ fn defect_3_a_limits_node_outside_the_quota_tree_is_a_plain_node() {
     still_serves_and_restarts(server);
 }
 
-/// A quota on /q, as zkCli sets it.
+/// Sets a quota on /q, as zkCli does.
 fn set_quota(session: &mut Session, limits: &[u8]) {
     assert!(session.create("/q", b"", PERSISTENT).is_ok());
     assert!(session.create("/zookeeper/quota/q", b"", PERSISTENT).is_ok());
@@ -186,7 +186,10 @@ fn defect_11_a_container_flag_outside_multi_makes_a_persistent_node() {
     assert_eq!(session.delete("/plain/child", -1), Ok(()));
     assert_eq!(session.delete("/container/child", -1), Ok(()));
     crate::reaping::until("the real container is reaped", || session.exists("/container", false).is_err());
-    assert!(session.exists("/plain", false).is_ok(), "emptied before the container was, and still here");
+    assert!(
+        session.exists("/plain", false).is_ok(),
+        "/plain became empty before the container did, and must still exist"
+    );
     still_serves_and_restarts(server);
 }
 
@@ -215,13 +218,13 @@ fn defect_13_a_refused_multi_read_has_no_body() {
     still_serves_and_restarts(server);
 }
 
-/// Not of the list, but of its kind: bytes by which a server that trusts them would stop.
+/// Not a listed defect, but of the same kind: bytes that would stop a server that trusts them.
 #[test]
 fn hostile_bytes_stop_nobody() {
     let server = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.superDigest", pool::SUPER));
     let mut session = Session::open(server.address());
     assert!(session.create("/a", b"", PERSISTENT).is_ok());
-    // Counts and lengths that nothing could hold.
+    // Impossibly large or negative counts and lengths.
     for claim in [i32::MAX, 0x1000_0000, -2, i32::MIN] {
         let vector = Writer::new().string("/x").buffer(Some(b"")).int(claim).done();
         assert_eq!(session.call(opcode::CREATE, &vector), Err(code::MARSHALLING_ERROR));
@@ -230,14 +233,14 @@ fn hostile_bytes_stop_nobody() {
         let nested = Writer::new().int(opcode::DELETE).byte(0).int(-1).int(claim).done();
         assert_eq!(session.call(opcode::MULTI, &nested), Err(code::MARSHALLING_ERROR));
     }
-    // A path as long as a frame, and one as deep.
+    // One path that is nearly as long as a frame, and one of the same length with maximum depth.
     for path in [format!("/{}", "x".repeat(1_000_000)), "/x".repeat(500_000)] {
         let answer = session.create(&path, b"", PERSISTENT);
         assert!(answer.is_ok() || answer == Err(code::NO_NODE), "{:?}", answer.err());
         assert!(session.get(&path, true).is_ok() == answer.is_ok());
         let _ = session.exists(&path, true);
     }
-    // A handshake that is none.
+    // Malformed handshakes.
     for bytes in [&[][..], &[0], &[0; 43], &[0xff; 45], &[0xff; 4096]] {
         let mut connection = Connection::open(server.address());
         connection.send_frame(bytes);

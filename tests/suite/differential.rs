@@ -1,7 +1,9 @@
-//! Random sequences against Ringkeeper and a real ZooKeeper 3.9.5 at once: `support::differential` says how.
+//! Runs random request sequences against Ringkeeper and a real ZooKeeper 3.9.5, and compares the replies. See
+//! `support::differential`.
 //!
-//! `RINGKEEPER_SEEDS`, `RINGKEEPER_OPS`, `RINGKEEPER_SEED` (the first) and `RINGKEEPER_JOBS` make it longer; one seed
-//! is replayed by `cargo run -p ringkeeper-tests --bin differential -- --against target/debug/ringkeeper --seed N`.
+//! `RINGKEEPER_SEEDS`, `RINGKEEPER_OPS`, `RINGKEEPER_SEED` (the first seed) and `RINGKEEPER_JOBS` set the size of the
+//! run. To replay one seed, run `cargo run -p ringkeeper-tests --bin differential -- --against target/debug/ringkeeper
+//! --seed N`.
 
 use support::differential::report::describe;
 use support::differential::{Range, hunt};

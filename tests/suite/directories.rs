@@ -1,8 +1,11 @@
-//! Directories that do not fit together: added, moved, half restored, another member's, and a log that is lost.
+//! Data and log directories that do not match: added, moved, partly restored, taken from another member, or with a lost
+//! log.
 //!
-//! Flow       a server gets data and is killed; directories or settings are changed; it refuses to start and names the way out;
-//!            the test goes that way, and everything acknowledged is there.
-//! Invariant  a refused start changes nothing: what was refused once is refused again, and put right it starts.
+//! In each test a server stores data and is killed, and then its directories or settings are changed. The server
+//! refuses to start and suggests a fix. The test applies the fix and checks that every acknowledged write is present.
+//!
+//! Invariant: a refused start changes nothing. A second start is refused too, and the server starts once the problem is
+//! fixed.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -18,10 +21,10 @@ use crate::commands::ringkeeper;
 use crate::reaping::until;
 use crate::{start, under_test};
 
-/// How long a command may take that does not serve. Only one that serves by mistake gets near it.
+/// How long a command other than a running server may take. Only a server that starts by mistake comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A server with its log in a directory of its own, and that directory.
+/// Starts a server with a separate log directory. Returns the server and that directory.
 fn with_log_dir(settings: Settings) -> (Server, PathBuf) {
     let mut server = Server::prepare(&under_test(), settings);
     let log_dir = server.directory().join("log disk");
@@ -38,30 +41,30 @@ fn has(server: &Server, path: &str) -> bool {
     Session::open(server.address()).exists(path, false).is_ok()
 }
 
-/// Tries to start it twice, and returns what it said the second time.
+/// Checks that two starts in a row are refused, and returns the output of the second.
 fn refused(server: &mut Server) -> String {
     let mut said = String::new();
     for attempt in ["first", "second"] {
         let before = server.log().len();
-        let ended = server.try_restart().expect_err("it would serve without its data");
+        let ended = server.try_restart().expect_err("it must not start without its data");
         said = server.log()[before..].to_owned();
         assert!(ended.contains("exit status: 3"), "{attempt} start: {ended}\n{said}");
     }
     said
 }
 
-/// Runs what stands in a message between `from` (included) and the end of its line, as an operator who pastes it.
+/// Runs the part of a message from `from` (inclusive) to the end of its line, as an operator would paste it.
 fn paste(said: &str, from: &str) {
     let (_, rest) = said.rsplit_once(from).unwrap_or_else(|| panic!("{from} in\n{said}"));
     let line = rest.lines().next().expect("a line");
-    run(Command::new("sh").args(["-c", &format!("{from}{line}")]), LIMIT).expect_success("what it said");
+    run(Command::new("sh").args(["-c", &format!("{from}{line}")]), LIMIT).expect_success("the suggested command");
 }
 
 fn repair(server: &Server, options: &[&str]) -> Finished {
     ringkeeper(&[&["repair"], options].concat(), Some(&server.config_path()))
 }
 
-/// Where snapshots and log are, below a configured directory.
+/// Returns the path of the snapshot or log directory `name` under a configured directory.
 fn below(dir: &Path, name: &str) -> PathBuf {
     dir.join("version-2/ringkeeper").join(name)
 }
@@ -74,16 +77,16 @@ fn a_log_directory_that_is_added_or_taken_away_needs_the_log_moved() {
     let log_dir = server.directory().join("it's new");
     server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
     let said = refused(&mut server);
-    assert!(said.contains("and no dataLogDir"), "the line to take out: {said}");
+    assert!(said.contains("and no dataLogDir"), "the message must name the setting to remove: {said}");
 
-    // The one way out: the setting as it was.
+    // The first fix: restore the previous setting.
     server.change_settings(|settings| settings.without("dataLogDir"));
     server.restart();
     assert!(has(&server, "/first"));
     put(&server, "/second");
     server.kill();
 
-    // The other: the log is moved.
+    // The second fix: move the log.
     server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
     paste(&refused(&mut server), "mv -T ");
     server.restart();
@@ -93,7 +96,10 @@ fn a_log_directory_that_is_added_or_taken_away_needs_the_log_moved() {
 
     server.change_settings(|settings| settings.without("dataLogDir"));
     let said = refused(&mut server);
-    assert!(said.contains(&format!("dataLogDir={}", log_dir.display())), "the line to put back: {said}");
+    assert!(
+        said.contains(&format!("dataLogDir={}", log_dir.display())),
+        "the message must name the setting to restore: {said}"
+    );
     paste(&said, "mv -T ");
     server.restart();
     assert!(has(&server, "/third"));
@@ -110,14 +116,14 @@ fn a_disk_that_is_mounted_late_is_missed() {
         fs::create_dir(&dir).expect("ours");
         let said = refused(&mut server);
         assert!(said.contains("is that disk mounted"), "{said}");
-        // What the tries have left is hidden by the mount.
+        // A mount would hide the files that the failed starts left.
         fs::remove_dir_all(&dir).expect("ours");
         fs::rename(&away, &dir).expect("ours");
         server.restart();
         assert!(has(&server, "/kept"));
         server.kill();
     }
-    // Swapped, neither holds what it should.
+    // When the directories are swapped, neither holds what it should.
     let data_dir = server.data_dir();
     let swapped =
         |settings: Settings| settings.line("dataDir", log_dir.display()).line("dataLogDir", data_dir.display());
@@ -143,7 +149,7 @@ fn directories_that_move_together_or_have_another_name_are_the_same() {
     assert!(has(&server, "/kept"));
     server.kill();
 
-    // One directory by two names.
+    // Both settings name the same directory, one of them through a symlink.
     let mut server = start(Settings::new());
     put(&server, "/kept");
     server.kill();
@@ -213,7 +219,7 @@ fn another_members_data_is_refused_and_a_server_alone_may_become_one() {
     assert!(said.contains("holds the data of member 1"), "{said}");
     let (_, command) = said.rsplit_once("write it back: ").expect("a command");
     let command = command.split_once("; or better").map_or(command, |(command, _)| command);
-    run(Command::new("sh").args(["-c", command]), LIMIT).expect_success("what it said");
+    run(Command::new("sh").args(["-c", command]), LIMIT).expect_success("the suggested command");
     server.change_settings(member(1));
     server.restart();
     assert!(has(&server, "/member"));
@@ -275,20 +281,20 @@ fn a_lost_log_is_given_up_only_when_an_operator_agrees() {
     repair(&server, &["--accept-loss"]).expect_success("repair");
     assert_eq!(repair(&server, &["--accept-loss"]).status.code(), Some(1), "there is nothing to repair any more");
     server.restart();
-    // A client that has seen what is lost is taken back, and no zxid that it knows means something else now.
+    // A client that has seen lost transactions can reconnect, and no zxid that it has seen is reused.
     let again = Handshake { last_zxid_seen: seen, ..Handshake::default() };
-    let mut session = Session::handshake(server.address(), &again).expect("it is taken");
+    let mut session = Session::handshake(server.address(), &again).expect("the client is accepted");
     assert!(session.exists("/node1", false).is_ok());
     assert!(session.exists("/lost", false).is_err());
     session.create("/after", b"", 0).expect("it serves");
     let made = session.exists("/after", false).expect("just made").czxid;
-    assert!(made > seen, "0x{made:x} was given before, up to 0x{seen:x}");
+    assert!(made > seen, "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before");
     server.kill();
     server.restart();
     assert!(has(&server, "/after"));
     server.kill();
 
-    // The disk comes back: its log has gone another way.
+    // The lost disk returns, but its log has diverged from the current history.
     fs::remove_dir_all(&log).expect("ours");
     fs::rename(&lost, &log).expect("ours");
     let said = refused(&mut server);
@@ -304,7 +310,7 @@ fn a_repair_of_nothing_leaves_nothing() {
     server.restart();
     let mut session = Session::open(server.address());
     session.create("/first", b"", 0).expect("it serves");
-    assert!(session.last_zxid < 10, "0x{:x}: a server that lost nothing begins at the beginning", session.last_zxid);
+    assert!(session.last_zxid < 10, "0x{:x}: a server that lost nothing must not skip zxids", session.last_zxid);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `ringkeeper doctor`: one file with everything that helps, and nothing that is secret.
+//! `ringkeeper doctor` writes one file with all diagnostic information and no secrets.
 
 use std::fs;
 

@@ -1,9 +1,13 @@
-//! Ensembles of real processes: one scenario in every run, any of them with any members on demand.
+//! Failure scenarios on ensembles of real processes.
 //!
-//! `RINGKEEPER_MEMBERS` (`zookeeper395,zookeeper395,zookeeper395`) names the members, of `ringkeeper`, `zookeeper395` and
-//! `zookeeper380`; `RINGKEEPER_SCENARIOS` (`smoke`) what happens to them; `RINGKEEPER_OTHER` (the first member's kind)
-//! what `rolling` replaces them by; `RINGKEEPER_SEED` (1) the load. The bin `ensemble` does the same without a compile
-//! of everything.
+//! Environment variables run any scenario with any members (defaults in parentheses):
+//! - `RINGKEEPER_MEMBERS` (`zookeeper395,zookeeper395,zookeeper395`): the members, each `ringkeeper`, `zookeeper395` or
+//!   `zookeeper380`.
+//! - `RINGKEEPER_SCENARIOS` (`smoke`): the scenarios to run.
+//! - `RINGKEEPER_OTHER` (the first member's kind): the kind that `rolling` replaces the members with.
+//! - `RINGKEEPER_SEED` (1): the seed of the load.
+//!
+//! The `ensemble` binary does the same without compiling the whole suite.
 
 mod ports;
 
@@ -19,7 +23,7 @@ fn words(name: &str, default: &str) -> String {
     env::var(name).unwrap_or_else(|_| default.to_owned())
 }
 
-/// Ours, unless `RINGKEEPER_SERVER` names another build of it.
+/// Returns the path of the Ringkeeper binary: this build, unless `RINGKEEPER_SERVER` names another one.
 fn ringkeeper() -> PathBuf {
     let ours = env!("CARGO_BIN_EXE_ringkeeper");
     env::var("RINGKEEPER_SERVER").ok().filter(|name| Path::new(name).exists()).map_or(ours.into(), PathBuf::from)
@@ -29,7 +33,7 @@ fn play(members: &str, other: Option<&str>, scenarios: &str) {
     play_observed(members, 0, other, scenarios);
 }
 
-/// The last so many members are observers.
+/// Runs the scenarios. The last `observers` members are observers.
 fn play_observed(members: &str, observers: usize, other: Option<&str>, scenarios: &str) {
     let parse = |name: &str| Kind::parse(name, ringkeeper).unwrap_or_else(|problem| panic!("{problem}"));
     let kinds = Kind::parse_list(members, &ringkeeper()).unwrap_or_else(|problem| panic!("{problem}"));
@@ -44,7 +48,7 @@ fn play_observed(members: &str, observers: usize, other: Option<&str>, scenarios
     }
 }
 
-/// What `RINGKEEPER_MEMBERS` says; by default three of the original, by which the scenarios themselves are tested.
+/// Uses the members in `RINGKEEPER_MEMBERS`. The default is three ZooKeepers, which tests the scenarios themselves.
 #[test]
 fn members_outlive_what_happens_to_them() {
     let members = words("RINGKEEPER_MEMBERS", "zookeeper395,zookeeper395,zookeeper395");
@@ -85,21 +89,22 @@ fn ours_stand_beside_the_original() {
     play("ringkeeper,ringkeeper,zookeeper380", None, "smoke,uncommitted");
 }
 
-/// Removed, stopped and added again, the leader too; alone, and with members of the original that follow and lead.
+/// Members, including the leader, are removed, stopped and added again. This runs with Ringkeeper only, and with a
+/// ZooKeeper member that follows and leads.
 #[test]
 fn members_change_while_clients_go_on() {
     play_observed("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, None, "members");
     play_observed("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, None, "members");
 }
 
-/// Ours keep up with a leader of the original, and an observer of the original with ours.
+/// A Ringkeeper observer keeps up with a ZooKeeper leader, and a ZooKeeper observer with a Ringkeeper leader.
 #[test]
 fn observers_hold_what_voters_hold() {
     play_observed("ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395", 2, None, "smoke,short-absence");
     play_observed("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, None, "smoke");
 }
 
-/// A live ensemble of the original is replaced by ours, a member at a time, and back, under load.
+/// A live ZooKeeper ensemble is replaced by Ringkeeper one member at a time, and then replaced back, under load.
 #[test]
 fn an_ensemble_moves_over_and_back() {
     play("zookeeper395,zookeeper395,zookeeper395", Some("ringkeeper"), "rolling");

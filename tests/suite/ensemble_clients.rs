@@ -1,7 +1,7 @@
-//! Real clients against an ensemble of three, through every member: none can tell that it isn't one server.
+//! Real clients against an ensemble of three. Every member must behave like a standalone server.
 //!
-//! Flow       three members -> each client's suite, once with each member as the only one that it knows.
-//! Absent     members that fail: `ensemble`. zkCli's golden files: zxids of an ensemble carry an epoch.
+//! Each client's suite runs once per member, connected only to that member. Member failures are tested in `ensemble`.
+//! zkCli's golden files are not used, because an ensemble's zxids include an epoch.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -12,7 +12,7 @@ use support::{command, peers};
 
 use crate::under_test;
 
-/// How long a client's suite may take. Only a hang gets near it.
+/// How long a client's suite may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(900);
 
 fn start() -> Ensemble {
@@ -79,8 +79,8 @@ fn zkcli_finds_the_same_through_every_member() {
             .stderr(Stdio::null())
             .spawn()
             .expect("java was found before");
-        let mut input = child.stdin.take().expect("it was asked for");
-        input.write_all(lines.as_bytes()).expect("zkCli reads what it is told");
+        let mut input = child.stdin.take().expect("stdin is piped");
+        input.write_all(lines.as_bytes()).expect("zkCli reads its input");
         drop(input);
         let output = child.wait_with_output().expect("the child is ours to wait for");
         String::from_utf8_lossy(&output.stdout).into_owned()

@@ -1,5 +1,5 @@
-//! File systems as operators have them: a server lives on each, and on each a full disk refuses writes, serves reads, and harms
-//! nothing.
+//! The file systems that operators use. The server must run on each, and on a full disk it must reject writes, serve
+//! reads, and lose no data.
 
 use std::fs;
 use std::thread;
@@ -14,7 +14,7 @@ use crate::reaping::until;
 use crate::room::metric;
 use crate::start;
 
-/// The least that mkfs.xfs makes is 300.
+/// mkfs.xfs needs at least 300 MiB.
 const DISK_MIB: u64 = 320;
 
 const VALUE_LEN: usize = 60_000;
@@ -27,13 +27,13 @@ fn value(number: usize) -> Vec<u8> {
     vec![number as u8; VALUE_LEN]
 }
 
-/// Short segments, so that few writes fill them.
+/// Returns settings with short segments, so that a few writes fill one.
 fn settings(system: FileSystem) -> Settings {
     let settings = Settings::new().property("jute.maxbuffer", 65_536).property("ringkeeper.log.segmentSizeKb", 2048);
     settings.file_system(system, DISK_MIB)
 }
 
-/// Writes from `first` on until one is refused; that one's number.
+/// Creates znodes, numbered from `first`, until a create is rejected. Returns the number of the rejected one.
 fn write_until_refused(session: &mut Session, first: usize) -> usize {
     for number in first..first + 1000 {
         match session.create(&path(number), &value(number), 0) {
@@ -57,7 +57,7 @@ fn crash(server: &mut Server) {
     server.restart();
 }
 
-/// A full btrfs ended the server, which could not start again, and an ext3 never let it start.
+/// A full btrfs used to stop the server and prevent its restart, and on ext3 the server never started.
 #[test]
 fn on_each_a_full_disk_refuses_writes_and_a_start_there_serves_what_was_acknowledged() {
     for system in FileSystem::ALL {
@@ -81,14 +81,14 @@ fn on_each_a_full_disk_refuses_writes_and_a_start_there_serves_what_was_acknowle
         let refused = write_until_refused(&mut session, refused);
 
         fs::remove_file(&ballast).expect("it is ours");
-        until("writes are taken again", || metric(&server, "zk_log_has_room") == 1);
+        until("writes are accepted again", || metric(&server, "zk_log_has_room") == 1);
         session.create(&path(refused), &value(refused), 0).expect("there is room");
         crash(&mut server);
         assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), refused + 1);
     }
 }
 
-/// Behind a snapshot of the file system even btrfs copies what is written over: on a full disk a write has no place then.
+/// After a file system snapshot, btrfs copies overwritten blocks. On a full disk, even an overwrite then fails.
 #[test]
 fn a_btrfs_that_was_snapshotted_gets_full_and_has_room_again() {
     let mut server = start(settings(FileSystem::Btrfs));
@@ -101,13 +101,13 @@ fn a_btrfs_that_was_snapshotted_gets_full_and_has_room_again() {
     assert_eq!(session.create(&path(50), b"", 0), Err(code::SYSTEM_ERROR));
     assert_holds(&mut session, 50);
     fs::remove_file(&ballast).expect("it is ours");
-    until("writes are taken again", || metric(&server, "zk_log_has_room") == 1);
+    until("writes are accepted again", || metric(&server, "zk_log_has_room") == 1);
     session.create(&path(50), &value(50), 0).expect("there is room");
     crash(&mut server);
     assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), 51);
 }
 
-/// A server that allowed requests of 50 MB asked for 764 MiB before it began.
+/// A server that allowed 50 MB requests used to need 764 MiB of disk to start.
 #[test]
 fn requests_that_are_longer_than_a_segment_are_taken_on_a_small_volume() {
     const LONG: usize = 30_000_000;

@@ -1,5 +1,8 @@
-//! Four-letter commands: the same history on Ringkeeper and on a real ZooKeeper 3.9.5, every answer compared field by
-//! field. What may differ (times, latencies, sizes, paths, session ids) is masked, and where its form matters, checked.
+//! Four-letter commands. Ringkeeper and a real ZooKeeper 3.9.5 get the same history, and their outputs are compared
+//! field by field.
+//!
+//! Values that may differ (times, latencies, sizes, paths, session ids) are masked. Their format is checked where it
+//! matters.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -16,10 +19,10 @@ use crate::reaping::until;
 use crate::room::metric;
 use crate::{start, under_test};
 
-/// How long answers may take to agree: well below the sessions' timeout, and only a bug gets near it.
+/// How long the outputs may take to agree. This is well below the session timeout, and only a bug comes close to it.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// Two servers with one history, and the sessions that made it.
+/// Two servers with the same history, and the sessions that created it.
 struct Pair {
     original: Server,
     ours: Server,
@@ -35,7 +38,7 @@ impl Pair {
         Self { original, ours, sessions }
     }
 
-    /// Both answers to a command, with session ids named by their order and ports masked.
+    /// Returns both servers' output for a command, with each session id replaced by the session's index.
     fn ask(&self, command: &str) -> [String; 2] {
         let one = |server: &Server, sessions: &[Session]| {
             let mut text = ask(server.address(), command).unwrap_or_else(|error| panic!("{command}: {error}"));
@@ -47,8 +50,8 @@ impl Pair {
         [one(&self.original, &self.sessions[0]), one(&self.ours, &self.sessions[1])]
     }
 
-    /// Asks until both answers agree once `mask` has hidden what may differ: servers notice closed connections on
-    /// their own time.
+    /// Repeats a command until both outputs are equal after `mask`. The servers notice closed connections at different
+    /// times.
     fn agree(&self, command: &str, mask: impl Fn(&str) -> String) -> [String; 2] {
         let deadline = Instant::now() + LIMIT;
         loop {
@@ -59,14 +62,15 @@ impl Pair {
             }
             assert!(
                 Instant::now() < deadline,
-                "{command}: masked, ZooKeeper says\n{original}\nand the server under test\n{ours}\nunmasked:\n{answers:#?}"
+                "{command}: masked output of ZooKeeper:\n{original}\nand of the server under \
+                     test:\n{ours}\nunmasked:\n{answers:#?}"
             );
             thread::sleep(Duration::from_millis(50));
         }
     }
 }
 
-/// Nodes, an ephemeral, watches in both tables, a failed request: something for every report.
+/// Creates something for every report: znodes, an ephemeral, watches in both tables, and a failed request.
 fn history(server: &Server) -> Vec<Session> {
     let mut first = Session::open(server.address());
     let mut second = Session::open(server.address());
@@ -83,7 +87,7 @@ fn history(server: &Server) -> Vec<Session> {
     vec![first, second]
 }
 
-/// Every run of digits becomes one `#`, also behind a point or as hexadecimal digits behind `0x`.
+/// Replaces each number by `#`. This includes decimal fractions, and hexadecimal numbers that start with `0x`.
 pub fn masked(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -107,7 +111,7 @@ pub fn masked(text: &str) -> String {
     out
 }
 
-/// The lines between their keys and their values.
+/// Returns the key of each line, which is the part before `separator`.
 fn keys(text: &str, separator: char) -> Vec<&str> {
     text.lines().filter_map(|line| line.split_once(separator).map(|(key, _)| key)).collect()
 }
@@ -124,7 +128,7 @@ fn fixed_answers_are_the_same() {
         command.extend(2_i64.to_be_bytes());
         assert_eq!(ask_bytes(server.address(), &command, LIMIT).expect("an answer"), "2");
         assert_eq!(ask(server.address(), "gtmk").expect("an answer"), "2");
-        // A newline behind a command, and half of one before a pause, make no difference.
+        // A newline after a command, or a pause in the middle of one, makes no difference.
         assert_eq!(ask(server.address(), "ruok\n").expect("an answer"), "imok");
         let mut slow = TcpStream::connect(server.address()).expect("it listens");
         slow.set_read_timeout(Some(LIMIT)).expect("a limit above zero");
@@ -157,7 +161,7 @@ fn srvr_and_stat_have_the_same_form_and_counts() {
     }
 }
 
-/// The clients of `stat` and `cons` come in no order.
+/// Sorts the client lines of `stat` and `cons`, whose order is unspecified.
 fn sorted_clients(mut lines: Vec<String>) -> String {
     let is_client = |line: &String| line.starts_with(" /");
     if let Some(first) = lines.iter().position(is_client) {
@@ -185,7 +189,7 @@ fn conf_has_the_same_lines() {
         });
         masked.push(lines.collect::<Vec<_>>());
     }
-    // Behind the original's lines stand our own, which tell the layout.
+    // Ringkeeper's own lines, which describe the layout, follow those that ZooKeeper has.
     let (common, own) = masked[1].split_at(masked[0].len().min(masked[1].len()));
     assert_eq!(common, masked[0], "conf");
     assert!(own.iter().all(|line| line.starts_with("ringkeeper.")), "{own:?}");
@@ -216,7 +220,7 @@ fn cons_has_the_same_fields() {
 #[test]
 fn dump_lists_sessions_and_ephemerals() {
     let pair = Pair::start();
-    // Buckets depend on the moment: what is compared is which lines there are, with their indentation.
+    // The expiry buckets depend on timing, so compare only which lines exist, with their indentation.
     let answers = pair.agree("dump", |text| {
         let mut section = String::new();
         let mut lines = Vec::new();
@@ -228,7 +232,7 @@ fn dump_lists_sessions_and_ephemerals() {
             if line.ends_with("dump:") {
                 section = line.to_owned();
             }
-            // The connection block holds the connection that asks, and late ones that are closing.
+            // The connection block includes the connection that sent `dump`, and others that are still closing.
             let counted = line.contains(" Sets (") || line.starts_with("Session Sets");
             lines.push(if counted { masked(line) } else { format!("{section} {}", masked(line)) });
         }
@@ -239,22 +243,23 @@ fn dump_lists_sessions_and_ephemerals() {
     assert!(answers[1].contains("\t/a/e\n"), "{}", answers[1]);
     assert!(answers[1].contains("Session Sets ("), "{}", answers[1]);
     assert!(answers[1].contains("\tip: /127.0.0.1:"), "{}", answers[1]);
-    // Both expire the connection that asks at the end of the same interval, unless one ends between two questions.
-    until("a connection has its whole time", || {
+    // Both servers expire the `dump` connection at the end of the same interval, unless an interval ends between the
+    // two requests.
+    until("both servers expire the connection at the same time", || {
         let [original, ours] = pair.ask("dump").map(|text| due_of_asker(&text));
         (original - ours).abs() <= 1
     });
 }
 
-/// When the connection is due that has no session, as seconds of the day.
+/// Returns when the connection without a session expires, in seconds since midnight.
 fn due_of_asker(dump: &str) -> i32 {
-    let (before, _) = dump.split_once(" sessionId: 0x0\n").expect("it asks");
-    let (_, date) = before.rsplit_once(" expire at ").expect("it is due");
+    let (before, _) = dump.split_once(" sessionId: 0x0\n").expect("the dump lists its own connection");
+    let (_, date) = before.rsplit_once(" expire at ").expect("the connection has an expiry time");
     let time = date.split(' ').nth(3).expect("a date has a time");
     time.split(':').fold(0, |sum, part| sum * 60 + part.parse::<i32>().expect("a number"))
 }
 
-/// `EEE MMM dd HH:mm:ss zzz yyyy`.
+/// Checks that a date has the format `EEE MMM dd HH:mm:ss zzz yyyy`.
 fn check_date(date: &str) {
     let words: Vec<&str> = date.split(' ').collect();
     let [day, month, number, time, zone, year] = words[..] else { panic!("no date: {date}") };
@@ -268,7 +273,7 @@ fn watch_reports_name_the_same_watches() {
     let pair = Pair::start();
     pair.agree("wchs", str::to_owned);
     for command in ["wchc", "wchp"] {
-        // Both levels come in no order.
+        // The order of the blocks, and of the lines within them, is unspecified.
         pair.agree(command, |text| {
             let mut blocks: Vec<Vec<&str>> = Vec::new();
             for line in text.lines() {
@@ -286,9 +291,9 @@ fn watch_reports_name_the_same_watches() {
     assert!(pair.ask("wchc")[1].ends_with("\n\n"));
 }
 
-/// Parts of names of metrics of the original about parts that we do not have (yet).
+/// Substrings of the names of ZooKeeper metrics for components that Ringkeeper does not have.
 const ABSENT: [&str; 36] = [
-    // An ensemble.
+    // Ensemble metrics.
     "commit_propagation_latency",
     "inflight_",
     "learner_request_processor",
@@ -296,7 +301,7 @@ const ABSENT: [&str; 36] = [
     "proposal_ack_creation_latency",
     "proposal_latency",
     "quit_leading",
-    // The threads of its pipeline and the queues between them.
+    // The threads of ZooKeeper's request pipeline, and the queues between them.
     "commit_process_time",
     "commit_proc",
     "commit_queued",
@@ -319,14 +324,14 @@ const ABSENT: [&str; 36] = [
     "restore_",
     "snapshot_error_count",
     "snapshot_rate_limited_count",
-    // The JVM, its sockets, its caches, its other watch manager.
+    // The JVM, and ZooKeeper's sockets, caches and alternative watch manager.
     "jvm_",
     "socket_closing_time",
     "response_packet",
     "dead_watcher",
     "outstanding_changes_",
     "close_session_prep_time",
-    // Bytes by first path component: a table that every request would have to touch.
+    // Bytes per first path component. Every request would have to update this table.
     "read_per_namespace",
     "write_per_namespace",
 ];
@@ -404,7 +409,7 @@ fn dirs_and_hash_have_their_form() {
             sessions[0].set("/a", b"", -1).expect("it is there");
         }
     }
-    // Digests hold times, so only the zxids can be the same.
+    // Digests include timestamps, so only the zxids can be compared.
     pair.agree("hash", |text| {
         text.lines()
             .map(|line| {
@@ -428,7 +433,7 @@ fn only_listed_commands_are_executed() {
     assert_eq!(ask(server.address(), "ruok").expect("an answer"), "imok");
     assert!(ask(server.address(), "mntr").expect("an answer").contains("zk_version"));
     assert!(ask(server.address(), "srvr").expect("an answer").contains("Mode: "), "srvr is always allowed");
-    // Four letters that are no command are the length of a frame that nobody may send.
+    // Four letters that are not a command are read as a frame length, which is too large.
     for command in ["nope", "RUOK", "GET "] {
         assert_eq!(ask(server.address(), command).unwrap_or_default(), "");
     }

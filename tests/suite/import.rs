@@ -58,7 +58,7 @@ fn refused(finished: &Finished, reason: &str) {
     assert!(!finished.status.success() && finished.stderr.contains(reason), "{reason}: {finished:?}");
 }
 
-/// The log was looked for only next to the snapshots: none of the nodes arrived, and the exit code was 0.
+/// `import` used to look for the log only next to the snapshots. It imported none of the znodes, and exited with 0.
 #[test]
 fn the_log_is_found_in_the_configured_data_log_dir() {
     let Stopped { mut server, log } = stopped_zookeeper(1, true);
@@ -97,7 +97,7 @@ fn a_zookeeper_that_was_never_written_to_needs_no_log() {
     ringkeeper(&["import", &data_dir], Some(&server.config_path())).expect_success("import");
 }
 
-/// Without digests, as before ZooKeeper 3.6, only the files themselves can show what is missing.
+/// Without digests, as before ZooKeeper 3.6, only the files themselves can reveal what is missing.
 #[test]
 fn an_incomplete_or_foreign_log_is_refused() {
     let (ours, other) = (stopped_zookeeper(3, false), stopped_zookeeper(3, true));

@@ -1,9 +1,8 @@
-//! Commands that copy a server's data, killed or out of room at each step that changes a file: the same command then does its work, and
-//! nothing is lost or half there.
+//! Commands that copy a server's data are killed, or run out of space, at each step that changes a file. Running the
+//! command again must then succeed, with nothing lost or partly written.
 //!
-//! Flow       strace counts the calls of one kind, and kills the command at the next one or lets that fail -> the command again -> what
-//!            it has made is whole.
-//! Absent     what the ring writes: disks of every size stand for it.
+//! strace counts the system calls of one kind, and either kills the command at the nth call or makes that call fail. It
+//! cannot intercept writes through io_uring, so those are tested with disks of every size instead.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
@@ -21,7 +20,7 @@ use crate::commands::{binary, ringkeeper};
 use crate::under_test;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// What changes files.
+/// The system calls that change files.
 const CALLS: [&str; 12] = [
     "mkdir",
     "rename",
@@ -37,17 +36,18 @@ const CALLS: [&str; 12] = [
     "fdatasync",
 ];
 const FAULTS: [&str; 2] = ["signal=KILL", "error=ENOSPC"];
-/// No command makes so many of one kind.
+/// More calls of one kind than any command makes.
 const CALLS_MAX: usize = 200;
-/// A tree of this many nodes of [`VALUE_LEN`] fills several of a small disk's MiB.
+/// A tree of this many znodes of [`VALUE_LEN`] bytes takes several MiB of a small disk.
 const NODES: usize = 40;
 const VALUE_LEN: usize = 100_000;
 
-/// The command, with a fault at the nth call of a kind. `None` if it makes fewer.
+/// Runs the command with a fault injected into the nth `call`. Returns `None` if the command makes fewer calls.
 fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Finished> {
     let trace = tempfile::NamedTempFile::new().expect("a temporary file can be made");
     let mut command = Command::new("strace");
-    // Only the main thread writes to files. The runtime's helper writes to an eventfd, which no full disk can fail, and would die of it.
+    // Only the main thread writes to files. The runtime's helper thread writes to an eventfd, which cannot fail on a
+    // full disk, and an injected error would kill it.
     let is_main_thread_only = call == "write" && fault.starts_with("error");
     command.args((!is_main_thread_only).then_some("-f"));
     command.args(["-qq", "-e", &format!("trace={call}"), "-e", &format!("inject={call}:{fault}:when={nth}"), "-o"]);
@@ -57,7 +57,8 @@ fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Fin
     was_hit.then_some(finished)
 }
 
-/// Has a command interrupted at each step. `prepare` gives its words, `check` looks at what is there when it has run again.
+/// Interrupts a command at each step and runs it again. `prepare` returns its arguments, and `check` inspects the
+/// result of the second run.
 fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(&str)) {
     let mut steps = 0;
     for (call, fault) in CALLS.iter().flat_map(|call| FAULTS.map(|fault| (*call, fault))) {
@@ -67,17 +68,17 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
             let Some(finished) = with_fault(&words, call, fault, nth) else { break };
             let again = ringkeeper(&words, None);
             let at = format!("{fault} at {call} {nth}:\n{}\nthen\n{}", finished.stderr, again.stderr);
-            // It may have been about to say that all is done.
+            // The first run may have been interrupted after it finished its work.
             let is_done = again.status.success() || again.stderr.contains("already: nothing was changed");
             assert!(is_done, "{at}");
             check(&at);
             steps += 1;
         }
     }
-    assert!(steps > 10, "only {steps} calls were found: has the binary other ones?");
+    assert!(steps > 10, "only {steps} calls were found: does the binary use other system calls?");
 }
 
-/// A server with an operators' port, some data, and a backup of them.
+/// A server with an admin port, some data, and a backup of that data.
 struct Source {
     server: Server,
     operators: String,
@@ -102,7 +103,7 @@ impl Source {
         ringkeeper(&["backup", "--server", &self.operators], Some(dir)).expect_success("a backup");
     }
 
-    /// A new configuration with a directory of its own.
+    /// Writes a new zoo.cfg with an empty data directory, and returns its path.
     fn another(&self, folder: &Path) -> String {
         let _ = fs::remove_dir_all(folder.join("data"));
         let path = folder.join("zoo.cfg");
@@ -113,11 +114,15 @@ impl Source {
     }
 }
 
-/// What a server would start with, as one file of ZooKeeper's.
+/// Returns the state that a server would start with, exported as a ZooKeeper snapshot.
 fn contents(zoo_cfg: &str) -> Vec<u8> {
     let target = TempDir::new().expect("a temporary directory can be made");
     let exported = ringkeeper(&["export", zoo_cfg], Some(target.path())).expect_success("export");
-    let path = exported.stdout.lines().find_map(|line| line.strip_prefix("snapshot   ")).expect("it says where");
+    let path = exported
+        .stdout
+        .lines()
+        .find_map(|line| line.strip_prefix("snapshot   "))
+        .expect("the output has the snapshot's path");
     fs::read(path).expect("it is there")
 }
 
@@ -159,7 +164,7 @@ fn a_backup_that_is_interrupted_goes_on() {
     let mut session = Session::open(source.server.address());
     let mut rounds = 0;
     let words = || vec!["backup".to_owned(), "--server".to_owned(), source.operators.clone(), text(backups.path())];
-    // By turns the first backup of all, and one that goes on.
+    // Alternate between a first backup and one that continues an existing backup.
     let prepare = || {
         rounds += 1;
         if rounds % 2 == 0 {
@@ -174,15 +179,15 @@ fn a_backup_that_is_interrupted_goes_on() {
         assert!(proof.status.success() && proof.stdout.matches("timeline ").count() == 1, "{at}\n{}", proof.stderr);
     });
     let reached = |words: &[&str], dir: &Path| {
-        let finished = ringkeeper(words, Some(dir)).expect_success("it holds");
-        finished.stdout.lines().rfind(|line| line.contains("zxid")).expect("it says so").to_owned()
+        let finished = ringkeeper(words, Some(dir)).expect_success("the command");
+        finished.stdout.lines().rfind(|line| line.contains("zxid")).expect("the output has the zxid").to_owned()
     };
     let last = reached(&["backup", "--server", &source.operators], backups.path());
     let last = last.rsplit(' ').next().expect("a zxid");
     assert!(reached(&["verify"], backups.path()).ends_with(last));
 }
 
-/// On disks that are too small by less and less.
+/// The disk grows by 1 MiB per attempt until the restore fits.
 #[test]
 fn without_room_nothing_is_half_there() {
     let source = source(NODES);
@@ -211,7 +216,7 @@ fn without_room_nothing_is_half_there() {
         let started = restore(&["server", &zoo_cfg]);
         assert!(
             started.stderr.contains("run `ringkeeper ") || started.stderr.contains("no room"),
-            "a server starts on half of it: {}",
+            "a server must not start on a partial restore: {}",
             started.stderr
         );
     }

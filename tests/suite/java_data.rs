@@ -1,4 +1,4 @@
-//! ZooKeeper's data directories: taken over, served, and given back, with every field of every node as it was.
+//! ZooKeeper's data directories are imported, served and exported again, with every field of every znode unchanged.
 
 use support::client::Session;
 use support::ensemble::dump::Dump;
@@ -12,10 +12,10 @@ use crate::under_test;
 const EXTENDED_TYPES: &str = "zookeeper.extendedTypesEnabled";
 
 fn dump(server: &Server) -> Dump {
-    Dump::of(&mut Session::open(server.address())).expect("nobody else reads it")
+    Dump::of(&mut Session::open(server.address())).expect("the tree is readable")
 }
 
-/// Everything in a directory is as before, and the command said so.
+/// Imports the server's own data directory, and checks what the command reports about the digest.
 fn import(server: &Server, has_digest: bool) {
     let data_dir = server.data_dir().display().to_string();
     let define = format!("-D{EXTENDED_TYPES}=true");
@@ -25,7 +25,8 @@ fn import(server: &Server, has_digest: bool) {
     assert!(done.status.success(), "{}", done.stderr);
 }
 
-/// With these, files have what those of 3.4 have: no digests, and nothing that is deleted with a session.
+/// With these settings off, the files look like those of ZooKeeper 3.4: no digests, and no list of deleted znodes in a
+/// closeSession.
 const AS_3_4: [&str; 3] = ["digest.enabled", "serializeLastProcessedZxid.enabled", "closeSessionTxn.enabled"];
 
 fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
@@ -34,7 +35,7 @@ fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
     let off = |settings: Settings, name: &&str| settings.property(&format!("zookeeper.{name}"), false);
     let mut server = Server::start(java, absent.iter().fold(settings, off));
     fill(&mut long_session(server.address()));
-    // It takes a snapshot at its start.
+    // ZooKeeper takes a snapshot when it starts.
     server.kill();
     server.restart();
     Session::open(server.address()).create("/behind-the-snapshot", b"", 0).expect("it serves");
@@ -42,13 +43,13 @@ fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
     server.kill();
 
     server.become_kind(&under_test());
-    let refused = server.try_restart().expect_err("it would serve an empty tree");
+    let refused = server.try_restart().expect_err("it must not start with an empty tree");
     let command = format!("ringkeeper import {} ", server.data_dir().display());
     assert!(server.log().contains(&command), "{refused}\n{}", server.log());
     import(&server, absent.is_empty());
     server.restart();
     assert_eq!(dump(&server).difference(&before), None, "{java}, {compression}");
-    Session::open(server.address()).create("/ours", b"", 0).expect("it goes on");
+    Session::open(server.address()).create("/ours", b"", 0).expect("the server accepts writes");
     let before = dump(&server);
     server.kill();
 
@@ -60,8 +61,8 @@ fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
     std::fs::rename(target.join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
     server.become_kind(java);
     server.restart();
-    assert_eq!(dump(&server).difference(&before), None, "{java}, back from us");
-    Session::open(server.address()).create("/java-again", b"", 0).expect("it goes on");
+    assert_eq!(dump(&server).difference(&before), None, "{java}, after the export");
+    Session::open(server.address()).create("/java-again", b"", 0).expect("the server accepts writes");
 }
 
 #[test]
@@ -85,5 +86,5 @@ fn an_ensembles_members_take_over_their_own() {
     }
     ensemble.wait_until_all_serve();
     assert_eq!(ensemble.check_equal().difference(&before), None);
-    ensemble.session(0).create("/ours", b"", 0).expect("it goes on");
+    ensemble.session(0).create("/ours", b"", 0).expect("the ensemble accepts writes");
 }

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::start;
 
-/// Only a hang gets near it.
+/// How long any wait may take. Only a hang comes close to it.
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// `sh work NAME` writes its process id to NAME.pid, and runs until the file `stop` exists or the test has ended.
 const WORK: &str = "echo $$ > $1.pid; while [ -e work ] && [ ! -e stop ]; do sleep 0.05; done";
@@ -40,7 +40,7 @@ impl Workplace {
         self.0.path().join(name)
     }
 
-    /// `ringkeeper WORDS -- sh -c SCRIPT`, with the default handling of all signals.
+    /// Returns the command `ringkeeper WORDS -- sh -c SCRIPT`, with the default handling of all signals.
     pub fn command(&self, server: &str, words: &str, script: &str) -> Command {
         let mut command = Command::new("env");
         command.args(["--default-signal", env!("CARGO_BIN_EXE_ringkeeper")]).args(words.split(' '));
@@ -52,7 +52,7 @@ impl Workplace {
         Holder(self.command(server, words, script).spawn().expect("the binary runs"))
     }
 
-    /// Waits until the process has started.
+    /// Waits until the named process has started, and returns its id.
     pub fn pid(&self, name: &str) -> u32 {
         wait_for(name, || fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?.trim().parse().ok())
     }
@@ -62,7 +62,7 @@ impl Workplace {
     }
 }
 
-/// A process that ends with its test.
+/// A child process that is killed on drop.
 pub struct Holder(Child);
 
 impl Holder {
@@ -73,7 +73,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        // It may have ended.
+        // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -90,7 +90,7 @@ fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// The letter that ps(1) shows; `None` if the process has ended.
+/// Returns the process's state letter, as in ps(1), or `None` if it has exited.
 pub fn state(pid: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next().filter(|state| !"ZX".contains(*state))
@@ -104,7 +104,7 @@ fn assert_ended(pids: &[u32], case: &str) {
     assert!(pids.iter().all(|pid| state(*pid).is_none()), "{case}: one of {pids:?} still runs");
 }
 
-/// Deletes the children of `path`, as an operator who breaks a lock.
+/// Deletes the children of `path`, as an operator does to break a lock.
 fn delete_children(server: &Server, path: &str) {
     let mut session = Session::open(server.address());
     for name in session.children(path, false).expect("it exists") {
@@ -247,7 +247,8 @@ fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
     assert_eq!(holder.code(), Some(125));
 }
 
-/// A taker that had lost its claim deleted the node of the same name, which was the next taker's claim by then.
+/// A consumer that had lost its claim used to delete the znode of the same name, which by then was the next consumer's
+/// claim.
 #[test]
 fn a_taker_that_lost_its_claim_leaves_the_next_claim_alone() {
     let (server, place) = (start(Settings::new()), Workplace::new());

@@ -1,4 +1,4 @@
-//! The Python client's recipes, unchanged.
+//! Runs the unmodified Python client kazoo and its recipes against the server.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn kazoo_cannot_tell() {
     print!("{}", finished.stdout);
 }
 
-/// kazoo's own tests of passwords, tickets and TLS, with our server in the place of Java's.
+/// Runs kazoo's own tests of SASL, Kerberos and TLS, with Ringkeeper instead of ZooKeeper.
 #[test]
 fn kazoo_s_tests_of_security_pass() {
     let realm = Realm::start();
@@ -30,7 +30,7 @@ fn kazoo_s_tests_of_security_pass() {
     suite.args(["kazoo.tests.test_sasl", "kazoo.tests.test_client::TestSSLClient"]);
     suite.env("PATH", format!("{}:{search}", peers::sources().display())).env("RINGKEEPER", server);
     suite.env("ZOOKEEPER_VERSION", "3.9.5").env("ZOOKEEPER_PATH", "/nowhere");
-    // Below the ports of other tests.
+    // Use ports below those of the other tests.
     suite.env("ZOOKEEPER_PORT_OFFSET", "11000").env("KRB5_TEST_ENV", realm.path(""));
     let finished = command::run(realm.inside(&mut suite, "client.keytab"), Duration::from_secs(600));
     assert!(finished.stdout.contains("7 passed"), "{}{}", finished.stdout, finished.stderr);

@@ -1,12 +1,15 @@
-//! Writers on several sessions, the server killed at random moments and restarted on what it left.
+//! Several sessions write while the server is killed at random times and restarted on its data.
 //!
-//! Flow       a round: every writer sends batches until its connection ends, the server is killed meanwhile and
-//!            restarted, every session re-attaches, the data is checked.
-//! Invariant  nothing acknowledged is lost, nothing deleted comes back, no multi is torn, no sequence number is given
-//!            twice, sessions keep their ephemerals.
-//! Absent     power cuts: SIGKILL leaves the page cache alone. The storage's own tests drop unsynced writes.
+//! In each round, every writer sends batches until the kill closes its connection. The server restarts, every session
+//! reconnects, and the data is checked.
 //!
-//! `RINGKEEPER_ROUNDS` (5) and `RINGKEEPER_SEED` (1) make it longer and different.
+//! Invariant: no acknowledged write is lost, no deleted znode returns, no multi is partly applied, no sequence number
+//! is assigned twice, and sessions keep their ephemerals.
+//!
+//! SIGKILL leaves the page cache intact, so this does not test power loss. The storage crate's own tests drop unsynced
+//! writes.
+//!
+//! `RINGKEEPER_ROUNDS` (default 5) and `RINGKEEPER_SEED` (default 1) set the number of rounds and the seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -20,37 +23,37 @@ use support::wire::{Reader, Writer, opcode};
 use crate::{number, start};
 
 const WRITERS: usize = 4;
-/// Requests that a writer sends before it waits for the answers.
+/// The most requests that a writer sends before it waits for the replies.
 const BATCH_MAX: usize = 8;
-/// A round's writing ends by the kill, at the latest after so long.
+/// The longest time from the start of a round to the kill.
 const KILL_AFTER_MAX_MS: usize = 400;
 
-/// One request of a batch, to know what its answer means.
+/// One request of a batch, kept in order to interpret its reply.
 #[derive(Clone, Debug)]
 enum Sent {
-    /// A sequential node with this value.
+    /// Creates a sequential znode with this value.
     Sequential(String),
-    /// The removal of this node.
+    /// Deletes this znode.
     Delete(String),
-    /// The counter gets this number.
+    /// Sets the counter to this number.
     Counter(u64),
-    /// Both halves of the pair get this number.
+    /// Sets both znodes of the pair to this number, in one multi.
     Pair(u64),
 }
 
-/// One session and what it knows to be durable.
+/// A writing session, and what it knows to be durable.
 struct Author {
     index: usize,
     session: Session,
     random: Random,
     next: u64,
-    /// Path -> value of nodes whose creation was acknowledged, and no removal sent.
+    /// The path and value of each znode whose create was acknowledged and for which no delete was sent.
     kept: BTreeMap<String, String>,
-    /// Removal acknowledged.
+    /// The paths whose delete was acknowledged.
     removed: BTreeSet<String>,
-    /// Removal sent, no answer.
+    /// The paths whose delete was sent but not answered.
     undecided: BTreeSet<String>,
-    /// Values of creates without an answer.
+    /// The values of unanswered creates.
     unanswered: BTreeSet<String>,
     counter: (u64, u64),
     pair: (u64, u64),
@@ -98,7 +101,7 @@ impl Author {
             0 if !self.kept.is_empty() => {
                 let place = self.random.below(self.kept.len());
                 let path = self.kept.keys().nth(place).expect("the place lies below the count").clone();
-                // From now on it may be gone.
+                // From now on the znode may be gone.
                 self.kept.remove(&path);
                 self.session.send(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
                 Sent::Delete(path)
@@ -132,9 +135,9 @@ impl Author {
         match sent {
             Sent::Sequential(value) => {
                 let path = Reader::new(&reply.body).string().expect("a CreateResponse");
-                assert!(!self.removed.contains(&path), "{path} was given a second time");
+                assert!(!self.removed.contains(&path), "{path} was assigned a second time");
                 let before = self.kept.insert(path.clone(), value.clone());
-                assert_eq!(before, None, "{path} was given twice");
+                assert_eq!(before, None, "{path} was assigned twice");
             }
             Sent::Delete(path) => {
                 self.removed.insert(path.clone());
@@ -171,7 +174,7 @@ impl Author {
         assert!((self.pair.0..=self.pair.1).contains(&pair), "pair {pair}, known {:?}", self.pair);
         let owner = self.session.exists(&format!("/ephemeral{index}"), false).map(|stat| stat.ephemeral_owner);
         assert_eq!(owner, Ok(self.session.id()), "the ephemeral of writer {index}");
-        // What is there now was decided before this.
+        // All earlier writes are now decided, so the values just read are the new baseline.
         self.counter = (counter, counter);
         self.pair = (pair, pair);
     }
@@ -181,12 +184,12 @@ fn set_data(path: &str, text: &str) -> Vec<u8> {
     Writer::new().string(path).buffer(Some(text.as_bytes())).int(-1).done()
 }
 
-/// Compares the sequential nodes of all writers with what they know.
+/// Compares the server's sequential znodes with what all writers know.
 fn check_numbers(session: &mut Session, writers: &mut [Author]) {
     let mut found = BTreeMap::new();
     for name in session.children("/numbers", false).expect("made before the first kill") {
         let path = format!("/numbers/{name}");
-        let (data, _) = session.get(&path, false).expect("nobody removes now");
+        let (data, _) = session.get(&path, false).expect("no writer is deleting now");
         found.insert(path, String::from_utf8(data.unwrap_or_default()).expect("text was written"));
     }
     let mut explained = BTreeSet::new();
@@ -194,15 +197,15 @@ fn check_numbers(session: &mut Session, writers: &mut [Author]) {
     for writer in writers.iter_mut() {
         for (path, value) in &writer.kept {
             assert_eq!(found.get(path), Some(value), "{path} was acknowledged");
-            assert!(given.insert(path.clone()), "{path} was given to two writers");
+            assert!(given.insert(path.clone()), "{path} was assigned to two writers");
             explained.insert(path.clone());
         }
         for path in &writer.removed {
             assert!(!found.contains_key(path), "{path} came back");
-            assert!(given.insert(path.clone()), "{path} was given to two writers");
+            assert!(given.insert(path.clone()), "{path} was assigned to two writers");
         }
         explained.extend(writer.undecided.iter().cloned());
-        // An undecided removal is decided now.
+        // The outcome of each unanswered delete is known now.
         for path in std::mem::take(&mut writer.undecided) {
             if let Some(value) = found.get(&path) {
                 writer.kept.insert(path, value.clone());
@@ -210,10 +213,10 @@ fn check_numbers(session: &mut Session, writers: &mut [Author]) {
                 writer.removed.insert(path);
             }
         }
-        // A create without an answer that was carried out all the same is kept from now on.
+        // An unanswered create that took effect must survive from now on.
         for (path, value) in &found {
             if writer.unanswered.remove(value) {
-                assert!(given.insert(path.clone()), "{path} was given twice");
+                assert!(given.insert(path.clone()), "{path} was assigned twice");
                 explained.insert(path.clone());
                 writer.kept.insert(path.clone(), value.clone());
             }
@@ -221,7 +224,7 @@ fn check_numbers(session: &mut Session, writers: &mut [Author]) {
         writer.unanswered.clear();
     }
     let unexplained: Vec<_> = found.keys().filter(|path| !explained.contains(*path)).collect();
-    assert!(unexplained.is_empty(), "nobody made these: {unexplained:?}");
+    assert!(unexplained.is_empty(), "no writer created these: {unexplained:?}");
 }
 
 #[test]
@@ -230,7 +233,8 @@ fn kills_lose_nothing_that_was_acknowledged() {
     let rounds = number("RINGKEEPER_ROUNDS", 5);
     println!("seed {seed}, {rounds} rounds");
     let mut random = Random::new(seed);
-    // A snapshot now and then, so that recovery meets snapshots and logs. The original needs twice as many.
+    // Take frequent snapshots, so that recovery reads both snapshots and logs. ZooKeeper needs twice as many writes for
+    // one.
     let mut server = start(Settings::new().line("snapCount", 500));
     let mut judge = Session::open(server.address());
     judge.create("/numbers", b"", 0).expect("a fresh server");
@@ -245,14 +249,14 @@ fn kills_lose_nothing_that_was_acknowledged() {
             thread::sleep(pause);
             server.kill();
         });
-        // Sometimes it is killed again while it recovers.
+        // Sometimes kill the server again while it recovers.
         if random.chance(30) {
             server.kill_during_start(Duration::from_millis(random.below(150) as u64));
         }
         server.restart();
-        judge = judge.reattach(server.address()).expect("the judge's session lives on");
+        judge = judge.reattach(server.address()).expect("the checking session is still alive");
         for writer in &mut writers {
-            let again = writer.session.reattach(server.address()).expect("a server that serves answers");
+            let again = writer.session.reattach(server.address()).expect("the restarted server accepts the session");
             assert_eq!(again.id(), writer.session.id(), "round {round}: the session of writer {}", writer.index);
             writer.session = again;
             writer.check();

@@ -1,7 +1,7 @@
-//! Large values in an ensemble: nobody is given up for them.
+//! Large values in an ensemble must not cause a member to be dropped.
 //!
-//! Flow       values by many writers at once, or over slow links -> all are written -> no member has looked for a leader
-//!            again, as its log says.
+//! The tests write large values from many clients at once, or over slow links. All writes must succeed, and the
+//! members' logs must show no new election.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,18 +16,19 @@ use support::wire::{Writer, opcode};
 
 use crate::under_test;
 
-/// Nearly what a request may have by default.
+/// Close to the default limit of a request.
 const VALUE_LEN: usize = 1_000_000;
-/// Writers, and requests of each, all under way at once: several times what a leader keeps in memory.
+/// The number of writers, and of outstanding requests per writer. Together they are several times what a leader keeps
+/// in memory.
 const WRITERS: usize = 20;
 const REQUESTS: usize = 5;
-/// A value takes a second and a half on a slow link, three times as long as a leader may be silent.
+/// At this rate a value takes 1.5 s on a slow link, three times as long as a leader may be silent.
 const PIECE_LEN: usize = 16 * 1024;
 const PIECE_PAUSE: Duration = Duration::from_millis(25);
-/// Between the members of a small ensemble.
+/// The ensemble size.
 const MEMBERS: usize = 3;
 
-/// How often a member has looked for a leader.
+/// Returns how many elections a member's log reports.
 fn elections(log: &str) -> usize {
     log.matches("looking for a leader").count()
 }
@@ -40,13 +41,13 @@ fn write(mut session: Session, path: &str) {
         session.send(opcode::SET_DATA, &body);
     }
     for _ in 0..REQUESTS {
-        let reply = session.receive_reply().unwrap_or_else(|end| panic!("{path}: {end:?} in place of an answer"));
+        let reply = session.receive_reply().unwrap_or_else(|end| panic!("{path}: {end:?} instead of a reply"));
         assert_eq!(reply.err, 0, "{path}");
     }
 }
 
-/// Followers fell out of what the leader's memory keeps, were served from its disk, and were cut off for acknowledging what
-/// they had been sent. One that stands still while others write falls out of it for certain.
+/// Followers that fell behind the leader's in-memory history were served from its disk, and used to be disconnected for
+/// acknowledging what they had been sent. Stopping one follower during the writes guarantees that it falls behind.
 #[test]
 fn many_writers_of_a_megabyte_cost_no_follower() {
     let kind = under_test();
@@ -71,7 +72,7 @@ fn many_writers_of_a_megabyte_cost_no_follower() {
     assert_eq!(counts(&ensemble), before, "{}", ensemble.logs());
 }
 
-/// A port that leads to another one, slowly, for as long as the tests run.
+/// Starts a slow proxy to `to` and returns its address. It runs until the test process exits.
 fn slow_way(to: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has free ports");
     let address = listener.local_addr().expect("it is bound");
@@ -80,7 +81,8 @@ fn slow_way(to: SocketAddr) -> SocketAddr {
             let Ok(called) = TcpStream::connect(to) else { continue };
             let pair = [(&caller, &called), (&called, &caller)];
             for (source, target) in pair.map(|(from, to)| (from.try_clone(), to.try_clone())) {
-                let (source, target) = (source.expect("a descriptor more"), target.expect("a descriptor more"));
+                let (source, target) =
+                    (source.expect("the socket can be duplicated"), target.expect("the socket can be duplicated"));
                 thread::spawn(move || trickle(source, target));
             }
         }
@@ -98,11 +100,11 @@ fn trickle(mut source: TcpStream, mut target: TcpStream) {
             thread::sleep(PIECE_PAUSE);
         }
     }
-    // Both sides learn of the end; one that is gone already has.
+    // Shut down both sides. Ignore errors, because one may already be closed.
     let _ = (source.shutdown(std::net::Shutdown::Both), target.shutdown(std::net::Shutdown::Both));
 }
 
-/// Members that reach each other's quorum port slowly.
+/// Starts members that reach each other's quorum port through slow proxies.
 fn far_members() -> Vec<Server> {
     let quorum = [(); MEMBERS].map(|()| free_address());
     let election = [(); MEMBERS].map(|()| free_address());
@@ -128,8 +130,8 @@ fn far_members() -> Vec<Server> {
     members
 }
 
-/// Pings stand behind a value, and only whole packets counted as a sign of life. One of the members leads, so that values take
-/// the slow links in both directions.
+/// Pings are queued after a large value, and only complete packets used to count as a sign of life. Writing through
+/// every member, including the leader, sends values over the slow links in both directions.
 #[test]
 fn a_value_that_takes_long_is_no_silence() {
     let members = far_members();

@@ -1,8 +1,10 @@
-//! The same server with its roles on one executor, on two, and all apart: clients must not notice.
+//! The server with its roles on one executor, on two, and on one each. Clients must see no difference.
 //!
-//! Flow       for each layout: sessions, more than there are serving cores, so that every core has some; each kind of
-//!            thing that crosses cores is done between sessions of different cores.
-//! Absent     speed: the executors share two CPUs here. What a layout brings is measured on machines that have cores.
+//! For each layout, a test opens more sessions than there are serving cores, so that every core has some. It then
+//! performs each kind of cross-core operation between sessions on different cores.
+//!
+//! Speed is not tested, because the executors share two CPUs here. A layout's benefit is measured on machines with more
+//! cores.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -15,16 +17,16 @@ use support::wire::{code, opcode};
 use crate::reaping::until;
 use crate::start;
 
-/// Enough for every serving core to have several.
+/// Enough sessions for every serving core to have several.
 const SESSIONS: usize = 6;
 
-/// Rounds of a conversation in which any message that comes too late shows.
+/// Enough rounds to expose a message that arrives too late.
 const ROUNDS: usize = 200;
 
 const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
 
-/// Layouts for two CPUs, or for one where there are no two: an explicit layout may use a CPU twice.
+/// Returns layouts for two CPUs. They also work with one CPU, because an explicit layout may use a CPU twice.
 fn layouts() -> Vec<String> {
     let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
     let (first, last) = (cpus[0], cpus[cpus.len() - 1]);
@@ -94,7 +96,7 @@ fn requests_of_one_connection_are_answered_in_their_order() {
             for (xid, err) in asked {
                 let reply = session.receive_reply().expect(layout);
                 assert_eq!((reply.xid, reply.err), (xid, err), "{layout}");
-                assert!(reply.zxid >= zxid, "{layout}: zxids of replies fell");
+                assert!(reply.zxid >= zxid, "{layout}: the zxids of replies decreased");
                 zxid = reply.zxid;
             }
         }
@@ -118,8 +120,8 @@ fn watchers_on_every_core_are_told_before_they_can_see_the_change() {
                 session.sync();
                 assert_eq!(value_of(session, "/watched"), text.as_bytes(), "{layout}");
                 let event = session.events.pop_front();
-                assert_eq!(event.expect("told before").path, "/watched", "{layout}");
-                assert!(session.events.is_empty(), "{layout}: told twice");
+                assert_eq!(event.expect("the notification arrives before the reply").path, "/watched", "{layout}");
+                assert!(session.events.is_empty(), "{layout}: notified twice");
             }
         }
     });
@@ -135,7 +137,7 @@ fn a_session_moves_between_cores_and_its_old_connection_ends() {
         for round in 0..10 {
             let text = round.to_string();
             session.set("/mine", text.as_bytes(), -1).expect(layout);
-            // The client has seen its own write, and any core must show it at once.
+            // The client has seen its own write, so every core must return it immediately.
             let mut moved = session.reattach(server.address()).expect("the session lives");
             assert_eq!(moved.id(), session.id(), "{layout}");
             assert_eq!(value_of(&mut moved, "/mine"), text.as_bytes(), "{layout}");
@@ -163,11 +165,11 @@ fn a_silent_session_expires_for_every_core() {
         }
         assert_eq!(silent.connection().receive(), Received::Closed, "{layout}: an expired session's connection");
         for session in &mut sessions {
-            until("the ephemeral goes", || session.exists("/ephemeral", false) == Err(code::NO_NODE));
+            until("the ephemeral is deleted", || session.exists("/ephemeral", false) == Err(code::NO_NODE));
             assert_eq!(session.events.len(), 1, "{layout}");
         }
         let refused = silent.reattach(server.address()).expect("an answer");
-        assert_eq!(refused.granted.timeout_ms, 0, "{layout}: an expired session is not given back");
+        assert_eq!(refused.granted.timeout_ms, 0, "{layout}: an expired session must not be resumed");
     });
 }
 
@@ -198,14 +200,14 @@ fn limits_count_the_connections_of_all_cores() {
         let server = start(settings.line("maxCnxns", SESSIONS));
         let connect = || Session::handshake(server.address(), &Handshake::default());
         let mut sessions = Vec::new();
-        // The connection that asked whether the server runs may still count.
-        until("all connections below the limit are taken", || {
+        // The connection of the readiness probe may still be counted.
+        until("all connections below the limit are accepted", || {
             sessions.extend(connect());
             sessions.len() == SESSIONS
         });
         assert!(connect().is_err(), "{layout}: one too many");
         sessions.pop().expect("there are several").close();
-        until("one more is taken when one has gone", || connect().is_ok());
+        until("a new connection is accepted after one has closed", || connect().is_ok());
     });
 }
 
@@ -221,7 +223,7 @@ fn reports_are_about_all_cores() {
         }
         let ask = |word: &str| ask(server.address(), word).unwrap();
         let own = format!("zk_num_alive_connections\t{}\n", SESSIONS + 1);
-        until("connections of earlier questions are gone", || ask("mntr").contains(&own));
+        until("the connections of earlier commands are closed", || ask("mntr").contains(&own));
         let mntr = ask("mntr");
         for expected in [
             format!("zk_watch_count\t{SESSIONS}\n"),
@@ -241,7 +243,7 @@ fn reports_are_about_all_cores() {
         assert_eq!(ask("srst"), "Server stats reset.\n", "{layout}");
         assert!(ask("srvr").contains("Received: 1\n"), "{layout}: every core has reset its counts");
         assert_eq!(ask("crst"), "Connection stats reset.\n", "{layout}");
-        // An earlier question's connection may still be there, without a session.
+        // An earlier command's connection may still be listed, without a session.
         let is_reset = |line: &str| line.contains("sid=0x") && line.contains("recved=0,");
         assert_eq!(count("cons", is_reset), SESSIONS, "{layout}");
     });
@@ -337,7 +339,7 @@ fn many_small_requests_on_every_core_meet_no_dead_end() {
     });
 }
 
-/// More than are sent to in one turn.
+/// There are more watchers than the server sends to in one turn.
 #[test]
 fn every_one_of_many_watchers_is_told() {
     const WATCHERS: usize = 400;
@@ -351,10 +353,10 @@ fn every_one_of_many_watchers_is_told() {
             watcher.get("/watched", true).unwrap();
         }
         writer.set("/watched", b"new", -1).unwrap();
-        // None of them says anything that would begin a turn of its own.
+        // No watcher sends a request, which would start another turn.
         for watcher in &mut watchers {
-            let Received::Frame(frame) = watcher.connection().receive() else { panic!("{layout}: not told") };
-            let event = Reply::decode(&frame).and_then(|reply| reply.as_event()).expect("nothing else is under way");
+            let Received::Frame(frame) = watcher.connection().receive() else { panic!("{layout}: no notification") };
+            let event = Reply::decode(&frame).and_then(|reply| reply.as_event()).expect("no reply is outstanding");
             assert_eq!((event.kind, event.path.as_str()), (3, "/watched"), "{layout}");
         }
     });

@@ -1,11 +1,12 @@
-//! `leaderServes=no`: clients are served by everybody but the leader.
+//! `leaderServes=no`: every member except the leader serves clients.
 
 use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
 
 use crate::under_test;
 
-/// A member that comes to lead lets its clients go. They find their sessions at another, which has kept its own.
+/// A member that becomes the leader disconnects its clients. They resume their sessions on another member, whose own
+/// clients stay connected.
 #[test]
 fn a_leader_leaves_clients_to_the_others() {
     let kind_of_all = under_test();
@@ -22,8 +23,8 @@ fn a_leader_leaves_clients_to_the_others() {
     let next = ensemble.wait_for_leader();
     let at = others.iter().position(|index| *index == next).expect("one of the others leads");
     let (mut left, mut kept) = (sessions.remove(at), sessions.remove(0));
-    assert!(left.connection().closes(), "its member leads");
-    kept.create("/after", b"", 0).expect("its member has only changed its leader");
+    assert!(left.connection().closes(), "the new leader must close its client connections");
+    kept.create("/after", b"", 0).expect("a follower keeps its clients when the leader changes");
     let mut moved = ensemble.moved(&left, others[1 - at]);
     moved.sync();
     assert_eq!(moved.children("/", false).expect("the root"), ["after", "before", "zookeeper"]);

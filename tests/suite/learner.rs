@@ -1,4 +1,4 @@
-//! A learner that says what it must and then does not read: the leader has its state on the way to it for as long.
+//! State transfers that stall: a learner completes the handshake and then stops reading, or the leader stops sending.
 
 use std::fs;
 use std::io::{Read, Write as _};
@@ -14,25 +14,25 @@ use zab::message::{Hello, Packet};
 
 use crate::under_test;
 
-/// ZooKeeper's code for a node that is there already.
+/// ZooKeeper's error code for a znode that already exists.
 const NODE_EXISTS: i32 = -110;
-/// LEADERINFO.
+/// The length of a LEADERINFO packet.
 const INFO_LEN: usize = 24;
-/// The same, and behind it the head of SNAP.
+/// The length of LEADERINFO plus the SNAP header that follows it.
 const HEADS_LEN: usize = INFO_LEN + 20;
 
-/// Where a member listens for learners, as its configuration says.
+/// Returns a member's quorum address from its configuration.
 pub fn quorum_address(ensemble: &Ensemble, index: usize) -> SocketAddr {
     let config = fs::read_to_string(ensemble.member(index).config_path()).expect("every member has one");
     let key = format!("server.{}=", index + 1);
     let line = config.lines().find_map(|line| line.strip_prefix(&key)).expect("it lists itself");
-    line.rsplit_once(':').expect("the election's port stands last").0.parse().expect("an address")
+    line.rsplit_once(':').expect("the election port is last").0.parse().expect("an address")
 }
 
-/// An observer that has nothing, and says what it must before it is sent everything.
+/// Connects as an observer without data, and sends the handshake that makes the leader send its whole state.
 fn come(leader: SocketAddr, sid: u64) -> TcpStream {
     let mut learner = TcpStream::connect(leader).expect("a leader listens");
-    learner.set_read_timeout(Some(Duration::from_secs(60))).expect("any time will do");
+    learner.set_read_timeout(Some(Duration::from_secs(60))).expect("the timeout is not zero");
     let (sid, accepted_epoch) = (Sid::new(sid), Epoch::new(0));
     let hello = Hello { sid, is_observer: true, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
     let mut said = Vec::new();
@@ -42,7 +42,7 @@ fn come(leader: SocketAddr, sid: u64) -> TcpStream {
     learner
 }
 
-/// The server stopped when a snapshot was due while a learner was being sent the tree.
+/// The server used to stop when a snapshot became due while it was sending the tree to a learner.
 #[test]
 fn a_learner_that_does_not_read_holds_nobody_up() {
     let kind_of_all = under_test();
@@ -50,7 +50,7 @@ fn a_learner_that_does_not_read_holds_nobody_up() {
     let ensemble = Ensemble::start(&kinds, Settings::new().line("snapCount", 300));
     let leader = ensemble.wait_for_agreement();
     let mut client = ensemble.session(leader);
-    // Together more than sockets hold.
+    // Together these znodes exceed the socket buffers.
     for parent in 0..30 {
         let mut multi = Writer::new();
         for number in 0..500 {
@@ -66,13 +66,13 @@ fn a_learner_that_does_not_read_holds_nobody_up() {
     assert_eq!(heads[INFO_LEN..INFO_LEN + 4], kind::SNAP.to_be_bytes(), "{heads:?}");
 
     for _ in 0..1_000 {
-        client.set("/n0-0", &[7; 10_000], -1).expect("a leader that leads");
+        client.set("/n0-0", &[7; 10_000], -1).expect("the leader accepts writes");
     }
     assert_eq!(ensemble.wait_for_agreement(), leader);
     client.close();
 }
 
-/// `leader.maxConcurrentSnapSyncs`: an observer over the limit is sent nothing, and may come again.
+/// An observer beyond `leader.maxConcurrentSnapSyncs` is sent no state, and has to reconnect.
 #[test]
 fn a_leader_sends_its_state_to_no_more_observers_at_once_than_it_may() {
     let kind_of_all = under_test();
@@ -84,20 +84,21 @@ fn a_leader_sends_its_state_to_no_more_observers_at_once_than_it_may() {
     first.read_exact(&mut heads).expect("the leader answers");
     assert_eq!(heads[INFO_LEN..INFO_LEN + 4], kind::SNAP.to_be_bytes(), "{heads:?}");
     let mut said = Vec::new();
-    // Closed in either way that there is, with LEADERINFO on its way or not.
+    // The connection may be closed or reset, before or after LEADERINFO.
     let _ = come(address, 9).read_to_end(&mut said);
     assert!(said.len() <= INFO_LEN, "{said:?}");
 }
 
-/// How often a member has begun to look for a leader.
+/// Returns how many elections a member has started.
 fn searches(ensemble: &Ensemble, index: usize) -> usize {
     ensemble.member(index).log().matches("looking for a leader").count()
 }
 
-/// Creates `/n0`, `/n1` and so on, of a megabyte each. Disks that are busy with them may cost a leader its place. It has no
-/// other reason to hang up.
+/// Creates `/n0`, `/n1` and so on, of one megabyte each. The busy disks may make a leader step down, which is the only
+/// accepted reason for it to close the connection.
 fn create_large_nodes(ensemble: &Ensemble, count: usize) {
-    // Searches are counted once per connection: a leader may answer one write and step down before the next is sent.
+    // Elections are counted once per connection, because a leader may answer one write and step down before the next is
+    // sent.
     let connect = || {
         let leader = ensemble.wait_for_agreement();
         (leader, searches(ensemble, leader), ensemble.session(leader))
@@ -110,7 +111,7 @@ fn create_large_nodes(ensemble: &Ensemble, count: usize) {
             if let Ok(reply) = client.try_call(opcode::CREATE, &body) {
                 break reply.err;
             }
-            ensemble.wait_for("search by the leader that hung up", |_| {
+            ensemble.wait_for("an election on the leader that closed the connection", |_| {
                 (searches(ensemble, leader) > searched).then_some(())
             });
             codes.push(NODE_EXISTS);
@@ -120,7 +121,8 @@ fn create_large_nodes(ensemble: &Ensemble, count: usize) {
     }
 }
 
-/// A leader that stands still in the middle of its state is lost, as any that says nothing: the learner finds the next one.
+/// A leader that stalls while it sends its state counts as lost, like any silent leader. The learner then finds the
+/// next one.
 #[test]
 fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     const OBSERVER: usize = 3;
@@ -129,7 +131,7 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     let mut ensemble = Ensemble::start(&kinds, Settings::new().observers(1).line("snapCount", 20));
     create_large_nodes(&ensemble, 80);
     let leader = ensemble.wait_for_agreement();
-    // With a snapshot on disk, and a log that is not much shorter, the state is sent and not the history.
+    // With a snapshot on disk, and a log that is not much shorter, the leader sends its state instead of its history.
     let snapshots = ensemble.member(leader).data_dir().join("version-2/ringkeeper/snapshots");
     ensemble.wait_for("a snapshot", |_| {
         let mut names = fs::read_dir(&snapshots).ok()?.flatten().map(|entry| entry.file_name());
@@ -139,7 +141,7 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     ensemble.wipe(OBSERVER);
     ensemble.spawn(OBSERVER);
     let receives = |ensemble: &Ensemble| ensemble.member(OBSERVER).log().contains("receiving the leader's state");
-    ensemble.wait_for("a state on its way", |ensemble| receives(ensemble).then_some(()));
+    ensemble.wait_for("the state transfer", |ensemble| receives(ensemble).then_some(()));
     ensemble.stop(leader);
     ensemble.wait_until_serving(OBSERVER);
     assert_ne!(ensemble.wait_for_leader(), leader);

@@ -1,6 +1,6 @@
-//! The load generator against truth: a server that delays its answers by known times, and a real one.
+//! The load generator, checked against a stub server with known delays and against a real server.
 //!
-//! Invariant  only lower bounds are asserted: a busy machine makes answers later, and never earlier.
+//! Only lower bounds on latency are asserted, because a busy machine can make replies later but never earlier.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -22,20 +22,20 @@ use support::server::Settings;
 
 use crate::start;
 
-/// How long a load may take. Only a hang gets near it.
+/// How long a load may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Answers everything with success, after a time of our choice.
+/// A server that answers every request with success, after a configurable delay.
 struct Stub {
     address: SocketAddr,
-    /// How many getData it was asked.
+    /// The number of getData requests received.
     gets: Arc<AtomicU64>,
-    /// Connections that somebody holds.
+    /// The number of open connections.
     open: Arc<AtomicU64>,
 }
 
 impl Stub {
-    /// `delay` says how long the n-th getData waits, and everybody behind it.
+    /// Starts a stub. `delay` returns how long the nth getData waits, which also delays all later requests.
     fn start(delay: impl Fn(u64) -> Duration + Send + Sync + 'static) -> Stub {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
         let address = listener.local_addr().expect("it is bound");
@@ -43,7 +43,7 @@ impl Stub {
         let open = Arc::new(AtomicU64::new(0));
         let (counted, delay, turn) = (Arc::clone(&gets), Arc::new(delay), Arc::new(Mutex::new(())));
         let held = Arc::clone(&open);
-        // It ends with the process; its clients end before.
+        // This thread runs until the process exits. Its clients disconnect earlier.
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let (counted, delay, turn) = (Arc::clone(&counted), Arc::clone(&delay), Arc::clone(&turn));
@@ -62,7 +62,7 @@ impl Stub {
                     while let Ok(request) = receive(&mut stream) {
                         let int = |at: usize| i32::from_be_bytes(request[at..at + 4].try_into().expect("four bytes"));
                         let (xid, op) = (int(0), int(4));
-                        let turn = turn.lock().expect("nobody panics with it");
+                        let turn = turn.lock().expect("the mutex is not poisoned");
                         if op == proto::opcode::OpCode::GetData.to_wire() {
                             thread::sleep(delay(counted.fetch_add(1, Ordering::Relaxed)));
                         }
@@ -118,16 +118,17 @@ fn a_known_delay_is_reported_and_no_answer_is_missing() {
     let outcome = gets(&stub, Pace::Outstanding(1), Duration::from_secs(1));
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!(latencies.len(), stub.gets.load(Ordering::Relaxed));
-    // Within the histogram's error.
+    // Allow for the histogram's rounding error.
     assert!(latencies.min() >= 4_995_000, "{} ns", latencies.min());
     let begin = Instant::now();
     while stub.open.load(Ordering::Relaxed) > 0 {
-        assert!(begin.elapsed() < LIMIT, "a load that is over holds connections");
+        assert!(begin.elapsed() < LIMIT, "a finished load still holds connections");
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// A closed loop would have four slow answers: what it had sent before the stall.
+/// Checks for coordinated omission. A closed loop would report only four slow replies, for the requests sent before the
+/// stall.
 #[test]
 fn a_stall_cannot_hide_what_it_kept_from_being_sent() {
     let stall = |number| if number == 200 { Duration::from_millis(500) } else { Duration::ZERO };
@@ -136,10 +137,11 @@ fn a_stall_cannot_hide_what_it_kept_from_being_sent() {
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!((latencies.len(), stub.gets.load(Ordering::Relaxed)), (1_000, 1_000));
     let slow = latencies.count_between(100_000_000, u64::MAX);
-    assert!(slow >= 399, "{slow} of those that were due in its first 400 ms waited for 100 ms or more");
+    assert!(slow >= 399, "only {slow} of the requests due in the stall's first 400 ms waited for 100 ms or more");
 }
 
-/// 500 a second are all that it can do; at 600 for half a second the last would wait for 100 ms.
+/// The stub handles at most 500 requests per second. At 600 per second for half a second, the last request would wait
+/// 100 ms.
 #[test]
 fn no_rate_is_found_that_a_server_cannot_have() {
     let stub = Stub::start(|_| Duration::from_millis(2));
@@ -149,7 +151,7 @@ fn no_rate_is_found_that_a_server_cannot_have() {
     assert!(found.first().is_none_or(|found| matches!(found.pace, Pace::Even(rate) if rate < 600.0)));
 }
 
-/// What cannot be sent waits in memory; with values this long that would be gigabytes.
+/// Requests that cannot be sent are queued in memory. With values this long, that would take gigabytes.
 #[test]
 fn a_server_that_stands_still_costs_no_memory_without_end() {
     let stub = Stub::start(|_| Duration::from_secs(1));
@@ -178,13 +180,13 @@ fn a_server_is_loaded_with_everything_and_left_as_it_was() {
         assert!(again.stdout.contains(operation), "{}", again.stdout);
         let row = told.stdout.lines().find(|line| line.split_whitespace().next() == Some(operation));
         let figures: Vec<&str> = row.expect(&told.stdout).split_whitespace().collect();
-        assert_eq!(figures[3..5], ["0", "0"], "none is refused, none is lost: {}", told.stdout);
+        assert_eq!(figures[3..5], ["0", "0"], "no request may be refused or lost: {}", told.stdout);
     }
     assert_eq!(session.children("/", false), before);
     session.close();
 }
 
-/// Sessions live on, and what was due meanwhile is asked for when the server is back.
+/// The sessions survive, and the requests that became due during the outage are sent when the server is back.
 #[test]
 fn a_server_that_goes_and_comes_back_is_seen_as_a_gap() {
     let mut server = start(Settings::new());
@@ -216,9 +218,9 @@ fn a_server_that_goes_and_comes_back_is_seen_as_a_gap() {
     assert!(outcome.sessions.iter().all(|one| one.losses >= 1 && one.expiries == 0 && one.gap.longest >= away));
     assert!(outcome.count.gap.longest >= away);
     let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();
-    assert_eq!(outcome.answered() + lost, 600, "each is answered or known to be lost");
+    assert_eq!(outcome.answered() + lost, 600, "every request must be answered or counted as lost");
     let mut session = Session::open(address);
-    assert!(session.exists(&parent, false).is_err(), "nothing is left behind");
+    assert!(session.exists(&parent, false).is_err(), "the load must delete its znodes");
     session.close();
 }
 

@@ -1,6 +1,6 @@
-//! `ringkeeper lock` beside Curator and kazoo, and when servers and holders die.
+//! `ringkeeper lock` together with Curator and kazoo, and when servers or holders die.
 //!
-//! Flow       everybody who has the lock writes `in` and `out` into one file: at no time may two be in.
+//! Every holder writes `in` and `out` to a shared file. No other holder may be in at the same time as ours.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,13 +14,13 @@ use support::server::{Server, Settings};
 
 use crate::start;
 
-/// How long anything here may take. Only a hang gets near it.
+/// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
-/// Turns of everybody who takes part.
+/// How often each participant takes the lock.
 const TURNS: usize = 12;
 const LOCK: &str = "/jobs/nightly";
 
-/// Everybody's file.
+/// Creates the shared file and returns its path.
 fn log(server: &Server) -> PathBuf {
     let path = server.directory().join("turns");
     fs::write(&path, "").expect("our own directory is writable");
@@ -31,7 +31,7 @@ fn lines(log: &Path) -> Vec<String> {
     fs::read_to_string(log).expect("readable").lines().map(str::to_owned).collect()
 }
 
-/// `lock` with these options, around a script that finds the file in `$LOG`.
+/// Returns a `lock` command with these options that runs `script`. The script finds the shared file in `$LOG`.
 fn lock(server: &str, options: &[&str], log: &Path, script: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command.args(["lock", LOCK, "--server", server]).args(options).args(["--", "sh", "-c", script]).env("LOG", log);
@@ -79,11 +79,11 @@ fn one_is_in_at_a_time_whatever_library_waits() {
                 turn()
             }));
         }
-        all.into_iter().for_each(|one| drop(one.join().expect("it ends").expect_success("who takes part")));
+        all.into_iter().for_each(|one| drop(one.join().expect("it ends").expect_success("a participant")));
     });
     let lines = lines(&log);
     assert_eq!(lines.len(), 4 * TURNS * 2);
-    // Curator and kazoo may be in together: neither waits for the other.
+    // Curator and kazoo may hold the lock together, because neither recognizes the other's znodes.
     let (mut libraries, mut ours, mut last) = (0, false, 0);
     for line in &lines {
         match line.strip_prefix("in ") {
@@ -93,7 +93,7 @@ fn one_is_in_at_a_time_whatever_library_waits() {
                 (ours, last) = (true, fence);
             }
             None if ours => {
-                assert_eq!(line, "out", "nobody comes in beside ours: {lines:?}");
+                assert_eq!(line, "out", "no other holder may enter while ours holds the lock: {lines:?}");
                 ours = false;
             }
             None => libraries += if line == "in" { 1 } else { -1 },
@@ -115,12 +115,12 @@ fn the_exit_code_is_the_commands_or_says_what_was_wrong() {
     assert_eq!(code(&late), Some(124), "{}", late.stderr);
     let shared = run(&mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"), LIMIT);
     assert_eq!(code(&shared), Some(124), "readers wait for a writer");
-    // Its nodes vanish with its session.
+    // The holder's znodes are deleted when its session expires.
     holder.0.kill().expect("it runs");
     assert_eq!(code(&run(&mut lock(&address, &["--session-timeout", "1000"], &log, "exit 3"), LIMIT)), Some(3));
 }
 
-/// A command that holds the lock until it is told to end.
+/// A command that holds the lock until it receives SIGTERM.
 struct Holder(Child);
 
 impl Holder {
@@ -134,7 +134,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        // It may have ended.
+        // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,6 +1,7 @@
-//! Holders whose member is silently cut off from the quorum, and still answers them.
+//! Lock holders whose member is silently partitioned from the quorum but still answers them.
 //!
-//! Regression: a holder took the answers to its pings as proof of its session, and ran on beside the next holder.
+//! Regression: a holder treated ping replies as proof that its session was alive, and kept running alongside the next
+//! holder.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -16,13 +17,13 @@ use crate::jobs::{Holder, Workplace, state};
 use crate::{start, under_test};
 
 const LEADER: usize = 2;
-/// Five minutes: no member gives up a silent link during a test.
+/// Five minutes, so that no member closes a silent link during a test.
 const SYNC_LIMIT_TICKS: u32 = 600;
 const RECIPES: [&str; 3] = ["lock /l", "elect /e", "semaphore /s --leases 1"];
-/// Of the holder that must keep its lock. It has a quarter of this to move.
+/// The session timeout of the holder that must keep its lock. It has a quarter of this time to move to another member.
 const MOVER_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Two followers of this kind, and a Java leader.
+/// Starts two followers of the given kind, and a Java leader.
 fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> Ensemble {
     let kinds = [followers.clone(), followers.clone(), Kind::ZooKeeper395];
     let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network));
@@ -39,7 +40,8 @@ fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> E
     ensemble
 }
 
-/// Starts a holder of each recipe at `member`, cuts that member off, and checks each job when its successor starts at `other`.
+/// Starts a holder of each recipe on `member` and partitions that member. Checks that each job has ended when its
+/// successor starts on `other`, and returns the time of the partition.
 fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, other: usize) -> Instant {
     let places = RECIPES.map(|recipe| (recipe, Workplace::new()));
     let start = |index: usize, script: &str| -> Vec<Holder> {
@@ -102,7 +104,7 @@ fn a_holder_at_a_deposed_java_leader_stops() {
     });
 }
 
-/// Copies bytes with a constant delay.
+/// Copies bytes from one stream to another with a constant delay.
 fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
     let (sender, receiver) = mpsc::channel();
     to.set_nodelay(true).expect("it is a socket");
@@ -121,7 +123,7 @@ fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
     });
 }
 
-/// Regression: the pause between two renewals started only after their answers, and the lease ran out.
+/// Regression: the pause between two renewals started only after the reply, so the lease expired.
 #[test]
 fn a_holder_on_a_slow_link_keeps_its_lock() {
     let (server, place) = (start(server::Settings::new()), Workplace::new());

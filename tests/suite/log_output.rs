@@ -1,8 +1,8 @@
-//! Where the log messages go: a reader that is gone, full, or stands still. The server serves all the same, ends when it is
-//! told to, and says how many messages were lost.
+//! Log output whose destination is closed, full or stalled. The server must keep serving, exit on SIGTERM, and report
+//! how many messages were lost.
 //!
-//! Flow       a server of our own with the standard error that the test gives it; clients make it log.
-//! Absent     the original: its log is its own affair. With `RINGKEEPER_SERVER=zookeeper` this is Ringkeeper still.
+//! Each test starts a server with a given standard error, and makes it log through client requests. ZooKeeper logs
+//! differently, so these tests run Ringkeeper even with `RINGKEEPER_SERVER=zookeeper`.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -23,9 +23,9 @@ use tempfile::TempDir;
 use crate::reaping::until;
 use crate::under_test;
 
-/// How long a server may take to end. Only one that waits for its log gets near it.
+/// How long a server may take to exit. Only a server that blocks on its log output comes close to it.
 const END_LIMIT: Duration = Duration::from_secs(60);
-/// Length of a message that a client can have logged: a few of them are more than all that may wait.
+/// The length of a log message that a client can cause. A few such messages overflow the log queue.
 const LONG: usize = 900_000;
 
 fn binary() -> PathBuf {
@@ -35,7 +35,7 @@ fn binary() -> PathBuf {
     }
 }
 
-/// A server and where it logs.
+/// A server process with a chosen standard error.
 struct Logging {
     child: Child,
     address: SocketAddr,
@@ -72,13 +72,13 @@ impl Logging {
         ask(self.address, "srvr").is_ok_and(|answer| answer.contains("Mode: "))
     }
 
-    /// Has it log a message of at least this length: what was refused, with its path.
+    /// Makes the server log a message of at least `len` bytes: the audit line of a failed create, with its path.
     fn log(&self, len: usize) {
         let refused = Session::open(self.address).create(&format!("/missing/{}", "x".repeat(len)), b"", 0);
         assert_eq!(refused, Err(code::NO_NODE));
     }
 
-    /// Tells it to stop, and waits until it has.
+    /// Sends SIGTERM and waits for the server to exit.
     fn end(mut self) -> ExitStatus {
         let told = Command::new("kill").arg(self.child.id().to_string()).status();
         assert!(told.is_ok_and(|status| status.success()));
@@ -87,7 +87,7 @@ impl Logging {
             if let Some(status) = self.child.try_wait().expect("it is ours") {
                 return status;
             }
-            assert!(Instant::now() < deadline, "it waits for whoever reads its log");
+            assert!(Instant::now() < deadline, "the server is blocked on its log output");
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -95,7 +95,7 @@ impl Logging {
 
 impl Drop for Logging {
     fn drop(&mut self) {
-        // It may have ended; then neither does anything.
+        // Ignore errors: the process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -108,7 +108,9 @@ fn a_reader_that_is_gone_does_not_end_the_server() {
     (0..3).for_each(|_| server.log(1));
     assert!(server.serves());
     let lost = |line: &str| line.strip_prefix("zk_log_messages_dropped\t").is_some_and(|count| count != "0");
-    until("mntr counts them", || ask(server.address, "mntr").is_ok_and(|answer| answer.lines().any(lost)));
+    until("mntr counts the dropped messages", || {
+        ask(server.address, "mntr").is_ok_and(|answer| answer.lines().any(lost))
+    });
     assert!(server.end().success());
 }
 
@@ -119,7 +121,7 @@ fn a_reader_that_stands_still_holds_nobody_up_and_learns_what_it_missed() {
     (0..10).for_each(|_| server.log(LONG));
     assert!(server.serves());
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("it is text"));
-    assert!(lines.any(|line| line.contains("messages were lost")), "nothing says so");
+    assert!(lines.any(|line| line.contains("messages were lost")), "the log does not report the lost messages");
     assert!(server.serves());
     drop(lines);
     assert!(server.end().success());
@@ -139,21 +141,21 @@ fn a_full_disk_costs_messages_which_are_counted_when_there_is_room() {
     let disk = SmallDisk::mount(folder.path(), 1);
     let (log, ballast) = (disk.outside(&folder.path().join("log")), disk.outside(&folder.path().join("ballast")));
     let server = Logging::start(File::create(&log).expect("the disk is empty").into());
-    // More than there is room for.
+    // Write more than fits, to fill the disk.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
     (0..3).for_each(|_| server.log(5_000));
     let text = || fs::read_to_string(&log).expect("it is text");
-    until("a message is cut off by the end of the disk", || !text().ends_with('\n'));
+    until("a message is truncated by the full disk", || !text().ends_with('\n'));
     assert!(server.serves());
     fs::remove_file(&ballast).expect("it was written as far as possible");
-    until("the log says what was lost", || {
+    until("the log reports the lost messages", || {
         server.log(1);
         text().contains("messages were lost")
     });
     assert!(server.end().success());
     let text = text();
-    assert!(text.contains("stopped"), "the last line is written before the end: {text}");
-    assert!(text.lines().all(|line| line.matches(" ringkeeper::").count() <= 1), "one line goes on in another: {text}");
+    assert!(text.contains("stopped"), "the last line must be written before the exit: {text}");
+    assert!(text.lines().all(|line| line.matches(" ringkeeper::").count() <= 1), "two messages share a line: {text}");
 }
 
 #[test]

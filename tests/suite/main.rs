@@ -1,9 +1,11 @@
-//! Everything that runs against the real binary or the whole repository: real clients, a real ZooKeeper beside it,
-//! kills, and the rules of the house.
+//! Tests against the real binary or the whole repository: real clients, comparisons with a real ZooKeeper, crashes, and
+//! the repository's style rules.
 //!
-//! Flow       a test starts its own servers (`support::server`), asks, and compares; it waits for conditions, and no
-//!            sleep decides anything.
-//! Invariant  whatever is missing (a peer, a compiler) fails the test that needs it; nothing is skipped in silence.
+//! Each test starts its own servers (`support::server`). Tests wait for conditions, and no result depends on the length
+//! of a sleep.
+//!
+//! A missing dependency, such as a peer program or a compiler, fails the test that needs it. No test is skipped
+//! silently.
 
 mod admin;
 mod admin_access;
@@ -80,8 +82,8 @@ use std::path::PathBuf;
 
 use support::server::{Kind, Server, Settings};
 
-/// The server under test: Ringkeeper, or with `RINGKEEPER_SERVER=zookeeper` the original, by which the tests themselves
-/// are tested.
+/// Returns the server under test: Ringkeeper, or ZooKeeper if `RINGKEEPER_SERVER=zookeeper`, which checks the tests
+/// themselves.
 fn under_test() -> Kind {
     match env::var("RINGKEEPER_SERVER").as_deref() {
         Ok("zookeeper") => Kind::ZooKeeper395,
@@ -94,7 +96,7 @@ fn start(settings: Settings) -> Server {
     Server::start(&under_test(), settings)
 }
 
-/// A number from the environment, for runs that are longer than the gate's.
+/// Reads a number from an environment variable. This allows longer runs than the default ones in CI.
 fn number(name: &str, default: u64) -> u64 {
     match env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),

@@ -1,9 +1,11 @@
-//! Local sessions and read-only mode: what our members answer is what members of 3.9.5 answer, in the same ensemble.
+//! Local sessions and read-only mode. Ringkeeper members must respond like ZooKeeper 3.9.5 members of the same
+//! ensemble.
 //!
-//! Flow       a member is left alone, or a leader of either kind is made; the same questions go to a member of each kind,
-//!            and their answers are compared as text.
-//! Absent     what differs on purpose: codes of ephemerals in a multi, which the original answers differently at leader
-//!            and follower.
+//! A test isolates a member, or makes a member of either kind the leader. It sends the same requests to a member of
+//! each kind and compares the results as text.
+//!
+//! The error codes for ephemerals in a multi differ on purpose and are not compared, because ZooKeeper's leader and
+//! followers return different ones.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -18,15 +20,15 @@ use support::{command, four_letter, peers};
 
 use crate::under_test;
 
-/// How long a client may take. Only a hang gets near it.
+/// How long a client may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// What a client says that is content to read.
+/// Returns the handshake of a client that accepts a read-only server.
 fn reads() -> Handshake {
     Handshake { read_only: Some(true), ..Handshake::default() }
 }
 
-/// Requests by name, with a node `/a` that is there.
+/// Returns named requests that assume that the znode `/a` exists.
 fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
     let path = || Writer::new().string("/a");
     let create = |flags| Writer::new().string("/new").buffer(Some(b"")).open_acl().int(flags).done();
@@ -56,7 +58,7 @@ fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
     ]
 }
 
-/// Leaves one member alone, and waits until it serves those who only read.
+/// Kills all members except `alone`, and waits until it serves in read-only mode.
 pub fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
     (0..ensemble.size()).filter(|index| *index != alone).for_each(|index| ensemble.kill(index));
     ensemble.wait_for("read-only service", |ensemble| {
@@ -70,34 +72,38 @@ fn bring_back(ensemble: &mut Ensemble, alone: usize) {
     ensemble.wait_until_all_serve();
 }
 
-/// A handshake's outcome in words: the session, or how it was refused.
+/// Performs a handshake. Returns its outcome as text, and the session if one was granted.
 fn outcome(address: SocketAddr, handshake: &Handshake) -> (String, Option<Session>) {
     match Session::handshake(address, handshake) {
         Err(Received::Closed) => ("closed".to_owned(), None),
-        Err(other) => panic!("{other:?} in place of a handshake"),
+        Err(other) => panic!("{other:?} instead of a handshake response"),
         Ok(session) if session.id() == 0 => (format!("expired, read-only {:?}", session.granted.read_only), None),
         Ok(session) => (format!("granted, read-only {:?}", session.granted.read_only), Some(session)),
     }
 }
 
-/// What a member says that has lost all others, and what becomes of its clients when they are back.
+/// Returns a transcript of how a member responds after it has lost all others, and of what happens to its clients when
+/// they return.
 fn tell_of_being_alone(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
     let address = ensemble.address(alone);
     let mut global = ensemble.session(alone);
-    global.create(&format!("/ephemeral-{alone}"), b"", 1).expect("the first ephemeral makes the session everybody's");
+    global.create(&format!("/ephemeral-{alone}"), b"", 1).expect("the first ephemeral makes the session global");
     kill_all_but(ensemble, alone);
     let mut lines = Vec::new();
     let mut tell = |what: &str, outcome: String| lines.push(format!("{what}: {outcome}"));
     for read_only in [None, Some(false)] {
-        tell(&format!("a client that says {read_only:?}"), outcome(address, &Handshake { read_only, ..reads() }).0);
+        tell(
+            &format!("a client with read_only {read_only:?}"),
+            outcome(address, &Handshake { read_only, ..reads() }).0,
+        );
     }
     let global = Handshake { read_only: Some(true), ..global.again() };
-    tell("a session that everybody knows", outcome(address, &global).0);
+    tell("a global session", outcome(address, &global).0);
     let unknown = Handshake { session_id: 0x0900_0000_0000_0001, password: Some(vec![7; 16]), ..reads() };
-    tell("a session that nobody knows", outcome(address, &unknown).0);
+    tell("an unknown session", outcome(address, &unknown).0);
     let (granted, session) = outcome(address, &reads());
     tell("a client that only reads", granted);
-    let mut session = session.expect("it is taken");
+    let mut session = session.expect("the session is granted");
     for (name, op, body) in requests() {
         tell(name, format!("{:?}", session.call(op, &body).map(|_| ())));
     }
@@ -108,9 +114,9 @@ fn tell_of_being_alone(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
     let (granted, again) = outcome(address, &again);
     tell("the same session again", granted);
     tell("its first connection", format!("{:?}", session.connection().receive()));
-    let mut again = again.expect("it is known here");
+    let mut again = again.expect("the member knows the session");
     assert_eq!(again.id(), session.id());
-    Session::handshake(address, &reads()).expect("another one is taken").close();
+    Session::handshake(address, &reads()).expect("another session is granted").close();
     bring_back(ensemble, alone);
     tell("the connection when there is a quorum", format!("{:?}", again.connection().receive()));
     tell("isro", four_letter::ask(address, "isro").expect("it answers"));
@@ -131,7 +137,7 @@ fn a_member_left_alone_answers_as_the_original_does() {
     assert!(ours.contains(&format!("setData: {:?}", Err::<(), i32>(code::NOT_READ_ONLY))), "{ours:#?}");
 }
 
-/// Without local sessions the original answers the handshake with something else, and no such client can connect.
+/// Without local sessions, ZooKeeper sends a malformed handshake response, so no read-only client can connect.
 #[test]
 fn defect_9_clients_that_only_read_find_a_member_left_alone() {
     let settings = Settings::new().line("readonlymode.enabled", true);
@@ -153,15 +159,15 @@ fn defect_9_clients_that_only_read_find_a_member_left_alone() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("Python runs");
-    let mut told = BufReader::new(kazoo.stdout.take().expect("it was asked for"));
+    let mut told = BufReader::new(kazoo.stdout.take().expect("stdout is piped"));
     let mut line = String::new();
-    told.read_line(&mut line).expect("it speaks UTF-8");
+    told.read_line(&mut line).expect("the output is UTF-8");
     assert_eq!(line.trim(), "reads");
     bring_back(&mut ensemble, 1);
-    assert!(kazoo.wait().expect("it is ours").success(), "it has to find that it may write again");
+    assert!(kazoo.wait().expect("it is ours").success(), "kazoo must notice that it can write again");
 }
 
-/// Sessions at one member from their beginning to their end, in words.
+/// Returns a transcript of the life cycle of sessions on one member.
 fn tell_of_sessions(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<String> {
     let (here, elsewhere) = (ensemble.address(at), ensemble.address((at + 1) % ensemble.size()));
     let is_known = |session: &Session, address| {
@@ -174,7 +180,7 @@ fn tell_of_sessions(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<Strin
         let line = told.lines().find(|line| line.starts_with(&format!("zk_{what}_sessions\t")));
         line.expect("a gauge").to_owned()
     };
-    // What has ended at other members may be behind here.
+    // This member may not yet have applied the end of sessions on other members.
     ensemble.wait_for("end of all sessions", |_| count("global").ends_with("\t0").then_some(()));
     let mut lines = Vec::new();
     let mut session = ensemble.session(at);
@@ -201,7 +207,7 @@ fn tell_of_sessions(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<Strin
     let in_multi =
         |flags: i32| Writer::new().int(opcode::CREATE).byte(0).int(-1).string("/m").buffer(None).open_acl().int(flags);
     let multi = in_multi(1).int(-1).byte(1).int(-1).done();
-    let answer = other.call(opcode::MULTI, &multi).expect("a multi has its errors inside");
+    let answer = other.call(opcode::MULTI, &multi).expect("a multi reports errors in its results");
     lines.push(format!("multi: {}", if answer[..4] == opcode::CREATE.to_be_bytes() { "made" } else { "refused" }));
     other.close();
     lines.push(format!("closed: {} {}", count("local"), count("global")));

@@ -1,8 +1,8 @@
-//! What monitoring reads: `srvr`, `stat` and `mntr` of a leader, a follower, an observer and a member left alone, beside those
-//! of a real ZooKeeper 3.9.5 with the same history; and dates under several `TZ`.
+//! The `srvr`, `stat` and `mntr` output of a leader, a follower, an observer and an isolated member, compared with that
+//! of a real ZooKeeper 3.9.5. Also compares dates under several values of `TZ`.
 //!
-//! Flow       two ensembles, one history -> the same question to the same role of both, until what must agree does.
-//! Invariant  what differs by nature (times, versions, ids) is masked; names, their kinds and what was counted are not.
+//! Two ensembles get the same history. The same command goes to the same role in both, until the outputs agree. Values
+//! that always differ (times, versions, ids) are masked. Names, value types and counts are compared.
 
 use std::fs::{self, File};
 use std::process::{Child, Stdio};
@@ -18,13 +18,13 @@ use crate::four_letter::masked;
 use crate::reaping::until;
 use crate::{agents, under_test};
 
-/// Between two looks at a condition. It decides nothing.
+/// The interval between two checks of a condition. No result depends on it.
 const POLL: Duration = Duration::from_millis(20);
 
-/// How long one question at start may stay unanswered.
+/// The timeout of one readiness probe.
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
 
-/// Those whose values follow from the history.
+/// The metrics whose values follow from the history.
 const COUNTED: [&str; 15] = [
     "approximate_data_size",
     "ephemerals_count",
@@ -43,7 +43,7 @@ const COUNTED: [&str; 15] = [
     "znode_count",
 ];
 
-/// Those that a member has at least once, or never, by its role. How often depends on who was there first.
+/// The metrics that are zero or non-zero depending on the member's role. Their exact values depend on the start order.
 const LIVED: [&str; 6] = [
     "cnt_election_time",
     "cnt_follower_sync_time",
@@ -53,10 +53,10 @@ const LIVED: [&str; 6] = [
     "looking_count",
 ];
 
-/// Our own that are texts.
+/// The suffixes of Ringkeeper's metrics that have text values.
 const TEXTS: [&str; 5] = ["version", "server_state", "peer_state", "_state", "_last_zxid"];
 
-/// Two ensembles, the original first.
+/// Two ensembles: ZooKeeper first, then the server under test.
 type Both = [Ensemble; 2];
 
 fn start() -> Both {
@@ -83,7 +83,7 @@ fn tell(ensemble: &Ensemble, index: usize, word: &str) -> String {
     ask(ensemble.address(index), word).unwrap_or_else(|error| panic!("{word}: {error}\n{}", ensemble.logs()))
 }
 
-/// Looks at both until they agree: members notice what has happened on their own time.
+/// Calls `look` on both ensembles until the results agree. Members notice events at different times.
 fn agree(both: &Both, what: &str, look: impl Fn(&Ensemble) -> Vec<String>) {
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -92,13 +92,13 @@ fn agree(both: &Both, what: &str, look: impl Fn(&Ensemble) -> Vec<String>) {
             return;
         }
         if Instant::now() > deadline {
-            assert_eq!(ours, original, "{what}: ours, and the original's\n{}", both[1].logs());
+            assert_eq!(ours, original, "{what}: the server under test, then ZooKeeper\n{}", both[1].logs());
         }
         thread::sleep(POLL);
     }
 }
 
-/// A summary, with what must be the same unmasked.
+/// Returns the lines of `srvr` or `stat`, masked except for those that must be equal.
 fn summary(text: &str) -> Vec<String> {
     let exact = ["Mode", "Node count", "Outstanding", "Proposal sizes last/min/max"];
     let lines = text.lines().skip(1).filter(|line| !line.starts_with(" /"));
@@ -114,7 +114,7 @@ fn metrics(text: &str) -> Vec<(&str, &str)> {
     text.lines().map(|line| metric(line).unwrap_or_else(|| panic!("not a metric: {line:?}"))).collect()
 }
 
-/// The texts that `mntr` begins with, behind the version.
+/// Returns the state lines that follow the version at the start of `mntr`.
 fn states(text: &str) -> Vec<String> {
     let is_state = |name: &str| name.ends_with("er_state") || name == "observer_master_id";
     metrics(text)[1..]
@@ -124,7 +124,7 @@ fn states(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// As agents tell values apart.
+/// Classifies a value as monitoring agents do.
 fn kind_of(value: &str) -> &'static str {
     let is_whole = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match value.strip_prefix('-').unwrap_or(value).split_once('.') {
@@ -174,7 +174,11 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
             Some(ours) => {
                 // Java writes large and small decimals with an exponent: `4.3078488E7`.
                 let mantissa = value.split_once('E').map_or(*value, |(mantissa, _)| mantissa);
-                assert_eq!(kind_of(ours), kind_of(mantissa), "{mode:?}: {name} is {ours:?}, not as {value:?}");
+                assert_eq!(
+                    kind_of(ours),
+                    kind_of(mantissa),
+                    "{mode:?}: {name} is {ours:?}, which is not the same type as {value:?}"
+                );
                 let is_lived = LIVED.contains(name);
                 assert!(!is_lived || (ours == "0") == (*value == "0"), "{mode:?}: {name} is {ours}, not {value}");
             }
@@ -182,7 +186,7 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
         }
     }
     if mode == Mode::Follower {
-        // Nothing is committed before its word has reached the leader.
+        // A follower's write cannot commit before it has reached the leader, so this stage takes time.
         assert_ne!(find("sum_stage_quorum_us"), Some("0"));
     }
     for (name, value) in ours {
@@ -192,7 +196,7 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
     }
 }
 
-/// Whoever resets the statistics at each look gets what has happened since.
+/// A monitor that resets the statistics on every poll must get only what happened since the reset.
 fn check_reset(both: &Both) {
     agree(both, "srst", |ensemble| {
         let leader = member(ensemble, Mode::Leader);
@@ -209,12 +213,12 @@ fn check_reset(both: &Both) {
     });
 }
 
-/// Learners were sampled by a timer alone: whoever asked just behind an election or a reset found no series for them.
+/// Learners used to be sampled only by a timer, so their series were missing immediately after an election or a reset.
 #[test]
 fn a_leader_has_figures_of_each_learner_that_it_counts() {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new().observers(1));
     let leader = member(&ensemble, Mode::Leader);
-    // The timer may come between the two words, but not each time.
+    // The timer may fire between the two commands, but not in every iteration.
     for _ in 0..10 {
         let text = ensemble.wait_for("two learners", |ensemble| {
             tell(ensemble, leader, "srst");
@@ -228,7 +232,7 @@ fn a_leader_has_figures_of_each_learner_that_it_counts() {
     }
 }
 
-/// A server in a time zone.
+/// A server that runs with a given `TZ`.
 struct Zoned {
     child: Child,
     folder: TempDir,
@@ -252,7 +256,7 @@ impl Zoned {
             address.port()
         );
         fs::write(&path, text).expect("our own directory is writable");
-        // Of the original's two settings of its zone the first counts, and is empty.
+        // ZooKeeper gets two time zone settings. The first takes effect, and it is empty, so `TZ` applies.
         let zone = kind.is_java().then(|| "-Duser.timezone=".to_owned());
         let log = File::create(folder.path().join("log")).expect("our own directory is writable");
         let mut command = kind.command(zone.into_iter(), true);
@@ -261,7 +265,7 @@ impl Zoned {
         let mut server = Zoned { child, folder, date: String::new() };
         until("it serves", || {
             assert_eq!(server.child.try_wait().expect("it is ours"), None, "the server ended: {}", server.log());
-            // The original never answers a command that comes while its threads start: ask anew soon.
+            // ZooKeeper never answers a command that arrives while its threads start, so use a short timeout and retry.
             ask_bytes(address, b"srvr", PROBE_LIMIT).is_ok_and(|answer| answer.contains("Mode: "))
         });
         let dump = ask(address, "dump").expect("it serves");
@@ -274,7 +278,7 @@ impl Zoned {
         fs::read_to_string(self.folder.path().join("log")).expect("it is there")
     }
 
-    /// The zone, and the minutes that it is from the same moment's UTC, as far as one date can tell.
+    /// Returns the date's zone name, and its day and time in minutes.
     fn zone(&self) -> (String, i64) {
         let words: Vec<&str> = self.date.split(' ').collect();
         let [_, _, day, time, zone, _] = words[..] else { panic!("no date: {}", self.date) };
@@ -289,7 +293,7 @@ fn dates_follow_tz_as_javas_do() {
         let [original, ours] = [Kind::ZooKeeper395, under_test()].map(|kind| Zoned::start(&kind, tz));
         let [(zone, minutes), (our_zone, our_minutes)] = [&original, &ours].map(Zoned::zone);
         assert_eq!(our_zone, zone, "TZ={tz}");
-        // Days are those of a month, which may end between two questions.
+        // The day is the day of the month, and a month may end between the two requests.
         assert!((our_minutes - minutes).abs() < 5 || our_minutes < 2880, "TZ={tz}: {} {}", original.date, ours.date);
     }
 }

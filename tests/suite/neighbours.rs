@@ -1,7 +1,8 @@
-//! What a Java neighbour sends and takes: identities, zxids of a quiet epoch, writes that it can apply.
+//! Interoperation with Java members: forwarded identities, zxids in an epoch without writes, and writes that a Java
+//! member cannot apply.
 //!
-//! Flow       an ensemble of both kinds, led by the one that the test is about; a client or a learner of its own says what
-//!            the neighbour would, and every member lives on.
+//! Each test runs a mixed ensemble with a chosen leader. A test client or test learner sends what a Java member would
+//! send, and every member must keep running.
 
 use std::io::{Read, Write as _};
 use std::net::TcpStream;
@@ -22,61 +23,61 @@ use crate::learner::quorum_address;
 use crate::modes::kill_all_but;
 use crate::under_test;
 
-/// The session on another member. It has seen what a ping has shown it.
+/// Resumes the session on member `to`. The session's last seen zxid includes the zxids of ping replies.
 fn moved(ensemble: &Ensemble, session: &Session, to: usize) -> Session {
     let moved = session.reattach(ensemble.address(to));
-    let moved = moved.unwrap_or_else(|end| panic!("member {to} lets nobody in: {end:?}\n{}", ensemble.logs()));
-    assert_eq!(moved.id(), session.id(), "member {to} says that the session has expired");
+    let moved = moved.unwrap_or_else(|end| panic!("member {to} rejects the client: {end:?}\n{}", ensemble.logs()));
+    assert_eq!(moved.id(), session.id(), "member {to} reports that the session has expired");
     moved
 }
 
-/// The state that a member shows to a client that only lives.
+/// Sends a ping and returns the zxid in its reply, which is all that an idle client sees.
 fn ping(session: &mut Session) -> i64 {
     session.try_call(opcode::PING, &[]).expect("pings are answered").zxid
 }
 
-/// A Java leader answers pings with the beginning of its epoch before anything is written in it. Ours let none of its
-/// clients in, so that their sessions expired.
+/// Before the first write of an epoch, a Java leader answers pings with the epoch's first zxid. Ringkeeper members used
+/// to reject its clients, whose sessions then expired.
 #[test]
 fn clients_of_a_quiet_java_leader_are_let_in() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
-    // Servers start meanwhile.
+    // Long timeouts, because the session must outlast server restarts.
     let settings = Settings::new().line("maxSessionTimeout", 600_000).property("readonlymode.enabled", true);
     let mut ensemble = Ensemble::start(&kinds, settings);
     let patient = Handshake { timeout_ms: 600_000, ..Handshake::default() };
     let leader = ensemble.wait_for_agreement();
-    let mut session = Session::handshake(ensemble.address(leader), &patient).expect("a leader takes clients");
+    let mut session = Session::handshake(ensemble.address(leader), &patient).expect("the leader accepts clients");
     ensemble.make_leader(0);
     session = ensemble.moved(&session, 0);
     let beginning = ping(&mut session);
-    assert!(beginning > 0 && beginning.trailing_zeros() >= 32, "the epoch is quiet: {beginning:#x}");
+    assert!(beginning > 0 && beginning.trailing_zeros() >= 32, "the epoch must have no writes: {beginning:#x}");
     for ours in [1, 2] {
         session = moved(&ensemble, &session, ours);
         let more = Handshake { last_zxid_seen: beginning + 1, ..session.again() };
         let refused = Session::handshake(ensemble.address(ours), &more);
-        assert_eq!(refused.err(), Some(Received::Closed), "nobody has written what this one has seen");
+        assert_eq!(refused.err(), Some(Received::Closed), "this client has seen a zxid that was never written");
     }
-    // A member that is left alone has everything before that epoch, too.
+    // An isolated member also has everything from before that epoch.
     kill_all_but(&mut ensemble, 1);
     for (last_zxid_seen, is_taken) in [(beginning, true), (beginning + 1, false)] {
         let reads = Handshake { last_zxid_seen, read_only: Some(true), ..Handshake::default() };
         assert_eq!(Session::handshake(ensemble.address(1), &reads).is_ok(), is_taken, "{last_zxid_seen:#x}");
     }
-    // The next epoch is as quiet, and one of ours leads.
+    // The next epoch has no writes either, and a Ringkeeper member leads it.
     ensemble.spawn(2);
     let leader = ensemble.wait_for_leader();
     for ours in [leader, 3 - leader] {
         session = ensemble.moved(&session, ours);
     }
-    // A Java follower takes whoever has seen no more than what ours show. (One that has seen the Java leader's word waits
-    // for the first write, as among its own kind.)
+    // A Java follower accepts a client that has seen no more than a Ringkeeper member reports. A client that has seen
+    // the Java leader's zxid has to wait for the first write, as in a pure Java ensemble.
     ensemble.restart(0);
     let of_ours = Handshake { last_zxid_seen: ping(&mut session), ..session.again() };
-    let taken = Session::handshake(ensemble.address(0), &of_ours).expect("it has seen as much");
+    let taken = Session::handshake(ensemble.address(0), &of_ours).expect("the follower has seen the same zxid");
     assert_eq!(taken.id(), session.id());
 }
 
-/// An observer without a tree, that forwards whatever a test wants to have asked, by whomever.
+/// A fake observer without a tree, which forwards any request with any identities.
 struct Observer {
     stream: TcpStream,
     decoder: Decoder,
@@ -86,13 +87,13 @@ struct Observer {
 }
 
 impl Observer {
-    /// One that is in step with the leader, and has a session there.
+    /// Connects to the leader, synchronizes with it, and creates a session.
     fn join(ensemble: &Ensemble, leader: usize) -> Self {
         let srvr = four_letter::ask(ensemble.address(leader), "srvr").expect("a leader answers");
         let last = srvr.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).expect("a line of srvr");
         let last = Zxid::from_u64(u64::from_str_radix(last, 16).expect("a number"));
         let stream = TcpStream::connect(quorum_address(ensemble, leader)).expect("a leader listens");
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("any time will do");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("the timeout is not zero");
         let decoder = Decoder::new(Limits::from_settings(1 << 20, None));
         let session = SessionId::new(0x0900_0000_0000_0000 + leader as i64);
         let mut observer = Self { stream, decoder, received: Vec::new(), session, cxid: 0 };
@@ -115,7 +116,7 @@ impl Observer {
                     observer.say(&PeerPacket::Zab(Packet::Ack { zxid: Zxid::new(epoch, 0) }))
                 }
                 Packet::UpToDate => break,
-                Packet::Snap { .. } => panic!("it has everything, and is sent it again"),
+                Packet::Snap { .. } => panic!("the leader sent a snapshot to an up-to-date observer"),
                 _ => {}
             }
         }
@@ -129,7 +130,7 @@ impl Observer {
         self.stream.write_all(&bytes).expect("the leader reads");
     }
 
-    /// The leader's next packet that is no ping.
+    /// Returns the leader's next packet, answering any pings before it.
     fn hear(&mut self) -> Packet {
         loop {
             while let Some((raw, len)) = self.decoder.decode(&self.received).expect("packets") {
@@ -143,13 +144,13 @@ impl Observer {
                 }
             }
             let mut bytes = [0; 4096];
-            let len = self.stream.read(&mut bytes).expect("the leader goes on");
+            let len = self.stream.read(&mut bytes).expect("the leader keeps sending");
             assert!(len > 0, "the leader has closed the connection");
             self.received.extend(&bytes[..len]);
         }
     }
 
-    /// What becomes of a client's request: the error, or the list of a transaction that has one.
+    /// Forwards a request and describes the resulting transaction: its error code, the ACL of a create, or its type.
     fn ask(&mut self, opcode: i32, body: &[u8], who: &[(&str, &str)]) -> String {
         self.cxid += 1;
         let identities = Some(who.iter().map(|(scheme, id)| Identity::new(scheme, id)).collect());
@@ -182,7 +183,8 @@ impl Observer {
     }
 }
 
-/// What a leader says to clients of others that have shown who they are by certificates and SASL.
+/// Returns a transcript of how a leader handles forwarded requests from clients that authenticated with certificates or
+/// SASL.
 fn tell_of_identities(ensemble: &Ensemble, leader: usize) -> Vec<String> {
     const ALICE: (&str, &str) = ("x509", "CN=alice,O=Example");
     const BOB: (&str, &str) = ("sasl", "bob/host@REALM");
@@ -214,7 +216,8 @@ fn tell_of_identities(ensemble: &Ensemble, leader: usize) -> Vec<String> {
     lines
 }
 
-/// Clients that had come to a Java member by certificate or SASL lost their rights as soon as one of ours led.
+/// Clients that had authenticated to a Java member with a certificate or SASL used to lose their permissions under a
+/// Ringkeeper leader.
 #[test]
 fn identities_that_java_members_forward_count() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
@@ -229,7 +232,7 @@ fn identities_that_java_members_forward_count() {
     assert!(found[0].contains("alice") && found[0].contains("bob"), "{}", found[0]);
 }
 
-/// Writes that end a ZooKeeper's process, and end it again whenever it starts.
+/// Returns writes that crash a ZooKeeper process, and crash it again on every start.
 fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
     let create = |path: &str| Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done();
     let delete = |path: &str| Writer::new().string(path).int(-1).done();
@@ -247,11 +250,11 @@ fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
     ]
 }
 
-/// Each was taken as harmless by a leader of ours, and its Java followers stopped for good.
+/// A Ringkeeper leader used to accept each of these writes, which stopped its Java followers permanently.
 #[test]
 fn writes_that_stop_java_members_are_refused_beside_them() {
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper380, under_test()], Settings::new());
-    // A Java leader takes what only its end makes fatal.
+    // Create the znodes under a Java leader, which accepts those that are fatal only when deleted.
     ensemble.make_leader(0);
     let mut session = ensemble.session(0);
     for path in ["/q", "/zookeeper/f", "/zookeeper/f/zookeeper_limits", "/zookeeper/quota/ ", "/zookeeper/quota/q"] {
@@ -265,14 +268,14 @@ fn writes_that_stop_java_members_are_refused_beside_them() {
         let mut session = ensemble.session(member);
         for (op, body) in fatal_writes() {
             let answer = match session.call(op, &body) {
-                // Behind the head of its first result, the one that failed.
+                // The code follows the header of the first result, which is the one that failed.
                 Ok(results) if op == opcode::MULTI => Reader::new(&results[5..]).int().expect("a code"),
                 Ok(_) => code::OK,
                 Err(code) => code,
             };
             assert_eq!(answer, code::BAD_ARGUMENTS, "member {member}, opcode {op}: {body:02x?}");
-            // Applied by whoever answers.
-            session.set("/q", b"1", -1).expect("members live");
+            // A successful write shows that the answering member has applied everything before it.
+            session.set("/q", b"1", -1).expect("the member is still running");
         }
         session.close();
     }

@@ -1,4 +1,5 @@
-//! The operators' page in a real browser: what it shows while members come and go, and that nothing of a user's becomes markup.
+//! The admin web page in a real browser: what it displays while members stop and start, and that user data never
+//! becomes markup.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -21,7 +22,7 @@ use crate::{start, under_test};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Three members with a page each, who say where their clients connect.
+/// Starts three members with admin ports. Their member lists include the client addresses.
 fn start_three() -> Ensemble {
     let settings = ensemble::Settings::new().operators();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
@@ -36,7 +37,7 @@ fn start_three() -> Ensemble {
     ensemble
 }
 
-/// Waits until the sentence that says how things are has all of these parts.
+/// Waits until the page's status headline contains all of `parts`.
 fn wait_for_verdict(browser: &mut Browser, parts: &[&str]) {
     browser.wait_for(&format!("{parts:?}.every((part) => document.querySelector('h1').textContent.includes(part))"));
 }
@@ -74,14 +75,14 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     ensemble.restart(other);
     wait_for_verdict(&mut browser, &["leads. All 3 members serve."]);
 
-    // Its own server goes, and comes back.
+    // Kill and restart the server that serves the page.
     ensemble.kill(here);
     wait_for_verdict(&mut browser, &["This server does not answer"]);
     ensemble.restart(here);
     wait_for_verdict(&mut browser, &["leads. All 3 members serve."]);
 }
 
-/// A server with a page, and where that is.
+/// Starts a server with an admin port. Returns the server and that port's address.
 fn start_one(settings: Settings) -> (Server, SocketAddr) {
     let page = free_address();
     (start(settings.operators(page)), page)
@@ -91,7 +92,7 @@ fn open(server: &Server, page: SocketAddr, hash: &str) -> Browser {
     Browser::open(&server.directory().join("browser"), &format!("http://{page}/{hash}"))
 }
 
-/// Creates a node that only this identity may read.
+/// Creates a znode that only this identity may read.
 fn create_for(session: &mut Session, path: &str, scheme: &str, id: &str) {
     let acl = Writer::new().int(1).int(31).string(scheme).string(id).done();
     let body = Writer::new().string(path).buffer(Some(b"a secret")).raw(&acl).int(0).done();
@@ -116,7 +117,7 @@ fn what_users_have_written_stays_text() {
     assert_eq!(browser.complaints(), [""; 0]);
 }
 
-/// Whoever looks at the page comes from elsewhere than the server, whose own address some ACLs trust.
+/// A page user must not inherit the server's own address, which some ACLs trust.
 #[test]
 fn the_tree_is_shown_and_changed_with_the_rights_of_who_looks() {
     let (server, page) = start_one(Settings::new().line("ringkeeper.page.writable", true));
@@ -140,7 +141,7 @@ fn the_tree_is_shown_and_changed_with_the_rights_of_who_looks() {
     assert_eq!(change("/bob", "bob:pw", set.clone()), Value::Null);
     assert!(change("/bob", "bob:pw", set).as_str().expect("it is refused").contains("Somebody has changed it"));
 
-    // By hand: the data of bob's node, a new child, and its end.
+    // Through the forms: read bob's znode, create a child, and delete the child.
     browser.value("location.hash = '#tree=/bob'; document.querySelector('[name=user]').value = 'bob:pw'");
     browser.value("document.querySelector('#place').requestSubmit()");
     browser.wait_for("document.querySelector('#data').textContent === 'mine'");
@@ -152,7 +153,7 @@ fn the_tree_is_shown_and_changed_with_the_rights_of_who_looks() {
     assert_eq!(browser.complaints(), [""; 0]);
 }
 
-/// Status and text of an answer to a request as another site's script, or one of an older browser, could send it.
+/// Sends a request that another site's script or an older browser could send. Returns the status and the response text.
 fn request(page: SocketAddr, head: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(page).expect("it listens");
     let text = format!("{head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
@@ -169,9 +170,9 @@ fn other_sites_learn_nothing_and_change_nothing() {
     let json = "Content-Type: application/json\r\nringkeeper-page: 1";
     assert_eq!(request(page, &format!("GET /page/now HTTP/1.1\r\nHost: {page}"), "").0, 200);
     assert_eq!(request(page, &format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\n{json}"), question).0, 200);
-    // A name of theirs that means this address.
+    // DNS rebinding: another site's name resolves to this address.
     assert_eq!(request(page, "GET /page/now HTTP/1.1\r\nHost: rebound.example", "").0, 403);
-    // What a form can send.
+    // A request that an HTML form can send.
     let form = format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\nContent-Type: text/plain");
     assert_eq!(request(page, &form, question).0, 403);
     let (status, answer) = request(page, &format!("OPTIONS /page/node HTTP/1.1\r\nHost: {page}"), "");
@@ -181,7 +182,7 @@ fn other_sites_learn_nothing_and_change_nothing() {
     assert!(status == 403 && answer.contains("ringkeeper.page.writable"), "{answer}");
 }
 
-/// The least contrast of any text with the ground, by the formula of WCAG 2.
+/// A script that returns the lowest contrast between any text and the background, by the WCAG 2 formula.
 const CONTRAST: &str = "(() => {
     const light = (colour) => {
         const parts = colour.match(/[\\d.]+/g).slice(0, 3).map((part) => part / 255);
@@ -206,14 +207,14 @@ fn the_page_can_be_read_in_the_dark_and_used_by_keyboard() {
         assert_eq!(found["isDark"], scheme == "dark");
         assert!(found["least"].as_f64().is_some_and(|least| least >= 4.5), "{scheme}: {found}");
     }
-    // From the beginning with the Tab key to everything that can be used.
+    // The Tab key must reach every control from the top of the page.
     let mut reached = Vec::new();
     for _ in 0..40 {
         browser.press("Tab");
         let focus = browser.value(
             "(({ id, name, type, hash }) => ({ what: hash || id || name || type, ring: getComputedStyle(document.activeElement).outlineStyle }))(document.activeElement)",
         );
-        assert!(focus["ring"] != "none" || focus["what"].is_null(), "no ring: {focus}");
+        assert!(focus["ring"] != "none" || focus["what"].is_null(), "no focus ring: {focus}");
         reached.push(focus["what"].as_str().unwrap_or_default().to_owned());
         if focus["what"] == "range" {
             browser.press("ArrowLeft");
@@ -225,7 +226,7 @@ fn the_page_can_be_read_in_the_dark_and_used_by_keyboard() {
     }
 }
 
-/// Its clients need TLS and a certificate, and so does the page, which has the server's own.
+/// Clients need TLS and a certificate. So does the page's own connection, which uses the server's certificate.
 #[test]
 fn the_page_changes_nodes_where_clients_need_tls() {
     let (authority, page, folder) = (authority(), free_address(), tempfile::tempdir().expect("there is room"));

@@ -1,8 +1,10 @@
-//! The packages: made by `tuning/package/build` of the program under test, installed in a clean root, used, upgraded and removed.
+//! The deb and rpm packages. `tuning/package/build` builds them from the binary under test, and the tests install, use,
+//! upgrade and remove them in a clean root.
 //!
-//! Flow       a copy of the small Debian that `tests/setup` has made -> apt or rpm, in it -> what they leave there. The server is
-//!            started as the unit says: that command, that user, that filter of system calls.
-//! Absent     systemd as the first process: what the unit and the scripts ask of it is checked, not done.
+//! The root is a copy of the minimal Debian that `tests/setup` creates. The server is started with the unit file's
+//! command, user and system call filter.
+//!
+//! systemd does not run as init here, so what the unit and the scripts ask it to do is checked but not executed.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -17,13 +19,13 @@ use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
 
-/// Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 const ZOO_CFG: &str = "etc/ringkeeper/zoo.cfg";
 const DATA: &str = "var/lib/ringkeeper";
 const UNIT: &str = "usr/lib/systemd/system/ringkeeper.service";
 
-/// Where `build` puts the packages and what is in them, made once.
+/// The directory with the packages and their unpacked contents. They are built on first use.
 static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let program = env!("CARGO_BIN_EXE_ringkeeper");
@@ -37,7 +39,7 @@ fn package(kind: &str) -> PathBuf {
     found.next().unwrap_or_else(|| panic!("no {kind} in {}", PACKAGES.display()))
 }
 
-/// A Debian of the test's own.
+/// A private copy of the minimal Debian root.
 struct Root(TempDir);
 
 impl Root {
@@ -55,19 +57,19 @@ impl Root {
         fs::read_to_string(self.path(inside)).unwrap_or_else(|error| panic!("{inside}: {error}"))
     }
 
-    /// Runs a line of shell beside it; `$ROOT` is where it is.
+    /// Runs a shell script on the host, with the root's path in `$ROOT`.
     fn run(&self, script: &str) -> Finished {
         let mut command = Command::new("sh");
         command.args(["-ec", script]).env("ROOT", self.0.path()).env("DEBIAN_FRONTEND", "noninteractive");
         run(command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), LIMIT).expect_success(script)
     }
 
-    /// Copies a package in, as `/ringkeeper.<kind>`.
+    /// Copies a package into the root, as `/ringkeeper.<kind>`.
     fn bring(&self, kind: &str) {
         fs::copy(package(kind), self.path(&format!("ringkeeper.{kind}"))).expect("there is room");
     }
 
-    /// Changes the configuration as an operator would, so that the server has a port of its own.
+    /// Edits the configuration as an operator would, to give the server a free port.
     fn configure(&self) {
         let port = free_address().port();
         let text = self.text(ZOO_CFG).replace("clientPort=2181", &format!("clientPort={port}"));
@@ -84,7 +86,7 @@ impl Root {
         let ready = UnixDatagram::bind(&socket).expect("the folder is ours");
         run(Command::new("chmod").arg("777").arg(&socket), LIMIT).expect_success("chmod");
         let mut command = Command::new("unshare");
-        // What is mounted there goes with it.
+        // The mounts disappear with the namespace.
         command.args([
             "--mount",
             "sh",
@@ -96,14 +98,14 @@ impl Root {
         command.arg(self.0.path()).arg(value("User=")).arg(self.path(UNIT)).args(value("ExecStart=").split(' '));
         command.env("NOTIFY_SOCKET", "/run/notify").stdin(Stdio::null());
         let service = Service(without_habits(&mut command).spawn().expect("unshare is in util-linux"));
-        ready.set_read_timeout(Some(LIMIT)).expect("it is no zero");
+        ready.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
         let mut said = [0; 64];
-        let length = ready.recv(&mut said).expect("it says that it is ready");
+        let length = ready.recv(&mut said).expect("the server reports readiness");
         assert_eq!(&said[..length], b"READY=1");
         service
     }
 
-    /// A session of a client at the configured port.
+    /// Opens a session on the configured client port.
     fn session(&self) -> Session {
         let text = self.text(ZOO_CFG);
         let port = text.lines().find_map(|line| line.strip_prefix("clientPort=")).expect("it was set");
@@ -111,7 +113,7 @@ impl Root {
     }
 }
 
-/// A server that is ended with the test.
+/// A server process that is killed on drop.
 struct Service(Child);
 
 impl Service {
@@ -128,14 +130,14 @@ impl Drop for Service {
     }
 }
 
-/// Installs, serves, installs again over what has changed since, and removes.
+/// Installs the package, serves, reinstalls it over the changed files, and removes it. The data must survive.
 fn lives_and_leaves_data(root: &Root, install: &str, again: &str, remove: &str) {
     root.run(install);
     let owned = root.run("chroot $ROOT stat -c '%U:%G:%a' /var/lib/ringkeeper /etc/ringkeeper").stdout;
     assert_eq!(owned, "ringkeeper:ringkeeper:750\nroot:ringkeeper:775\n");
     root.configure();
     let service = root.start();
-    root.session().create("/kept", b"", 0).expect("it serves who comes when it is ready");
+    root.session().create("/kept", b"", 0).expect("the server accepts clients once it is ready");
     service.stop();
 
     let configured = root.text(ZOO_CFG);
@@ -157,7 +159,7 @@ fn debian_s_package_keeps_data_and_configuration() {
     let install = "chroot $ROOT apt-get install -y /ringkeeper.deb";
     let remove = "chroot $ROOT apt-get remove -y ringkeeper";
     lives_and_leaves_data(&root, install, &format!("{install} --reinstall"), remove);
-    assert!(root.text(ZOO_CFG).contains("admin.enableServer=false"), "only a purge takes the configuration");
+    assert!(root.text(ZOO_CFG).contains("admin.enableServer=false"), "only a purge may remove the configuration");
     let said = root.run("chroot $ROOT apt-get purge -y ringkeeper").stdout;
     assert!(said.contains("its data stays in /var/lib/ringkeeper"), "{said}");
     assert!(!root.path("etc/ringkeeper").exists() && root.path(DATA).join("version-2/ringkeeper").exists());
@@ -168,7 +170,7 @@ fn a_server_that_has_the_port_keeps_it() {
     let root = Root::new();
     root.bring("deb");
     let enabled = root.path("etc/systemd/system/multi-user.target.wants/ringkeeper.service");
-    // As the kernel shows a ZooKeeper.
+    // A /proc/net/tcp entry for a ZooKeeper that listens on port 2181.
     let listens = "   0: 00000000:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 1 1\n";
     fs::create_dir_all(root.path("proc/net")).expect("the folder is ours");
     fs::write(root.path("proc/net/tcp"), listens).expect("the folder is ours");
@@ -188,25 +190,25 @@ fn fedora_s_package_keeps_data_and_configuration() {
     let root = Root::new();
     root.bring("rpm");
     root.run("rpm --root $ROOT --initdb");
-    // What it needs is there, but this root's rpm does not know it.
+    // The dependencies are installed, but this root's rpm database does not list them.
     let install = "rpm --root $ROOT --nodeps -U $ROOT/ringkeeper.rpm";
     lives_and_leaves_data(&root, install, &format!("{install} --replacepkgs"), "rpm --root $ROOT -e ringkeeper");
     let saved = root.text("etc/ringkeeper/zoo.cfg.rpmsave");
-    assert!(saved.contains("admin.enableServer=false"), "what was changed is kept");
+    assert!(saved.contains("admin.enableServer=false"), "the edited configuration must be kept");
 }
 
 #[test]
 fn the_unit_is_right_and_gives_little_away() {
     let unit = PACKAGES.join("root").join(UNIT);
     let text = fs::read_to_string(&unit).expect("it was made");
-    // As it is here the program is elsewhere, and nobody has installed its page.
+    // On this host the binary has a different path, and the man page is not installed.
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let here = folder.path().join("ringkeeper.service");
     let text = text.replace("/usr/bin/ringkeeper", env!("CARGO_BIN_EXE_ringkeeper"));
     fs::write(&here, text.replace("Documentation=man:ringkeeper(1)\n", "")).expect("the folder is ours");
     let verified = run(Command::new("systemd-analyze").arg("verify").arg(&here), LIMIT).expect_success("verify");
     assert_eq!(verified.stderr, "");
-    // In tenths. 50 is what systemd calls medium.
+    // The threshold is in tenths. systemd rates 50 as medium exposure.
     let security = ["security", "--offline=true", "--threshold=20"];
     run(Command::new("systemd-analyze").args(security).arg(&here), LIMIT).expect_success("security");
 }

@@ -1,4 +1,4 @@
-//! The page of a load in a real browser: it is laid out as it was meant to be.
+//! Checks the layout of the load generator's HTML report in a real browser.
 
 use std::fs;
 use std::process::Command;
@@ -16,7 +16,7 @@ use crate::start;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Says how many charts and lines are to be seen, and what is cut off.
+/// A script that reports the numbers of rows and charts, and any element that is clipped.
 const LOOK: &str = "<script>
     const inside = (inner, outer) => inner.left >= outer.left - 1 && inner.right <= outer.right + 1
         && inner.top >= outer.top - 1 && inner.bottom <= outer.bottom + 1;
@@ -49,6 +49,6 @@ fn a_browser_shows_figures_and_charts_and_cuts_nothing_off() {
     let mut browser: Command = peers::browser(&server.directory().join("browser"));
     let told =
         run(browser.arg("--dump-dom").arg(format!("file://{}", path.display())), LIMIT).expect_success("a browser");
-    // Two operations of two runs; two percentile curves and two timelines.
+    // The rows are two operations for each of two runs. The charts are two percentile curves and two timelines.
     assert!(told.stdout.contains("rows 4 charts 4 cut []"), "{}", told.stdout);
 }

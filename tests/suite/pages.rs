@@ -1,4 +1,4 @@
-//! The commands in the manual do what it says: each page's are run in their order, and answer what stands below them.
+//! Runs the example commands of each documentation page in order, and compares their output with the page.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,17 +10,17 @@ use support::server::Settings;
 
 use crate::start;
 
-/// How long a command may take. Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A command, and what it answers: both outputs as a person sees them.
+/// A command and its expected output, with stdout and stderr combined as in a terminal.
 #[derive(Debug, PartialEq, Eq)]
 struct Example {
     command: String,
     answer: String,
 }
 
-/// What stands in blocks called `console`: a command behind `$ `, and its answer below.
+/// Extracts the examples from `console` code blocks. A command follows `$ `, and its output is on the lines below.
 fn examples(page: &str) -> Vec<Example> {
     let mut found: Vec<Example> = Vec::new();
     let mut is_console = false;
@@ -31,7 +31,7 @@ fn examples(page: &str) -> Vec<Example> {
             match (line.strip_prefix("$ "), found.last_mut()) {
                 (Some(command), _) => found.push(Example { command: command.to_owned(), answer: String::new() }),
                 (None, Some(last)) => last.answer += &format!("{line}\n"),
-                (None, None) => panic!("an answer without a command: {line}"),
+                (None, None) => panic!("output without a command: {line}"),
             }
         }
     }
@@ -50,7 +50,7 @@ fn check(page: &str) {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("exec 2>&1; {command}")]).stdin(Stdio::null()).current_dir(server.directory());
         shell.env("PATH", format!("{folder}:{search}")).env("RINGKEEPER_CONNECT", server.connect_string());
-        // What the log says has a time in it.
+        // Turn logging off, because log lines contain timestamps.
         shell.env("RINGKEEPER_LOG", "off");
         let finished = run(&mut shell, LIMIT);
         assert_eq!(finished.stdout.trim_end(), answer.trim_end(), "{page}: {command}");

@@ -1,6 +1,6 @@
-//! The protocol's edges: handshakes, frames, sessions and limits, said by hand.
+//! Edge cases of the client protocol, sent as raw bytes: handshakes, frames, sessions and limits.
 //!
-//! Every test here passes against the original too (`RINGKEEPER_SERVER=zookeeper`).
+//! Every test here also passes against ZooKeeper (`RINGKEEPER_SERVER=zookeeper`).
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,10 @@ use support::wire::{self, Reader, Writer, code, frame, opcode};
 use crate::reaping::until;
 use crate::start;
 
-/// The default limit of a frame.
+/// The default maximum frame length.
 const FRAME_LEN_MAX: usize = 0xf_ffff;
-/// A wait for something that must not come. Too short a wait can only hide a bug, never make a good server fail.
+/// How long to wait for something that must not arrive. Too short a wait can hide a bug, but cannot fail a correct
+/// server.
 const SILENCE: Duration = Duration::from_millis(300);
 
 fn connect(server: &support::server::Server, handshake: &Handshake) -> Result<Session, Received> {
@@ -133,7 +134,7 @@ fn requests_behind_the_handshake_are_answered_in_order() {
     let granted = frames.next().and_then(|bytes| Granted::decode(&bytes)).expect("the handshake's answer is first");
     assert!(granted.timeout_ms > 0);
     let mut replies: Vec<Reply> = frames.by_ref().take(101).filter_map(|bytes| Reply::decode(&bytes)).collect();
-    // auth may overtake, the others may not.
+    // Only the auth reply may arrive out of order.
     let auth = replies.iter().position(|reply| reply.xid == -4).expect("auth is answered");
     let auth = replies.remove(auth);
     assert_eq!((auth.zxid, auth.err), (0, 0));
@@ -145,7 +146,7 @@ fn requests_behind_the_handshake_are_answered_in_order() {
 fn the_longest_frame_is_taken_and_a_longer_one_ends_the_connection() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
-    // Header, path, value's length, ACL, flags: what is left for the value.
+    // The length of the header, path, value length, ACL and flags. The rest of the frame is left for the value.
     let around = Writer::new().int(0).int(opcode::CREATE).string("/big").int(0).open_acl().int(0).done().len();
     let value = vec![b'v'; FRAME_LEN_MAX - around];
     assert_eq!(session.create("/big", &value, 0), Ok("/big".to_owned()));
@@ -174,7 +175,7 @@ fn impossible_lengths_end_the_connection_and_not_the_session() {
         assert!(session.connection().closes(), "length {length}");
         session = session.reattach(server.address()).expect("the session lives on");
     }
-    // Before the handshake too.
+    // The same applies before the handshake.
     for length in [-1, i32::MAX] {
         let mut connection = Connection::open(server.address());
         connection.send(&length.to_be_bytes());
@@ -270,7 +271,7 @@ fn closing_answers_and_then_closes() {
     session.connection().send(&bytes);
     let reply = session.receive_reply().expect("closing is answered");
     assert_eq!((reply.xid, reply.err, reply.body.len()), (1, 0, 0));
-    // The original may still answer a read that came in the same packet, or drop it.
+    // ZooKeeper may either answer or drop a read that arrived in the same packet.
     while let Ok(behind) = session.receive_reply() {
         assert_eq!(behind.xid, 2);
     }
@@ -278,7 +279,11 @@ fn closing_answers_and_then_closes() {
     assert_eq!(watcher.exists("/e1", false), Err(code::NO_NODE));
     let mut events: Vec<_> = watcher.events.iter().map(|event| (event.kind, event.path.as_str(), event.zxid)).collect();
     events.sort_unstable();
-    assert_eq!(events, [(2, "/e1", reply.zxid), (4, "/", reply.zxid)], "one transaction, whatever the order");
+    assert_eq!(
+        events,
+        [(2, "/e1", reply.zxid), (4, "/", reply.zxid)],
+        "both events must come from one transaction, in any order"
+    );
     let gone = session.reattach(server.address()).expect("a refusal is an answer");
     assert_eq!(gone.granted.timeout_ms, 0);
 }
@@ -299,7 +304,7 @@ fn sessions_expire_after_silence_and_not_before() {
     });
     assert!(touched.elapsed() >= Duration::from_millis(1500), "it expired after {:?}", touched.elapsed());
     assert!(watcher.exists("/pinging", false).is_ok(), "pings keep a session alive");
-    assert!(silent.connection().closes(), "the connection of an expired session is closed without a word");
+    assert!(silent.connection().closes(), "the connection of an expired session must be closed without a message");
     assert_eq!(silent.reattach(server.address()).expect("an answer").granted.timeout_ms, 0);
 }
 
@@ -314,8 +319,8 @@ fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it() {
     server.kill();
     server.restart();
     let mut kept = kept.reattach(server.address()).expect("an answer");
-    assert_eq!(kept.granted.timeout_ms, 2000, "it is known after the crash");
-    until("the session nobody came back for expires", || kept.exists("/lost", false) == Err(code::NO_NODE));
+    assert_eq!(kept.granted.timeout_ms, 2000, "the session must survive the crash");
+    until("the abandoned session expires", || kept.exists("/lost", false) == Err(code::NO_NODE));
     assert_eq!(kept.exists("/kept", false).map(|stat| stat.ephemeral_owner), Ok(kept.id()));
 }
 
@@ -326,7 +331,7 @@ fn connections_that_never_shake_hands_are_closed() {
     let opened = Instant::now();
     assert!(connection.closes());
     assert!(opened.elapsed() >= Duration::from_millis(400), "after {:?}", opened.elapsed());
-    // A session's connection is not among them.
+    // This timeout does not apply to a connection that has a session.
     let mut session = Session::open(server.address());
     session.connection().set_limit(Duration::from_millis(1200));
     assert_eq!(session.connection().receive(), Received::Silent);
@@ -336,9 +341,9 @@ fn connections_that_never_shake_hands_are_closed() {
 fn too_many_connections_are_closed_at_once() {
     for settings in [Settings::new().line("maxClientCnxns", 3), Settings::new().line("maxCnxns", 3)] {
         let server = start(settings);
-        // The probes of the start may still be closing, so the first ones are tried until they fit.
+        // The readiness probes may still be closing, so retry until three connections are accepted.
         let mut kept = Vec::new();
-        until("three fit", || {
+        until("three connections are accepted", || {
             if let Ok(session) = connect(&server, &Handshake::default()) {
                 kept.push(session);
             }
@@ -349,7 +354,7 @@ fn too_many_connections_are_closed_at_once() {
             assert!(session.exists("/", false).is_ok());
         }
         kept.pop().expect("three were kept").close();
-        until("a place is free again", || connect(&server, &Handshake::default()).is_ok());
+        until("a connection slot is free again", || connect(&server, &Handshake::default()).is_ok());
     }
 }
 
@@ -385,7 +390,7 @@ fn a_client_that_reads_nothing_holds_nobody_up() {
     for turn in 0..200 {
         assert!(other.set("/", &[turn], -1).is_ok());
     }
-    // When it listens at last, everything is there.
+    // When the client finally reads, it gets every reply.
     for _ in 0..200 {
         assert_eq!(deaf.receive_reply().expect("a reply").body.len(), 4 + 900_000 + 68);
     }
@@ -439,13 +444,16 @@ fn termination_finishes_what_is_in_flight_and_loses_nothing() {
     while let Ok(reply) = session.receive_reply() {
         acknowledged += i32::from(reply.err == 0);
     }
-    // The original ends by the signal's default or with its code; ours ends cleanly.
+    // ZooKeeper exits by the signal's default action or with the signal's code. Ringkeeper exits with 0.
     let clean = status.code() == Some(0);
     assert!(clean || *server.kind() == support::server::Kind::ZooKeeper395, "{status}");
     server.restart();
     let mut session = session.reattach(server.address()).expect("the session lives on");
     let version = session.exists("/n", false).expect("it was acknowledged").version;
-    assert!((acknowledged..=200).contains(&version), "{acknowledged} acknowledged, {version} there");
+    assert!(
+        (acknowledged..=200).contains(&version),
+        "{acknowledged} writes were acknowledged, and {version} are stored"
+    );
 }
 
 #[test]

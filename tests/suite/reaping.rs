@@ -1,4 +1,4 @@
-//! Containers and TTL nodes go when they are due, and only then.
+//! Container and TTL znodes are deleted when they are due, and not earlier.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,14 +9,14 @@ use support::wire::{Writer, code, opcode};
 
 use crate::start;
 
-/// How long a condition may take. Only a bug gets near it.
+/// How long a condition may take to become true. Only a bug comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Waits for a condition.
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     while !condition() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -51,23 +51,23 @@ fn emptied_containers_and_stale_ttl_nodes_go() {
     session.create("/used/child", b"", 0).expect("containers may have children");
     session.exists("/used", true).expect("it is there");
     session.delete("/used/child", -1).expect("it is there");
-    until("the emptied container goes", || is_gone(&mut session, "/used"));
-    until("the stale node goes", || is_gone(&mut session, "/short"));
+    until("the emptied container is deleted", || is_gone(&mut session, "/used"));
+    until("the expired TTL znode is deleted", || is_gone(&mut session, "/short"));
     session.sync();
     let events: Vec<_> = session.events.iter().map(|event| (event.kind, event.path.as_str())).collect();
-    assert_eq!(events, [(2, "/used")], "the reaping fires like a delete");
-    // What was created before and is still here now was not due, though the reaper came by.
+    assert_eq!(events, [(2, "/used")], "reaping must fire watches like a delete");
+    // The reaper has run since these znodes were created, and must have left them, because they are not due.
     for path in ["/never-used", "/full", "/long", "/parent"] {
-        assert!(session.exists(path, false).is_ok(), "{path} went too early");
+        assert!(session.exists(path, false).is_ok(), "{path} was deleted too early");
     }
-    // They are due after a restart too.
+    // Znodes are also reaped after a restart.
     server.kill();
     server.restart();
     let mut session = session.reattach(server.address()).expect("the session outlives the crash");
     session.delete("/parent/child", -1).expect("it is there");
     session.delete("/full/child", -1).expect("it is there");
-    until("the childless TTL node goes", || is_gone(&mut session, "/parent"));
-    until("the emptied container goes", || is_gone(&mut session, "/full"));
+    until("the childless TTL znode is deleted", || is_gone(&mut session, "/parent"));
+    until("the emptied container is deleted", || is_gone(&mut session, "/full"));
     assert!(session.exists("/never-used", false).is_ok());
 }
 
@@ -79,7 +79,7 @@ fn set_data_renews_a_ttl() {
     create_ttl(&mut session, "/kept", 5_000);
     create_ttl(&mut session, "/left", 1_500);
     let mut renewals = 0;
-    until("the one that is left alone goes", || {
+    until("the znode that is not renewed is deleted", || {
         session.set("/kept", b"", -1).expect("renewed far more often than every 5 s");
         renewals += 1;
         is_gone(&mut session, "/left")
@@ -95,5 +95,5 @@ fn containers_that_were_never_used_go_when_asked_to() {
     let server = start(settings);
     let mut session = Session::open(server.address());
     create_container(&mut session, "/never-used");
-    until("it goes", || is_gone(&mut session, "/never-used"));
+    until("the unused container is deleted", || is_gone(&mut session, "/never-used"));
 }

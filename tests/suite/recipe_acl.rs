@@ -25,7 +25,7 @@ fn as_amy(server: &Server, words: &str) -> Finished {
     run(command(server, words).env("RINGKEEPER_AUTH", AMY), LIMIT)
 }
 
-/// Tries to change and to delete `path` and every node below it, and returns how many there are.
+/// Checks that `path` and every znode under it can be neither changed nor deleted, and returns their number.
 fn assert_protected(stranger: &mut Session, path: &str) -> usize {
     assert_eq!(stranger.set(path, b"x", -1).err(), Some(NO_AUTH), "{path}");
     let children = stranger.children(path, false).expect("it is readable");

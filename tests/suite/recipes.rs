@@ -1,4 +1,5 @@
-//! What people build on znodes, by our commands and by Curator and kazoo at once: one holds, the others wait, and all count alike.
+//! Ringkeeper's recipe commands together with Curator and kazoo. All three must exclude each other and agree on shared
+//! state.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
@@ -13,10 +14,10 @@ use support::server::{Server, Settings};
 
 use crate::start;
 
-/// How long anything here may take. Only a hang gets near it.
+/// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A program that does what it is told, line by line, with one of the libraries.
+/// A Curator or kazoo process that executes one request per input line.
 struct Peer {
     child: Child,
     requests: ChildStdin,
@@ -25,7 +26,8 @@ struct Peer {
 
 impl Peer {
     fn start(mut command: Command) -> Peer {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("tests/setup brings it");
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("tests/setup installs the program");
         let requests = child.stdin.take().expect("it is a pipe");
         let answers = BufReader::new(child.stdout.take().expect("it is a pipe"));
         Peer { child, requests, answers }
@@ -44,7 +46,7 @@ impl Peer {
         Peer::start(command)
     }
 
-    /// The answer, in lower case: the languages differ in how they write what is true.
+    /// Sends a request and returns the reply in lower case, because Java and Python capitalize booleans differently.
     fn ask(&mut self, request: &str) -> String {
         writeln!(self.requests, "{request}").expect("it listens");
         let mut answer = String::new();
@@ -56,13 +58,13 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        // It may have ended.
+        // Ignore errors: the process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Our command with these words, and what to run in a shell.
+/// Returns a `ringkeeper` command with these arguments and an optional shell script to run.
 fn command(server: &Server, words: &str, script: Option<&str>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command.args(words.split(' ')).args(["--server", &server.connect_string()]).stdin(Stdio::null());
@@ -78,12 +80,12 @@ fn code(finished: &Finished) -> Option<i32> {
     finished.status.code()
 }
 
-/// Our command's exit code; 124 is that something was not to be had.
+/// Runs a command and returns its exit code. 124 means that it timed out waiting.
 fn attempt(server: &Server, words: &str, script: Option<&str>) -> Option<i32> {
     code(&run(&mut command(server, words, script), LIMIT))
 }
 
-/// Ours, which holds something until it is dropped.
+/// A `ringkeeper` command that holds a lock or another resource until it is dropped.
 struct Holder(Child);
 
 impl Holder {
@@ -91,12 +93,14 @@ impl Holder {
         let mut child =
             command(server, words, Some("echo held; exec sleep 1000")).stdout(Stdio::piped()).spawn().expect("it runs");
         let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("it is a pipe")).read_line(&mut line).expect("it says so");
+        BufReader::new(child.stdout.take().expect("it is a pipe"))
+            .read_line(&mut line)
+            .expect("the command prints a line");
         assert_eq!(line.trim(), "held", "{words}");
         Holder(child)
     }
 
-    /// Gives it back, in good order.
+    /// Releases the resource cleanly, with SIGTERM.
     fn end(mut self) {
         let told = Command::new("kill").arg(self.0.id().to_string()).status().expect("there is a kill");
         assert!(told.success());
@@ -106,7 +110,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        // It may have ended.
+        // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -142,7 +146,7 @@ fn a_barrier_stops_and_lets_go_everybody() {
         peer.ask("barrier-open /b/one");
         ours(&server, "barrier wait /b/one");
     }
-    // A group of all kinds, three times over the same nodes.
+    // All three implementations pass a double barrier together, three times on the same znodes.
     for round in 0..3 {
         thread::scope(|scope| {
             let ours =
@@ -168,7 +172,7 @@ fn everybody_counts_the_same_number() {
     assert_eq!(kazoo.ask("counter-add /c/text 10 text"), "10");
     assert_eq!(ours(&server, "counter add /c/text"), "11");
     assert_eq!(kazoo.ask("counter-add /c/text 1 text"), "12");
-    // What does not fit changes nothing.
+    // An addition that overflows changes nothing.
     assert_eq!(attempt(&server, "counter add /c/int 3000000000", None), Some(1));
     assert_eq!(ours(&server, "counter get /c/int"), "9");
 }
@@ -192,13 +196,13 @@ fn items_pass_between_us_and_kazoo() {
     kazoo.ask("queue-put /q urgent 5");
     assert_eq!(ours(&server, "queue pop /q"), "urgent");
     assert_eq!(kazoo.ask("queue-get /q"), "first true");
-    // What fails goes back, and what is taken is nobody else's.
+    // A failed item returns to the queue, and no other consumer gets a claimed item.
     assert_eq!(attempt(&server, "queue take /q", Some("exit 3")), Some(3));
     let holder = Holder::start(&server, "queue take /q");
     assert_eq!(kazoo.ask("queue-get /q"), "none");
     assert_eq!(ours(&server, "queue list /q"), "100 0000000001 taken");
     drop(holder);
-    assert_eq!(ours(&server, "queue pop /q"), "second", "it comes back when its taker has died");
+    assert_eq!(ours(&server, "queue pop /q"), "second", "the item must return to the queue when its consumer dies");
     assert_eq!(attempt(&server, "queue pop /q --timeout 0", None), Some(124));
 }
 
@@ -230,7 +234,10 @@ fn members_of_a_group_see_each_other() {
         // Curator joins in the background.
         thread::sleep(Duration::from_millis(20));
     }
-    assert!(curator.ask("group-list /g").ends_with("java shell"), "after kazoo's, which begins with digits");
+    assert!(
+        curator.ask("group-list /g").ends_with("java shell"),
+        "they follow kazoo's member, whose name starts with digits"
+    );
     member.end();
     assert_eq!(listed(&server), expected[..2]);
 }
@@ -277,9 +284,13 @@ fn a_reader_goes_on_where_it_stopped() {
     let server = start(Settings::new());
     assert_eq!(ours(&server, "topic publish /t a b c"), "0\n1\n2");
     assert_eq!(ours(&server, "topic subscribe /t --as me --from first --count 2"), "a\nb");
-    assert_eq!(attempt(&server, "topic subscribe /t --as me", Some("exit 3")), Some(3), "what fails is not read");
+    assert_eq!(
+        attempt(&server, "topic subscribe /t --as me", Some("exit 3")),
+        Some(3),
+        "a message whose command fails must stay unread"
+    );
     assert_eq!(ours(&server, "topic subscribe /t --as me --count 1"), "c");
-    // Old messages go, and their numbers are never given again.
+    // Old messages are deleted, and their offsets are never reused.
     for _ in 0..2 {
         ours(&server, "topic publish /t --keep 2 d e");
     }
@@ -301,10 +312,10 @@ fn settings_change_together_and_files_with_them() {
     let watching = Holder(watching);
     assert_eq!(lines.next().as_deref(), Some("one/1"));
     ours(&server, "config set /conf db.url=two db.pool=2");
-    assert_eq!(lines.next().as_deref(), Some("two/2"), "never two/1");
+    assert_eq!(lines.next().as_deref(), Some("two/2"), "both values must change together");
     ours(&server, "config set /conf --unset db.url");
     ours(&server, "config set /conf db.url=three");
-    assert_eq!(lines.next().as_deref(), Some("three/2"), "a template that lacks something changes nothing");
+    assert_eq!(lines.next().as_deref(), Some("three/2"), "a template with a missing value must not be rendered");
     watching.end();
     assert_eq!(ours(&server, "config get /conf"), "db.pool=2\ndb.url=three");
 }

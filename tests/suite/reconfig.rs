@@ -1,4 +1,4 @@
-//! The command that changes members, against three of ours: what it foresees, what it does, and what it says when it may not.
+//! The `reconfig` command against three members: its dry runs, its changes, and its error messages.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -9,12 +9,13 @@ use support::command::{Finished, run};
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
 
-/// How long a command may take. Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Of the user super with the password secret.
+/// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
-/// Asks the leader: members on one host have no port in common by which it could be found.
+/// Runs `reconfig` directly against the leader. Members on one host share no client port, so the command could not find
+/// the leader itself.
 fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
     let server = ensemble.address(ensemble.wait_for_leader()).to_string();
     run(Command::new(env!("CARGO_BIN_EXE_ringkeeper")).args(["reconfig", "--server", &server]).args(words), LIMIT)
@@ -43,30 +44,34 @@ fn members_are_changed_by_a_command_that_can_foresee_it() {
 
     let refused = reconfig(&ensemble, &["--remove", &sid]);
     assert!(refused.status.code() == Some(1) && refused.stderr.contains("no right to write"), "{}", refused.stderr);
-    assert_eq!(ensemble.wait_for_leader(), leader, "nothing has happened so far");
+    assert_eq!(ensemble.wait_for_leader(), leader, "nothing may have changed so far");
     let changed = reconfig(&ensemble, &[&auth[..], &["--remove", &sid]].concat()).expect_success("a change of members");
     assert!(!changed.stdout.contains(&format!("server.{sid}=")), "{}", changed.stdout);
 
-    // Who stays starts with what was committed, from its own files, when all are gone at once.
+    // After all members are killed at once, the remaining ones start with the committed configuration from their own
+    // files.
     let staying: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
     for index in &staying {
         let file = ensemble.member(*index).config_path();
-        ensemble.wait_for("files for the next start", |_| {
+        ensemble.wait_for("the updated configuration files", |_| {
             let text = fs::read_to_string(&file).ok()?;
             let list = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
             (fs::read_to_string(list).ok()?.lines().count() == staying.len()).then_some(())
         });
     }
-    // The one that was removed leads until it has handed over.
-    ensemble.wait_for("a leader who stays", |ensemble| ensemble.leader().filter(|leader| staying.contains(leader)));
+    // The removed member leads until it has handed over.
+    ensemble.wait_for("a leader among the remaining members", |ensemble| {
+        ensemble.leader().filter(|leader| staying.contains(leader))
+    });
     (0..ensemble.size()).for_each(|index| ensemble.kill(index));
     staying.iter().for_each(|index| ensemble.spawn(*index));
     staying.iter().for_each(|index| ensemble.wait_until_serving(*index));
-    let (shown, _) = ensemble.session(staying[0]).get("/zookeeper/config", false).expect("everybody may read it");
+    let (shown, _) =
+        ensemble.session(staying[0]).get("/zookeeper/config", false).expect("the configuration is world-readable");
     assert_eq!(shown.as_deref(), Some(changed.stdout.trim_end().as_bytes()));
 }
 
-/// Why a command was refused, or would be.
+/// Returns the reason why a change was refused, or would be refused.
 fn refusal(finished: &Finished) -> String {
     let said =
         finished.stdout.split_once("The leader would refuse it: ").map(|(_, why)| why.trim_end().trim_end_matches('.'));
@@ -75,7 +80,7 @@ fn refusal(finished: &Finished) -> String {
     said.unwrap_or_else(|| panic!("{finished:?}")).to_owned()
 }
 
-/// It said yes where the change was refused for want of a right, or because nothing may be changed at all.
+/// A dry run used to succeed although the change lacked permission, or although reconfiguration was disabled.
 #[test]
 fn a_dry_run_says_what_the_change_would_be_refused_with_and_changes_nothing() {
     let ours = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
@@ -86,7 +91,9 @@ fn a_dry_run_says_what_the_change_would_be_refused_with_and_changes_nothing() {
                 .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
             let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind.clone()], settings);
             let leader = ensemble.wait_for_leader();
-            let members = || ensemble.session(leader).get("/zookeeper/config", false).expect("everybody may read it").0;
+            let members = || {
+                ensemble.session(leader).get("/zookeeper/config", false).expect("the configuration is world-readable").0
+            };
             let (before, other) = (members(), ((leader + 1) % 3 + 1).to_string());
             let auth = ["--auth", "digest:super:secret"];
             let outdated = [&auth[..], &["--if-version", "7777"]].concat();
@@ -117,10 +124,10 @@ fn who_holds_a_lock_learns_of_members_that_nobody_has_named() {
     let first = ensemble.address(0).to_string();
     let mut lock = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     lock.args(["lock", "/l", "--server", &first, "--session-timeout", "3000", "--", "sh", "-c"]);
-    // Its member dies, and its session lives on.
+    // The holder's member is killed, and its session must survive.
     let mut lock = lock.arg("echo held; sleep 8; exit 7").stdout(Stdio::piped()).spawn().expect("it runs");
     let mut line = String::new();
-    BufReader::new(lock.stdout.take().expect("a pipe")).read_line(&mut line).expect("it says so");
+    BufReader::new(lock.stdout.take().expect("a pipe")).read_line(&mut line).expect("the command prints a line");
     ensemble.kill(0);
-    assert_eq!(lock.wait().expect("it is ours").code(), Some(7), "it was told to end");
+    assert_eq!(lock.wait().expect("it is ours").code(), Some(7), "the job was terminated");
 }

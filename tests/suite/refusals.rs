@@ -1,4 +1,4 @@
-//! What `server` refuses, the commands that only look refuse too, with the same words and exit code, and leave nothing behind.
+//! The read-only commands refuse what `server` refuses, with the same message and exit code, and create no files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::commands::ringkeeper;
 
-/// Everything below `folder` and itself, with what `look` sees of each.
+/// Returns `folder` and every path under it, each with the result of `look` on its metadata.
 pub fn below<T>(folder: &Path, look: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
     let mut found = BTreeMap::new();
     let mut unseen = vec![folder.to_owned()];
@@ -24,12 +24,13 @@ pub fn below<T>(folder: &Path, look: impl Fn(&Metadata) -> T) -> BTreeMap<PathBu
     found
 }
 
-/// Everything below `folder`, with the files' lengths.
+/// Returns every path under `folder`, with the files' lengths.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, u64> {
     below(folder, |metadata| if metadata.is_dir() { 0 } else { metadata.len() })
 }
 
-/// All three say the same of this configuration, and change nothing in `folder`.
+/// Checks that `check-config`, `tune` and `server` refuse this configuration with the same message, and change nothing
+/// in `folder`.
 fn all_refuse(folder: &Path, zoo_cfg: &Path, said: &str) {
     let before = contents(folder);
     for command in ["check-config", "tune", "server"] {
@@ -67,7 +68,7 @@ fn directories_that_do_not_fit_are_refused_by_those_who_only_look() {
     let mut server = Server::start(&Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()), Settings::new());
     Session::open(server.address()).create("/a", b"", 0).expect("it serves");
     let zoo_cfg = server.config_path();
-    // Beside a running server, whose directories are locked.
+    // The commands work next to a running server, whose directories are locked.
     for command in ["check-config", "tune"] {
         let looked = ringkeeper(&[command], Some(&zoo_cfg));
         assert!(!looked.stderr.contains("error:"), "{command}: {}", looked.stderr);
@@ -85,7 +86,7 @@ fn directories_that_do_not_fit_are_refused_by_those_who_only_look() {
     }
 }
 
-/// It said that nothing was changed, and had made a directory with a lock in it.
+/// `repair` used to report that nothing was changed, although it had created a directory with a lock file.
 #[test]
 fn a_repair_of_nothing_makes_nothing() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");

@@ -97,7 +97,7 @@ fn configured(settings: Settings) -> Ensemble {
     ensemble
 }
 
-/// The third member won the election with its old data, and the restored members took that over.
+/// The third member used to win the election with its old data, and the restored members adopted that data.
 #[test]
 fn an_old_member_does_not_undo_a_restore() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
@@ -106,7 +106,7 @@ fn an_old_member_does_not_undo_a_restore() {
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
     assert!((0..2).all(|index| has(&ensemble, index, "/before") && !has(&ensemble, index, "/after")));
 
-    // It joins when it is restored too, although the others have gone on.
+    // The third member joins once it is restored too, although the others have written since.
     ensemble.session(0).create("/restored", b"", 0).expect("it serves");
     restore(ensemble.member(2), backup.path());
     ensemble.restart(2);
@@ -180,7 +180,7 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
     assert!(has(&ensemble, 2, "/before") && !has(&ensemble, 2, "/after"));
 }
 
-/// Listens at the ports of a stopped ensemble, to see whether a copy connects to them.
+/// Listens on the ports of a stopped ensemble, to detect whether a copy connects to them.
 struct Tripwire(Vec<TcpListener>);
 
 impl Tripwire {
@@ -231,7 +231,7 @@ fn reconfigurable(kinds: &[Kind]) -> Ensemble {
     ensemble
 }
 
-/// The restored members adopted the backup's member list and connected to the original ensemble.
+/// The restored members used to adopt the backup's member list and connect to the original ensemble.
 #[test]
 fn a_restored_ensemble_knows_only_its_own_members() {
     let mut original = reconfigurable(&ours());
@@ -242,7 +242,7 @@ fn a_restored_ensemble_knows_only_its_own_members() {
     tripwire.check_independent(&mut copy);
 }
 
-/// Clients that follow `/zookeeper/config` were led to the original ensemble.
+/// Clients that follow `/zookeeper/config` used to be directed to the original ensemble.
 #[test]
 fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
     let (_ensemble, backup) = stopped_with_backup(&ours());
@@ -255,7 +255,8 @@ fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
     assert_eq!(members(&mut session), "");
 }
 
-/// It skipped one epoch, and refused clients that had seen two more elections. It also warned of lost transactions.
+/// The server used to skip only one epoch, and refused clients that had seen two more elections. It also warned of lost
+/// transactions.
 #[test]
 fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());

@@ -1,4 +1,4 @@
-//! Certificates that their authority has taken back: by its lists and by its responder, beside the original.
+//! Certificate revocation through CRLs and OCSP, compared with ZooKeeper.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -39,7 +39,7 @@ fn publish(file: PathBuf) -> SocketAddr {
     address
 }
 
-/// Answers for an authority.
+/// An OCSP responder for a certificate authority.
 struct Responder(Child);
 
 impl Responder {
@@ -83,7 +83,7 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
     authority.revoke(&["dave", "frank"], &["carol", "erin"]);
     let _responder = Responder::start(&authority, responder);
     for kind in [under_test(), Kind::ZooKeeper395] {
-        // Of alice and the server itself nobody says anything.
+        // The certificates of alice and of the server have no revocation information.
         for (key, expected) in [
             (
                 "ssl.crl",
@@ -118,7 +118,7 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
     }
 }
 
-/// A list at a `file:` address or after a redirect was not fetched, so valid clients were refused.
+/// A CRL at a `file:` address or after a redirect used not to be fetched, so valid clients were refused.
 #[test]
 fn lists_are_read_from_files_and_after_redirects() {
     let authority = authority();
@@ -148,14 +148,15 @@ fn lists_are_read_from_files_and_after_redirects() {
             let is_served = openssl_says(&authority, secure, Some(name), &[]);
             assert_eq!(is_served, *expected, "{name}, {kind}\n{}", server.log_tail(9));
         }
-        // ZooKeeper would wait for a writer.
+        // ZooKeeper would block until the pipe has a writer.
         if kind != Kind::ZooKeeper395 {
             assert!(!openssl_says(&authority, secure, Some("pipe"), &[]));
         }
     }
 }
 
-/// Revocation was checked on a path of its own, so a client could hide a revoked authority behind another certificate for the same key.
+/// Revocation used to be checked on a separately built path, so a client could hide a revoked authority by also sending
+/// another certificate for the same key.
 #[test]
 fn revocation_is_checked_on_the_validated_path() {
     let (root, middle) = (authority(), Authority::new());
@@ -195,7 +196,7 @@ fn revocation_is_checked_on_the_validated_path() {
     }
 }
 
-/// Who asks for a list that does not come has the time of a handshake, and holds up nobody.
+/// A client whose CRL never arrives waits until the handshake timeout, and does not delay other clients.
 #[test]
 fn a_list_that_does_not_come_holds_up_nobody() {
     let authority = authority();
@@ -212,8 +213,8 @@ fn a_list_that_does_not_come_holds_up_nobody() {
         let waits = scope.spawn(|| openssl_says(&authority, secure, Some("dave"), &[]));
         let _asked = silent.accept().expect("the server asks for the list");
         assert!(openssl_says(&authority, secure, Some("carol"), &[]), "{}", server.log_tail(9));
-        assert!(!waits.is_finished(), "he is still being judged");
-        assert!(!waits.join().expect("it ends"), "nobody has vouched for him");
+        assert!(!waits.is_finished(), "dave's certificate must still be under validation");
+        assert!(!waits.join().expect("it ends"), "a certificate whose CRL never arrived must be rejected");
     });
 }
 
@@ -231,7 +232,7 @@ fn a_member_whose_certificate_was_revoked_stays_outside() {
     ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", stolen));
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_for_leader();
-    ensemble.wait_for("somebody says why", |ensemble| {
+    ensemble.wait_for("a log line about the revocation", |ensemble| {
         ensemble.logs().contains("its certificate was revoked").then_some(())
     });
     assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());

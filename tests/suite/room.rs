@@ -1,5 +1,5 @@
-//! Writes that the log has no room for: they wait while room is being made, and are refused only when there is none on
-//! the disk. Nothing acknowledged is lost either way.
+//! Writes for which the log has no space. They wait while a segment is being allocated, and are refused only when the
+//! disk is full. In both cases no acknowledged write is lost.
 
 use std::fs;
 use std::thread;
@@ -13,7 +13,7 @@ use crate::layouts::on_each_layout;
 use crate::reaping::until;
 use crate::start;
 
-/// Bytes of a value: a few of them fill one of the short segments that servers have here.
+/// The length of a value. A few such values fill one of the short segments used in tests.
 const LARGE: usize = 900_000;
 
 const EPHEMERAL: i32 = 1;
@@ -34,7 +34,7 @@ fn writes_wait_while_a_segment_is_made() {
             for _ in 0..4 {
                 scope.spawn(|| {
                     let mut session = Session::open(server.address());
-                    // More than twice what a segment holds is under way at once.
+                    // More than two segments' worth of data is outstanding at once.
                     for _ in 0..5 {
                         let asked: Vec<i32> = (0..12).map(|_| session.send(opcode::SET_DATA, &body)).collect();
                         for xid in asked {
@@ -49,7 +49,7 @@ fn writes_wait_while_a_segment_is_made() {
     });
 }
 
-/// Writes `/n<number>` from `first` on until one is refused; that one's number.
+/// Creates `/n<number>`, starting at `first`, until a create is refused. Returns the number of the refused one.
 fn write_until_refused(session: &mut Session, first: usize) -> usize {
     for number in first..first + 1000 {
         match session.create(&format!("/n{number}"), &vec![number as u8; 100_000], 0) {
@@ -71,7 +71,7 @@ fn assert_holds(session: &mut Session, count: usize) {
 #[test]
 fn full_disk_refuses_writes_serves_reads_and_recovers() {
     on_each_layout(|layout, settings| {
-        // Two segments, the third one's place taken by something else that can go.
+        // The disk has space for two segments. A removable file occupies the space for a third.
         let mut server = start(settings.disk_mib(64));
         let ballast = server.data_dir_from_here().join("ballast");
         fs::write(&ballast, vec![0; 25 << 20]).expect("the disk has this much");
@@ -86,8 +86,8 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         assert_eq!(Session::handshake(server.address(), &Handshake::default()).unwrap_err(), Received::Closed);
 
         fs::remove_file(&ballast).expect("it is ours");
-        until("writes are taken again", || metric(&server, "zk_log_has_room") == 1);
-        // The session outlived it, and so did its place in the sequence of zxids.
+        until("writes are accepted again", || metric(&server, "zk_log_has_room") == 1);
+        // The session and its last seen zxid are still valid after the disk was full.
         assert_eq!(session.exists(&format!("/n{refused}"), false), Err(code::NO_NODE), "{layout}");
         session.create(&format!("/n{refused}"), &vec![refused as u8; 100_000], 0).expect(layout);
         Session::open(server.address()).close();
@@ -100,7 +100,7 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
 
 #[test]
 fn a_fleet_that_expires_at_once_is_closed() {
-    /// The ends of so many sessions list more paths than may wait for the log at once.
+    /// Closing this many sessions lists more paths than may be queued for the log at once.
     const SESSIONS: usize = 800;
     const EPHEMERALS: usize = 20;
     let mut server = start(Settings::new());
@@ -116,12 +116,12 @@ fn a_fleet_that_expires_at_once_is_closed() {
         }
         session.call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done()).expect("all paths are new");
     }
-    // A restart gives all of them their full timeout from the same moment on.
+    // After a restart, all sessions start their full timeout at the same time.
     server.kill();
     server.restart();
     let mut witness = Session::open(server.address());
     until("all of them expire", || {
-        witness.call(opcode::PING, &[]).expect("the server lives");
+        witness.call(opcode::PING, &[]).expect("the server is running");
         metric(&server, "zk_global_sessions") == 1
     });
     assert_eq!(metric(&server, "zk_ephemerals_count"), 0);

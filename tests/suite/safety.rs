@@ -1,8 +1,9 @@
-//! Commands that hold something, against members that are killed and stopped, and while they are killed and stopped themselves: what
-//! they do counts once.
+//! Commands that hold a lock or a queue item, while members and the commands themselves are killed and stopped. No work
+//! may be lost.
 //!
-//! Resource   a number in a file. Whoever reads or writes it shows its fencing token, and is refused if a greater one was seen.
-//! Judged     the number is what was written so many times: nobody's write is lost under another's.
+//! The protected resource is a counter in a file. Each access presents its fencing token, and is refused if a greater
+//! token was seen before. At the end, the counter must equal the number of writes, which shows that no write overwrote
+//! another.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,19 +18,19 @@ use support::random::Random;
 
 use crate::under_test;
 
-/// How long a command may take. Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
-/// What goes wrong, one after the other.
+/// The number of faults, which are injected one after another.
 const FAULTS: usize = 6;
-/// Between two of them.
+/// The pause between two faults.
 const PAUSE: Duration = Duration::from_millis(1_200);
-/// So that a session ends soon after its process.
+/// A short session timeout, so that a session expires soon after its process dies.
 const SESSION: [&str; 2] = ["--session-timeout", "2000"];
 
-/// Reads and writes the number under a lock of the file system's, which lasts for one look: `read` or `write VALUE`.
+/// A script that reads or writes the counter, under a file lock that lasts for one access: `read` or `write VALUE`.
 ///
-/// Each access appends one line, `OPERATION TOKEN VALUE`, and the last line is the state. A holder that loses its lock is
-/// killed at any point, so rewriting the file could leave it empty.
+/// Each access appends one line, `OPERATION TOKEN VALUE`, and the last line is the state. A holder that loses its lock
+/// is killed at any point, so rewriting the file could leave it empty.
 const RESOURCE: &str = r#"#!/bin/sh
 exec 9>>"$R"; flock 9
 operation=$1 new=$2
@@ -39,7 +40,7 @@ echo "$operation $RINGKEEPER_FENCE ${new:-$3}" >&9
 [ "$operation" = write ] || echo "$3"
 "#;
 
-/// Adds one, and takes its time between looking and writing.
+/// A script that increments the counter, with a pause between reading and writing.
 const ADD: &str = r#"now=$("$R.sh" read) || exit 9; sleep 0.05; "$R.sh" write $((now + 1))"#;
 
 fn resource(directory: &Path) -> PathBuf {
@@ -56,7 +57,7 @@ fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// Ours, with all members to choose from.
+/// Returns a `ringkeeper` command that may connect to any member.
 fn command(ensemble: &str, words: &[&str], script: &str, resource: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command.args(words).args(["--server", ensemble]).args(SESSION).args(["--", "sh", "-c", script]);
@@ -65,11 +66,11 @@ fn command(ensemble: &str, words: &[&str], script: &str, resource: &Path) -> Com
 }
 
 fn signal(child: &Child, name: &str) {
-    // It may have ended.
+    // Ignore errors: the process may already have exited.
     let _ = Command::new("kill").args([&format!("-{name}"), &child.id().to_string()]).stderr(Stdio::null()).status();
 }
 
-/// Lets members and one more holder die and stand still, again and again.
+/// Repeatedly kills and stops members and one additional holder.
 fn trouble(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
     let mut random = Random::new(crate::number("RINGKEEPER_SEED", 1));
     for fault in 0..FAULTS {
@@ -84,7 +85,8 @@ fn trouble(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
                 ensemble.restart(member);
             }
             1 => {
-                // Beyond its session; what it has started goes on meanwhile.
+                // Stop the holder for longer than its session timeout. The job that it started is not stopped by this
+                // signal.
                 signal(&child, "STOP");
                 thread::sleep(3 * PAUSE);
                 signal(&child, "CONT");
@@ -117,7 +119,7 @@ fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
                     }
                 });
             }
-            // Holds on for long, and writes all the time.
+            // This holder keeps the lock for a long time, and writes continuously.
             let slow = format!("while :; do {ADD}; done");
             trouble(&mut ensemble, || command(&all, words, &slow, &number).spawn().expect("it runs"));
             is_over.store(true, Ordering::Relaxed);
@@ -127,7 +129,7 @@ fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
         let writes = history.iter().filter_map(|line| line.strip_prefix("write ")?.split_once(' '));
         let (tokens, values): (Vec<_>, Vec<_>) = writes.map(|(token, value)| (parse(token), parse(value))).unzip();
         assert!(tokens.is_sorted(), "{words:?}: a lower token wrote after a greater one: {history:?}");
-        assert!(tokens.len() > FAULTS, "{words:?}: hardly anybody wrote: {history:?}");
+        assert!(tokens.len() > FAULTS, "{words:?}: too few writes: {history:?}");
         assert!(values.into_iter().eq(1..=tokens.len()), "{words:?}: a write is lost: {history:?}");
     }
 }
@@ -155,7 +157,7 @@ fn every_item_is_done_and_twice_only_where_a_taker_died() {
             for item in 0.. {
                 let mut push = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
                 push.args(["queue", "push", "/q", &item.to_string(), "--server", &all]);
-                // Else it may be there all the same.
+                // A failed push may still have added the item.
                 if run(&mut push, LIMIT).status.success() {
                     sure.push(item);
                 }
@@ -171,13 +173,17 @@ fn every_item_is_done_and_twice_only_where_a_taker_died() {
         is_over.store(true, Ordering::Relaxed);
         pushed = pusher.join().expect("it ends");
     });
-    // What the dead had comes back, and is done.
+    // Process the items that return to the queue from dead consumers.
     run(&mut command(&all, &["queue", "take", "/q", "--timeout", "5", "--each"], work, &done), LIMIT);
     let mut items: Vec<usize> = lines(&done).iter().map(|item| item.parse().expect("a number")).collect();
     let count = items.len();
     items.sort_unstable();
     items.dedup();
-    assert!(count - items.len() <= FAULTS, "{} items were done twice, and {FAULTS} takers died", count - items.len());
+    assert!(
+        count - items.len() <= FAULTS,
+        "{} items were processed twice, but only {FAULTS} consumers died",
+        count - items.len()
+    );
     let lost: Vec<&usize> = pushed.iter().filter(|item| items.binary_search(item).is_err()).collect();
     assert!(pushed.len() > FAULTS && lost.is_empty(), "of {} items these are lost: {lost:?}", pushed.len());
 }

@@ -1,4 +1,5 @@
-//! Clients that log in by SASL with a user's password: Java's and kazoo's, beside a real ZooKeeper with the same files.
+//! SASL authentication of clients and members, with passwords and Kerberos. Java's client and kazoo must get the same
+//! results as from a real ZooKeeper with the same files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,10 +19,10 @@ use crate::commands::ringkeeper;
 use crate::under_test;
 
 const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
-/// Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A server with users of its own, and the directory of its login file.
+/// Starts a server with some SASL users. Returns it and the directory of its login file.
 fn server(kind: &Kind, settings: Settings) -> (Server, TempDir) {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let users = dir.path().join("server.conf");
@@ -37,7 +38,7 @@ fn server(kind: &Kind, settings: Settings) -> (Server, TempDir) {
     (Server::start(kind, settings), dir)
 }
 
-/// What Java's shell says to `whoami`, as far as it is about the user.
+/// Returns the identity lines that zkCli prints for `whoami`.
 fn java_says(server: &Server, dir: &TempDir, password: &str) -> Vec<String> {
     let users = dir.path().join("client.conf");
     let text = format!("Client {{ {MODULE} username=\"bob\" password=\"{password}\"; }};");
@@ -70,7 +71,7 @@ fn users_log_in_as_with_zookeeper() {
     assert_eq!(java_says(&ours, &our_dir, "wrong"), java_says(&theirs, &their_dir, "wrong"));
 }
 
-/// Our own client, at our server and at a real one.
+/// Our own client authenticates to both Ringkeeper and ZooKeeper.
 #[test]
 fn our_commands_log_in_too() {
     for kind in [under_test(), Kind::ZooKeeper395] {
@@ -83,7 +84,7 @@ fn our_commands_log_in_too() {
         let ask = |auth: &str| call(auth, &["whoami"]);
         let said = ask("sasl:bob:bobsecret").expect_success("ringkeeper").stdout;
         assert!(said.contains("sasl: bob"), "{kind:?}: {said}");
-        // What is for staff is for everybody with a name.
+        // An ACL for `staff` admits every user who has authenticated with SASL.
         for (path, acl, is_read) in [("/all", "sasl:staff:r", true), ("/carols", "sasl:carol:r", false)] {
             call("sasl:carol:carolsecret", &["create", path, "x", acl]).expect_success("carol");
             assert_eq!(call("sasl:bob:bobsecret", &["get", path]).status.success(), is_read, "{kind:?}: {path}");
@@ -201,7 +202,7 @@ fn identities(settings: Settings, options: &str, logins: &[&str]) -> Vec<String>
     logins.iter().map(identity).collect()
 }
 
-/// `$1_x` was read as a group named `1_x`, which gave every user the empty identity.
+/// `$1_x` used to be read as a group named `1_x`, which gave every user the empty identity.
 #[test]
 fn users_keep_distinct_identities() {
     let rules = "RULE:[1:$1@$0](.*@A)s/(.*)@A/$1_x/ RULE:[1:$0](B)s/.*// DEFAULT";
@@ -231,7 +232,7 @@ fn a_login_file_expands_system_properties() {
     }
 }
 
-/// A section of a login file for who has this principal, with its keys.
+/// Returns a login file section for this Kerberos principal and its keytab.
 fn ticket_section(name: &str, realm: &Realm, principal: &str, keytab: &str) -> String {
     let module =
         "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true useTicketCache=false";
@@ -239,7 +240,8 @@ fn ticket_section(name: &str, realm: &Realm, principal: &str, keytab: &str) -> S
     format!("{name} {{ {module} keyTab=\"{keytab}\" principal=\"{principal}@{REALM}\"; }};\n")
 }
 
-/// A server in a realm, and what a user with this name in the realm sees there: Java's client, ours, then kazoo.
+/// Starts a server in the realm. Returns the output of Java's client, of our client and of kazoo after they
+/// authenticate with Kerberos.
 fn in_realm(kind: &Kind, realm: &Realm) -> Vec<String> {
     let section = |name: &str, principal: &str, keytab: &str| {
         let file = realm.path(&format!("{principal}.conf").replace('/', "-"));
@@ -288,7 +290,8 @@ fn tickets_of_kerberos_are_taken_as_by_zookeeper() {
     assert_eq!(in_realm(&Kind::ZooKeeper395, &realm), ours);
 }
 
-/// Without keys that can be read a ticket proves nothing. The original says that all is well, and lets its client go on as nobody.
+/// Without a readable keytab, a ticket cannot be verified. ZooKeeper reports success in this case, and lets the client
+/// continue unauthenticated.
 #[test]
 fn a_server_without_its_keys_believes_nobody() {
     let dir = TempDir::new().expect("a temporary directory can be made");
@@ -304,7 +307,7 @@ fn a_server_without_its_keys_believes_nobody() {
     assert_eq!(refused, Err(code::AUTH_FAILED));
 }
 
-/// A login file for members, in which ours has this password.
+/// Writes a login file for members, in which this member uses `password`.
 fn members_file(dir: &TempDir, password: &str) -> PathBuf {
     let file = dir.path().join(format!("{password}.conf"));
     let text = format!(
@@ -315,10 +318,10 @@ fn members_file(dir: &TempDir, password: &str) -> PathBuf {
     file
 }
 
-/// What a running ensemble is given one after the other, each on all members before the next.
+/// The settings that enable SASL in a running ensemble. Each is applied to all members before the next.
 const STEPS: [&str; 3] = ["quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
 
-/// A session sees nothing of it.
+/// A client session survives the rolling restarts.
 #[test]
 fn a_running_ensemble_begins_to_log_in() {
     let dir = TempDir::new().expect("a temporary directory can be made");
@@ -342,7 +345,7 @@ fn a_running_ensemble_begins_to_log_in() {
     assert_eq!(session.exists("/mine", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
 }
 
-/// So that everybody dials, and is dialled.
+/// Kills and restarts the leader once per member, so that members both open and accept connections.
 fn each_leads_once(ensemble: &mut Ensemble) {
     for round in 0..ensemble.size() {
         let leader = ensemble.wait_for_agreement();
@@ -356,7 +359,8 @@ fn each_leads_once(ensemble: &mut Ensemble) {
     }
 }
 
-/// What has members in a realm show each other tickets, and let in nobody else: as this principal, whose keys are in a file.
+/// Adds the settings that make a member require Kerberos from the others, and authenticate as `principal` with
+/// `keytab`.
 fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str) -> Settings {
     realm.keytab(principal, keytab);
     let file = realm.path(&format!("{keytab}.conf"));
@@ -370,8 +374,8 @@ fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str
     })
 }
 
-/// Members of both kinds, which their list names by address: their tickets have the name of the host. Once they have them, a leader can
-/// fail although the KDC is gone.
+/// The member list has addresses, but the tickets of both kinds of member have the host name. Once the members have
+/// tickets, failover works even when the KDC is down.
 #[test]
 fn members_show_each_other_tickets() {
     let mut realm = Realm::start();
@@ -387,7 +391,7 @@ fn members_show_each_other_tickets() {
     assert!(ensemble.session(leader).create("/without-kdc", b"", 0).is_ok());
 }
 
-/// Nobody connects for days, until a leader fails. The KDC may be away then.
+/// Members may open no connection for days, until a leader fails. The KDC may be down at that time.
 #[test]
 fn tickets_are_renewed_though_nobody_needs_them() {
     let realm = Realm::with_tickets_for("20s");
@@ -397,10 +401,11 @@ fn tickets_are_renewed_though_nobody_needs_them() {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     ensemble.wait_for_agreement();
     let before = realm.logins();
-    ensemble.wait_for("new tickets for each", |_| (realm.logins() >= before + 3).then_some(()));
+    ensemble.wait_for("new tickets for every member", |_| (realm.logins() >= before + 3).then_some(()));
 }
 
-/// Whoever is in the member list is let in, also since a minute. The original believes hosts of its start until its end.
+/// A host is admitted as soon as it is in the member list. ZooKeeper admits only the hosts that were listed when it
+/// started.
 #[test]
 fn a_new_members_ticket_counts_at_once() {
     let realm = Realm::start();
@@ -421,7 +426,7 @@ fn a_new_members_ticket_counts_at_once() {
     ringkeeper(&["reconfig", "--server", &leader, "--add", &line], None).expect_success("a member with a new host");
     ensemble.wait_until_serving(2);
     assert!(ensemble.session(2).create("/in", b"", 0).is_ok());
-    // With tickets that somebody else gets for it.
+    // The member also works with a ticket cache that another program fills.
     ensemble.kill(2);
     let tickets = realm.tickets("zk/127.0.0.3", "new.keytab").display().to_string();
     let file = realm.path("new.keytab.conf");
@@ -433,7 +438,7 @@ fn a_new_members_ticket_counts_at_once() {
     assert!(ensemble.session(2).exists("/in", false).is_ok());
 }
 
-/// Members of both kinds that let in only who knows a password.
+/// Members of both kinds require a password from each other.
 #[test]
 fn members_log_in_to_each_other() {
     let dir = TempDir::new().expect("a temporary directory can be made");
@@ -446,7 +451,7 @@ fn members_log_in_to_each_other() {
     }
     let mut ensemble = Ensemble::start(&[under_test(), Kind::ZooKeeper395, under_test()], settings);
     each_leads_once(&mut ensemble);
-    // Who has another password stays outside, and both sides say why.
+    // A member with the wrong password cannot join, and both sides log the reason.
     ensemble.wait_for_agreement();
     ensemble.kill(0);
     let login = |file: &Path| ("java.security.auth.login.config", file.display().to_string());

@@ -1,10 +1,12 @@
-//! Data that released versions have stored opens whole.
+//! Data directories written by released versions open without loss.
 //!
-//! Flow       `testdata/saved/<version>/<name>.tar.gz` -> unpacked where a new server expects its data -> everything that
-//!            clients see is what that version's own servers showed, `<name>.txt`; and it takes writes.
-//! Invariant  an archive is written once, by the version that it is named after, and never again.
+//! Each `testdata/saved/<version>/<name>.tar.gz` is unpacked into a new server's data directory. Clients must see
+//! exactly what that version's own servers returned, which is recorded in `<name>.txt`, and the server must accept
+//! writes.
 //!
-//! `RINGKEEPER_SAVE=<its binary> RINGKEEPER_SAVE_AS=<its commit>` makes the archives of another version.
+//! Invariant: an archive is written once, by the version that it is named after, and is never rewritten.
+//!
+//! To create the archives for another version, set `RINGKEEPER_SAVE=<its binary> RINGKEEPER_SAVE_AS=<its commit>`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -21,9 +23,10 @@ use support::wire::{Writer, opcode};
 use crate::under_test;
 
 const MEMBERS: usize = 3;
-/// Long enough for its ephemeral nodes to be there when everything is compared: sessions begin anew at a start.
+/// Long enough that the session's ephemerals still exist at the comparison. Session timeouts restart when a server
+/// starts.
 const SESSION_TIMEOUT_MS: i32 = 120_000;
-/// Names the ports of a run.
+/// This znode contains the ports of one run, so it is not compared.
 const CONFIG: &str = "/zookeeper/config";
 
 fn folder(version: &str) -> PathBuf {
@@ -35,13 +38,13 @@ fn versions() -> Vec<String> {
     saved.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// The version that archives are to be made of, if any.
+/// Returns the binary and name of the version to create archives for, if one is requested.
 fn to_save() -> Option<(Kind, String)> {
     let kind = Kind::Ringkeeper(PathBuf::from(env::var_os("RINGKEEPER_SAVE")?));
     Some((kind, env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version")))
 }
 
-/// Small segments and frequent snapshots, so that little data has some of everything.
+/// Returns settings with small segments and frequent snapshots, so that a little data produces every kind of file.
 fn settings() -> Settings {
     let settings = Settings::new().property("zookeeper.extendedTypesEnabled", true).property("jute.maxbuffer", 65_536);
     settings.line("snapCount", 100).line("ringkeeper.log.segmentSizeKb", 2048)
@@ -71,7 +74,7 @@ fn unpack(server: &Server, version: &str, name: &str) {
     tar(&["--extract", "--gzip", "--file"], &server.data_dir(), &folder(version).join(format!("{name}.tar.gz")));
 }
 
-/// One node of each kind, with data and ACLs of each kind; hundreds of changes, so that there are snapshots and a log.
+/// Creates every kind of znode, data and ACL. Makes hundreds of changes, so that there are both snapshots and a log.
 pub fn fill(session: &mut Session) {
     let mut create = |op: i32, path: &str, data: Option<&[u8]>, acl: Option<Writer>, flags: i32, ttl: Option<i64>| {
         let body = Writer::new().string(path).buffer(data);
@@ -90,7 +93,7 @@ pub fn fill(session: &mut Session) {
     create(plain, "/ephemeral", Some(b"mine"), None, 1, None);
     create(CREATE_CONTAINER, "/container", Some(b""), None, 4, None);
     create(plain, "/container/child", Some(b""), None, 0, None);
-    // Its child keeps it, whatever the calendar says by then.
+    // Its child keeps this znode from expiring, however old the archive is.
     create(CREATE_TTL, "/ttl", Some(b""), None, 5, Some(1_000_000));
     create(plain, "/ttl/child", Some(b""), None, 0, None);
     let user = Writer::new().int(2).int(17).string("world").string("anyone");
@@ -101,7 +104,7 @@ pub fn fill(session: &mut Session) {
     create(plain, "/zookeeper/quota/plain/zookeeper_stats", Some(b"count=1,bytes=4"), None, 0, None);
     let mut path = String::new();
     for level in 0..40 {
-        write!(path, "/level{level}").expect("a String takes everything");
+        write!(path, "/level{level}").expect("writing to a String cannot fail");
         create(plain, &path, Some(b""), None, 0, None);
     }
     create(plain, "/many", Some(b""), None, 0, None);
@@ -112,34 +115,34 @@ pub fn fill(session: &mut Session) {
         session.delete(&format!("/many/{number}"), -1).expect("it is there");
     }
     for version in 0..30 {
-        session.set("/plain", format!("version {version}").as_bytes(), version).expect("nobody else writes");
+        session.set("/plain", format!("version {version}").as_bytes(), version).expect("there is no other writer");
     }
 }
 
 const CREATE_CONTAINER: i32 = 19;
 const CREATE_TTL: i32 = 21;
 
-/// One that outlives a start.
+/// Opens a session whose timeout outlasts a restart.
 pub fn long_session(address: std::net::SocketAddr) -> Session {
     let handshake = support::client::Handshake { timeout_ms: SESSION_TIMEOUT_MS, ..Default::default() };
     Session::handshake(address, &handshake).expect("the server serves")
 }
 
-/// A line for each node.
+/// Formats a dump with one line per znode.
 fn describe(dump: &Dump) -> String {
     let nodes: BTreeMap<_, _> = dump.nodes.iter().filter(|(path, _)| *path != CONFIG).collect();
     let mut text = String::new();
     for (path, node) in nodes {
         let data = node.data.as_ref().map(|data| String::from_utf8_lossy(data));
-        writeln!(text, "{path} {data:?} {:?} {:?}", node.acl, node.stat).expect("a String takes everything");
+        writeln!(text, "{path} {data:?} {:?} {:?}", node.acl, node.stat).expect("writing to a String cannot fail");
     }
     text
 }
 
-/// What is seen is what was saved; the first line that is not is told.
+/// Checks that a dump equals the saved one, and reports the first line that differs.
 fn compare(found: &Dump, version: &str, name: &str) {
     let path = folder(version).join(format!("{name}.txt"));
-    let expected = fs::read_to_string(&path).expect("an archive has its description beside it");
+    let expected = fs::read_to_string(&path).expect("every archive has a description file");
     let found = describe(found);
     for (found, expected) in found.lines().zip(expected.lines()) {
         assert_eq!(found, expected, "{version}, {name}");
@@ -151,7 +154,7 @@ fn save_one(kind: &Kind, version: &str) {
     let mut server = Server::start(kind, settings());
     let mut session = long_session(server.address());
     fill(&mut session);
-    let dump = Dump::of(&mut Session::open(server.address())).expect("it is read by nobody else");
+    let dump = Dump::of(&mut Session::open(server.address())).expect("the tree is readable");
     server.kill();
     pack(&server, version, "one");
     fs::write(folder(version).join("one.txt"), describe(&dump)).expect("the checkout is writable");
@@ -183,11 +186,11 @@ fn a_released_servers_directory_opens_whole() {
         unpack(&server, &version, "one");
         server.restart();
         let mut session = Session::open(server.address());
-        compare(&Dump::of(&mut session).expect("it is read by nobody else"), &version, "one");
-        session.create("/later", b"", 0).expect("it goes on");
+        compare(&Dump::of(&mut session).expect("the tree is readable"), &version, "one");
+        session.create("/later", b"", 0).expect("the server accepts writes");
         server.kill();
         server.restart();
-        Session::open(server.address()).exists("/later", false).expect("it goes on from what it has written");
+        Session::open(server.address()).exists("/later", false).expect("the new write survives a restart");
     }
 }
 
@@ -204,7 +207,7 @@ fn a_released_ensembles_directories_open_whole() {
         }
         ensemble.wait_until_all_serve();
         compare(&ensemble.check_equal(), &version, "three");
-        ensemble.session(0).create("/later", b"", 0).expect("it goes on");
+        ensemble.session(0).create("/later", b"", 0).expect("the ensemble accepts writes");
         for index in 0..MEMBERS {
             ensemble.kill(index);
         }
@@ -212,6 +215,6 @@ fn a_released_ensembles_directories_open_whole() {
             ensemble.spawn(index);
         }
         ensemble.wait_until_all_serve();
-        ensemble.session(1).exists("/later", false).expect("it goes on from what it has written");
+        ensemble.session(1).exists("/later", false).expect("the new write survives a restart");
     }
 }

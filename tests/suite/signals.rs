@@ -1,7 +1,7 @@
-//! Signals that do not end a server: what it says to them, and that it goes on. As the original's JVM it prints what its threads
-//! do at SIGQUIT, and takes a SIGHUP that is ignored already for nothing.
+//! Signals that do not stop the server: what it logs for them, and that it keeps serving.
 //!
-//! Absent     the polite ends, which `commands` has.
+//! Like ZooKeeper's JVM, the server prints the state of its threads on SIGQUIT, and keeps ignoring a SIGHUP that was
+//! ignored when it started. SIGTERM and SIGINT are tested in `commands`.
 
 use std::path::PathBuf;
 
@@ -17,23 +17,23 @@ fn start() -> Server {
     Server::start(&Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()), Settings::new())
 }
 
-/// A program that prepares itself by a line of shell, and is the server then.
+/// Installs a wrapper script that runs one line of shell and then executes the server.
 fn script(folder: &TempDir, line: &str) -> PathBuf {
     let path = folder.path().join("ringkeeper");
     install_script(&path, &format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper")));
     path
 }
 
-/// It ended the server, in the middle of the trouble that somebody looked into.
+/// SIGQUIT used to stop the server, just when an operator was investigating a problem.
 #[test]
 fn sigquit_tells_what_each_executor_does_and_the_server_goes_on() {
-    // Who asks is answered, whatever else the log has.
+    // The report is printed regardless of the log level.
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let quiet = script(&folder, "export RINGKEEPER_LOG=error");
     let server = Server::start(&Kind::Ringkeeper(quiet), Settings::new());
     let mut session = Session::open(server.address());
     session.create("/before", b"", 0).expect("it serves");
-    // Asked again, as a host that stands still may have kept somebody from answering.
+    // Send the signal repeatedly, because a stalled host may keep a role from reporting in time.
     until("every role has answered", || {
         server.send_signal("QUIT");
         let log = server.log();
@@ -41,7 +41,7 @@ fn sigquit_tells_what_each_executor_does_and_the_server_goes_on() {
             .iter()
             .all(|said| log.contains(said))
     });
-    session.create("/after", b"", 0).expect("it goes on");
+    session.create("/after", b"", 0).expect("the server still serves");
 }
 
 #[test]
@@ -50,22 +50,22 @@ fn signals_for_other_programs_do_not_end_a_server() {
     for signal in ["USR1", "USR2", "PIPE"] {
         server.send_signal(signal);
     }
-    until("it says that they mean nothing", || {
+    until("the server logs that it ignores the signals", || {
         ["SIGUSR1 has no", "SIGUSR2 has no"].iter().all(|said| server.log().contains(said))
     });
-    Session::open(server.address()).create("/after", b"", 0).expect("it goes on");
+    Session::open(server.address()).create("/after", b"", 0).expect("the server still serves");
 }
 
 #[test]
 fn a_server_below_nohup_survives_its_terminal() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-    // It makes what is started deaf, as `nohup` does.
+    // The wrapper makes the server inherit an ignored SIGHUP, as `nohup` does.
     let deaf = script(&folder, "trap '' HUP");
     let mut server = Server::start(&Kind::Ringkeeper(deaf), Settings::new());
     server.send_signal("HUP");
-    // Signals come in no order; what is said to this one shows that the other was taken.
+    // Signals are not ordered, but the log line for this one shows that the earlier one was handled.
     server.send_signal("USR1");
-    until("it has taken a later one", || server.log().contains("SIGUSR1 has no"));
+    until("the later signal is logged", || server.log().contains("SIGUSR1 has no"));
     assert_eq!(server.ended(), None, "{}", server.log_tail(20));
     assert!(!server.log().contains("stopping"), "{}", server.log_tail(20));
 }
@@ -81,10 +81,10 @@ fn sighup_takes_over_what_it_can_and_names_the_rest() {
         until(told, || server.log().contains(told));
     };
     reload("maxClientCnxns=7\ntickTime=2345", "tickTime: 2345, was ");
-    until("the new limit counts", || {
+    until("the new limit takes effect", || {
         ask(server.address(), "conf").is_ok_and(|conf| conf.contains("maxClientCnxns=7\n"))
     });
     reload("maxClientCnxns=many", "everything stays as it is");
-    let conf = ask(server.address(), "conf").expect("it goes on");
+    let conf = ask(server.address(), "conf").expect("the server still serves");
     assert!(conf.contains("maxClientCnxns=7\n") && !conf.contains("2345"), "{conf}");
 }

@@ -1,4 +1,4 @@
-//! The log of slow requests: a disk stands still, and the log says of whom that was felt, and where the time went.
+//! The slow request log. When the disk stalls, the log must name the affected requests and show where their time went.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use support::wire::{Writer, opcode};
 use crate::reaping::until;
 use crate::start;
 
-/// Longer than what counts as slow below. Only how often it is tried depends on it.
+/// Longer than the slow request threshold below. Only the number of attempts depends on it.
 const STANDSTILL: Duration = Duration::from_millis(100);
 
-/// It would pass for more than it is, if it were written down as it is.
+/// A path that would inject a false field into the log line if it were not escaped.
 const PATH: &str = "/a\" op=\"none";
 
 #[test]
@@ -23,14 +23,14 @@ fn a_slow_write_says_where_the_time_went() {
     session.create(PATH, b"", 0).expect("it serves");
     let body = Writer::new().string(PATH).buffer(Some(b"1")).int(-1).done();
     until("a slow write", || {
-        let stall = server.disk().expect("it has one of its own").stall();
+        let stall = server.disk().expect("the server has its own disk").stall();
         session.send(opcode::SET_DATA, &body);
-        // A read behind it waits for it.
+        // A read that follows the write has to wait for it.
         session.send(opcode::EXISTS, &Writer::new().string(PATH).byte(0).done());
         sleep(STANDSTILL);
         drop(stall);
         (0..2).for_each(|_| drop(session.receive_reply().expect("it was only slow")));
-        // Behind a busy test the read may come when the disk goes on.
+        // On a busy machine the read may arrive after the stall has ended, so retry.
         let log = server.log();
         log.contains("slow write op=\"SETD\"") && log.contains("slow read")
     });

@@ -1,7 +1,7 @@
-//! Snapshots: how often, and what they cost on disk.
+//! How often snapshots are written, and how much disk space they use.
 //!
-//! Flow       a server with a `snapCount` of a few transactions and some MiB of data; what lies in its directory is looked at.
-//! Absent     the original: it writes the whole tree again after each `snapCount` transactions.
+//! The server has a `snapCount` of a few transactions and some MiB of data, and the test inspects its directory.
+//! ZooKeeper is not tested, because it rewrites the whole tree after every `snapCount` transactions.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,17 +13,19 @@ use support::server::{Server, Settings};
 use crate::reaping::until;
 use crate::start;
 
-/// Nodes with data, and its length.
+/// The number of znodes, and the length of each value.
 const NODES: usize = 40;
 const LEN: usize = 500_000;
-/// Transactions between two snapshots, if there was no other bound.
+/// The number of transactions between two snapshots, if no other bound applied.
 const SNAP_COUNT: usize = 10;
-/// Three snapshots are kept and one is being written, each with half its length of log.
+/// The bound on disk use, as a multiple of the data. Three snapshots are kept and one is being written, each with a log
+/// of half its size.
 const TIMES_THE_DATA: u64 = 6;
-/// The log's segments are as long when they are empty: the one in use, the next, and one that was purged.
+/// The size of three log segments, which take their full length even when empty: the current one, the next, and a
+/// purged one.
 const SEGMENTS: u64 = 3 * (17_408 << 10);
 
-/// The names of snapshots, the one that is being written included, in their order.
+/// Returns the sorted names of the snapshots, including an unfinished one.
 fn snapshots(server: &Server) -> Vec<String> {
     let folder = server.data_dir().join("version-2/ringkeeper/snapshots");
     let entries = fs::read_dir(folder).expect("the server has made it").map(|entry| entry.expect("listed").file_name());
@@ -32,7 +34,7 @@ fn snapshots(server: &Server) -> Vec<String> {
     names
 }
 
-/// What everything in a folder takes on disk.
+/// Returns the disk space used by everything in a directory.
 fn bytes_on_disk(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).expect("it is there").flatten();
     let take = |path: &Path| {
@@ -41,12 +43,12 @@ fn bytes_on_disk(folder: &Path) -> u64 {
     entries.map(|entry| take(&entry.path())).sum()
 }
 
-/// The newest one's name, whether it is complete or not.
+/// Returns the newest snapshot's name, whether or not it is complete.
 fn newest(server: &Server) -> Option<String> {
     snapshots(server).pop().map(|name| name.trim_end_matches(".tmp").to_owned())
 }
 
-/// Replaces large data until a snapshot has begun and ended.
+/// Overwrites a large value until a new snapshot has been completed.
 fn write_until_snapshot(server: &Server, session: &mut Session) {
     let before = newest(server);
     while newest(server) == before {
@@ -67,11 +69,11 @@ fn small_writes_do_not_write_large_data_again_and_again() {
     for _ in 0..20 * SNAP_COUNT {
         session.set("/n1", b"small", -1).expect("it serves");
     }
-    assert_eq!(newest(&server), settled, "a snapshot for a few KiB of log");
-    // Another one comes when there is something to it.
+    assert_eq!(newest(&server), settled, "a few KiB of log must not trigger a snapshot");
+    // Another snapshot is written once there is enough new log.
     write_until_snapshot(&server, &mut session);
     let bound = TIMES_THE_DATA * (NODES * LEN) as u64 + SEGMENTS;
-    until("what is superfluous is gone", || bytes_on_disk(&server.data_dir()) < bound);
+    until("old files are purged", || bytes_on_disk(&server.data_dir()) < bound);
     server.kill();
     server.restart();
     let (small, _) = Session::open(server.address()).get("/n1", false).expect("it is there");

@@ -1,7 +1,7 @@
-//! What the log tells an operator about a start, good or bad: who runs with what, as what it serves, who has its port, and who
-//! speaks another language to it.
+//! What the log reports about a successful or failed start: the version and configuration, the serving mode, the
+//! process that holds the port, and clients that use the wrong protocol.
 //!
-//! Absent     the original: its log is its own affair.
+//! ZooKeeper is not tested, because it logs differently.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -18,19 +18,19 @@ use support::server::{Kind, Server, Settings};
 use crate::commands::ringkeeper;
 use crate::reaping::until;
 
-/// How long a command may take. Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn ours() -> Kind {
     Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into())
 }
 
-/// With a zoo.cfg the log named neither the version, nor a port, nor a directory.
+/// With a zoo.cfg, the log used to name neither the version, nor a port, nor a directory.
 #[test]
 fn a_start_says_who_runs_with_what_and_that_it_serves() {
     let server = Server::start(&ours(), Settings::new());
     let log = server.log();
-    let first = log.lines().find(|line| line.contains(" starts")).expect("it introduces itself");
+    let first = log.lines().find(|line| line.contains(" starts")).expect("the log has a start line");
     for said in [
         format!("ringkeeper {} starts", env!("CARGO_PKG_VERSION")),
         server.config_path().display().to_string(),
@@ -40,14 +40,14 @@ fn a_start_says_who_runs_with_what_and_that_it_serves() {
         assert!(first.contains(&said), "{said} in\n{first}");
     }
     assert!(log.contains("layout: "), "{log}");
-    // The program would say that its rings are set up without the flag that the runtime does not know.
+    // This message would mean that the binary sets up its io_urings without the flag that the runtime lacks.
     assert!(!log.contains("linked without"), "{log}");
-    until("it says that it serves", || {
+    until("the server logs that it serves", || {
         server.log().lines().any(|line| line.ends_with("serving clients mode=\"standalone\""))
     });
 }
 
-/// It would hold the private keys and passwords of the server, and its clients' data.
+/// A core dump would contain the server's private keys and passwords, and its clients' data.
 #[test]
 fn a_server_leaves_no_core_dump() {
     let limit = getrlimit(Resource::Core);
@@ -85,10 +85,10 @@ fn a_port_that_is_taken_is_told_with_who_has_it() {
     assert!(refused.stderr.contains(&owner), "{owner} in\n{}", refused.stderr);
 }
 
-/// Each connection had a line about frame lengths, and a health check one every second.
+/// Each such connection used to log a line about frame lengths, so a health check logged one every second.
 #[test]
 fn whoever_speaks_tls_or_http_is_named_once() {
-    // With one executor, as each has its own say.
+    // Use one executor, because each executor throttles its messages separately.
     let server = Server::start(&ours(), Settings::new().property("ringkeeper.layout", "single"));
     let hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
     let mut peers = Vec::new();
@@ -97,12 +97,12 @@ fn whoever_speaks_tls_or_http_is_named_once() {
             let mut stream = TcpStream::connect(server.address()).expect("it listens");
             peers.push(stream.local_addr().expect("connected"));
             stream.write_all(greeting).expect("it listens");
-            // Closed, with or without a word about what was not read.
+            // The server closes the connection, with or without a reset for the unread bytes.
             let _ = stream.read(&mut [0; 16]);
         }
     }
     server.send_signal("USR1");
-    until("all that came before is written", || server.log().contains("SIGUSR1"));
+    until("all earlier log lines are written", || server.log().contains("SIGUSR1"));
     let log = server.log();
     for (said, peer) in [("speaks TLS", 0), ("speaks HTTP", 5), ("PROXY header", 10)] {
         let lines: Vec<&str> = log.lines().filter(|line| line.contains(said)).collect();
@@ -111,7 +111,7 @@ fn whoever_speaks_tls_or_http_is_named_once() {
     }
 }
 
-/// What a command says on a terminal.
+/// Returns a command's output on a pseudo-terminal.
 fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
     let program = PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper"));
     let mut script = Command::new("script");
@@ -121,7 +121,7 @@ fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
 
 #[test]
 fn colours_are_for_terminals_whose_owners_want_them() {
-    // The first says so through the log, the second through the command line.
+    // The first command prints its error through the log, and the second through the argument parser.
     for words in ["repair /nowhere/zoo.cfg", "serve"] {
         assert!(on_a_terminal(words, &[]).contains("\x1b["), "{words}");
         for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0"), ("TERM", "dumb")] {

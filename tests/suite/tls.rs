@@ -1,4 +1,4 @@
-//! TLS: clients of every kind with one configuration file that the original takes too, and members among themselves.
+//! TLS for every kind of client, with a configuration file that ZooKeeper also accepts, and TLS between members.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -18,10 +18,10 @@ use support::{command, four_letter, peers};
 use crate::commands::ringkeeper;
 use crate::{admin, under_test};
 
-/// Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// An authority, a server and two clients.
+/// Creates a certificate authority with certificates for a server and two clients.
 pub fn authority() -> Authority {
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", LOOPBACK);
@@ -30,7 +30,7 @@ pub fn authority() -> Authority {
     authority
 }
 
-/// The same file for both kinds, and where it takes TLS.
+/// Returns TLS settings that work for both Ringkeeper and ZooKeeper, and the secure client address.
 pub fn settings(authority: &Authority) -> (Settings, SocketAddr) {
     let secure = free_address();
     let settings = Settings::new()
@@ -47,11 +47,11 @@ fn kazoo_says(authority: &Authority, secure: SocketAddr) -> String {
     command::run(&mut script, LIMIT).expect_success("kazoo").stdout
 }
 
-/// What Java's shell says to `whoami`, as far as it is about the user.
+/// Returns the x509 identity lines that zkCli prints for `whoami`.
 fn java_says(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<String> {
-    // Debian's 3.8.0 has no Netty that it could use, so it gets that of 3.9.5.
-    let class_path = peers::server_class_path(jars, false).into_string().expect("our directories have names");
-    let class_path = format!("{class_path}{}", peers::class_path(None).into_string().expect("the same"));
+    // Debian's 3.8.0 has no usable Netty, so it gets the one from 3.9.5.
+    let class_path = peers::server_class_path(jars, false).into_string().expect("the class path is UTF-8");
+    let class_path = format!("{class_path}{}", peers::class_path(None).into_string().expect("the class path is UTF-8"));
     let mut shell = peers::java_of(64, class_path.as_ref());
     shell.args(["-Dzookeeper.client.secure=true", "-Dzookeeper.ssl.hostnameVerification=true"]);
     shell.arg("-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty");
@@ -63,12 +63,13 @@ fn java_says(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<Strin
     lines
 }
 
-/// Asks `ruok` by OpenSSL's client, as `name` or as nobody.
+/// Sends `ruok` with OpenSSL's client, using the certificate `name` if given. Returns whether the server answers
+/// `imok`.
 pub fn openssl_says(authority: &Authority, secure: SocketAddr, name: Option<&str>, more: &[&str]) -> bool {
     openssl_asks(authority, secure, name, more, "ruok") == "imok"
 }
 
-/// What somebody is answered by TLS.
+/// Sends `question` with OpenSSL's client and returns the response.
 fn openssl_asks(
     authority: &Authority,
     secure: SocketAddr,
@@ -82,7 +83,7 @@ fn openssl_asks(
     if let Some(name) = name {
         client.args(["-cert", &format!("{name}.crt"), "-key", &format!("{name}.key")]);
     }
-    // It ends when the server does, not when it has nothing more to say.
+    // Keep the client's input open, so that it exits only when the server closes the connection.
     let mut asked = Command::new("sh");
     asked.args(["-c", "printf \"$1\"; sleep 20", "sh", question]).stdout(Stdio::piped());
     let mut asked = asked.spawn().expect("there is a shell");
@@ -92,7 +93,7 @@ fn openssl_asks(
     answer
 }
 
-/// Operators come by TLS too, with the stores of members, and may be known by their certificates.
+/// The admin port supports TLS too. It uses the members' stores, and can identify callers by their certificates.
 #[test]
 fn operators_come_by_tls_as_with_zookeeper() {
     let authority = authority();
@@ -117,7 +118,7 @@ fn operators_come_by_tls_as_with_zookeeper() {
             assert!(answer.contains(" 200 OK"), "{kind}: {answer}\n{}", server.log_tail(9));
             assert_eq!(ask(address, None, "ruok"), "", "{kind}");
             let mut plain = TcpStream::connect(address).expect("it listens");
-            plain.write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n").expect("it takes what it likes");
+            plain.write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n").expect("the write succeeds");
             let mut answer = Vec::new();
             let _ = plain.read_to_end(&mut answer);
             assert_eq!(answer.windows(6).any(|word| word == b"200 OK"), takes_plain, "{kind}, {switch}");
@@ -149,7 +150,7 @@ fn clients_come_by_tls_as_with_zookeeper() {
     assert_eq!(said[0], said[1]);
 }
 
-/// Makes a certificate that signs itself, with a line of extensions.
+/// Creates a self-signed certificate with one line of extensions.
 fn sign_itself(authority: &Authority, name: &str, extension: &str, days: u32) {
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     authority.openssl(format!("req {key} -keyout {name}.key -out {name}.csr -subj /CN={name}"));
@@ -159,7 +160,7 @@ fn sign_itself(authority: &Authority, name: &str, extension: &str, days: u32) {
     authority.store(name);
 }
 
-/// What the manual begins with.
+/// Runs the first script in docs/tls.md.
 #[test]
 fn the_page_leads_from_nothing_to_tls() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/tls.md")).expect("it is there");
@@ -175,7 +176,7 @@ fn the_page_leads_from_nothing_to_tls() {
     assert!(finished.stdout.contains("x509: CN=alice,O=Example"), "{finished:?}");
 }
 
-/// Who is let in by a certificate, and who by the same at the original.
+/// Ringkeeper and ZooKeeper must accept and reject the same client certificates.
 #[test]
 fn certificates_are_accepted_as_java_accepts_them() {
     let authority = authority();
@@ -209,7 +210,7 @@ fn certificates_are_accepted_as_java_accepts_them() {
                 assert_eq!(is_let_in, expected, "{name}, {version}, {kind}\n{}", server.log_tail(5));
             }
         }
-        // Who exchanges keys in one way alone.
+        // Clients that offer only one key exchange group.
         for group in ["X25519", "P-256", "P-384", "P-521"] {
             let is_let_in = openssl_says(&authority, secure, Some("alice"), &["-tls1_3", "-groups", group]);
             assert!(is_let_in, "{group}, {kind}\n{}", server.log_tail(5));
@@ -217,7 +218,8 @@ fn certificates_are_accepted_as_java_accepts_them() {
     }
 }
 
-/// Who speaks no TLS, or not to its end, costs nobody anything, and the log says what is wrong, once.
+/// Connections that send no TLS, or never finish the handshake, do not affect other clients. The log reports the
+/// problem once.
 #[test]
 fn strangers_are_turned_away() {
     let authority = authority();
@@ -226,32 +228,36 @@ fn strangers_are_turned_away() {
         settings.line("nio.sessionlessCnxnTimeout", 1000).line("netty.server.outstandingHandshake.limit", 20);
     let server = Server::start(&under_test(), settings);
     let silent: Vec<TcpStream> = (0..40).map(|_| TcpStream::connect(secure).expect("it listens")).collect();
-    // A hello that is never finished.
+    // A ClientHello that is never finished.
     let half = (0..10).map(|_| {
         let mut stream = TcpStream::connect(secure).expect("it listens");
-        stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).expect("it takes what it likes");
+        stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).expect("the write succeeds");
         stream
     });
     let half: Vec<TcpStream> = half.collect();
     for words in [&b"ruok"[..], &[0x16; 100], &[0x16, 3, 1, 0xff, 0xff, 0], &[0; 45]] {
         let mut stream = TcpStream::connect(secure).expect("it listens");
-        stream.set_read_timeout(Some(LIMIT)).expect("any time will do");
-        stream.write_all(words).expect("it takes what it likes");
+        stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
+        stream.write_all(words).expect("the write succeeds");
         let mut answer = Vec::new();
-        // A reset is an end, too.
+        // A reset also counts as a closed connection.
         let _ = stream.read_to_end(&mut answer);
         assert!(!answer.windows(4).any(|window| window == b"imok"), "{words:?}: {answer:?}");
     }
-    assert!(openssl_says(&authority, secure, Some("alice"), &[]), "a client beside them\n{}", server.log_tail(9));
+    assert!(
+        openssl_says(&authority, secure, Some("alice"), &[]),
+        "a valid client must still be served\n{}",
+        server.log_tail(9)
+    );
     for mut stream in silent.into_iter().chain(half) {
-        stream.set_read_timeout(Some(LIMIT)).expect("any time will do");
-        assert!(!matches!(stream.read(&mut [0; 1]), Ok(1)), "it is closed without a word");
+        stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
+        assert!(!matches!(stream.read(&mut [0; 1]), Ok(1)), "the connection must be closed without a response");
     }
     let log = server.log();
     assert_eq!(log.matches("it does not speak TLS, and secureClientPort takes nothing else").count(), 1, "{log}");
 }
 
-/// A store that is replaced counts for the next client, behind a symbolic link too; one that cannot be read does not.
+/// A replaced store takes effect for the next client, also through a symlink. An unreadable store is ignored.
 #[test]
 fn new_certificates_need_no_restart() {
     let authority = authority();
@@ -290,7 +296,7 @@ fn new_certificates_need_no_restart() {
     wait_for("have changed and cannot be used, so the old ones count", "CN = next");
 }
 
-/// Our own commands, at both kinds.
+/// Our own commands connect over TLS to both Ringkeeper and ZooKeeper.
 #[test]
 fn our_commands_come_by_tls() {
     let authority = authority();
@@ -328,15 +334,15 @@ fn both_sides_name_a_missing_certificate() {
     assert!(!refused.status.success() && refused.stderr.contains("--tls-key"), "{refused:?}");
 }
 
-/// Lines for members that know each other by certificates.
+/// Returns the settings with which members authenticate each other by certificate.
 pub fn member_lines(authority: &Authority) -> Vec<(String, String)> {
     let stores = authority.settings("ssl.quorum.", "server");
-    // Names are compared in Java without this alone.
+    // Java verifies host names only when FIPS mode is off.
     let more = [("ssl.quorum.hostnameVerification", "true"), ("fips-mode", "false")];
     stores.chain(more.map(|(key, value)| (key.to_owned(), value.to_owned()))).collect()
 }
 
-/// Somebody who logs in, whichever member serves him.
+/// Returns a client that authenticates with SASL to whichever member serves it.
 fn witness(members: &[SocketAddr]) -> Command {
     let members: Vec<String> = members.iter().map(ToString::to_string).collect();
     let mut script = peers::python();
@@ -344,8 +350,8 @@ fn witness(members: &[SocketAddr]) -> Command {
     script
 }
 
-/// A live ensemble of the original, whose members speak TLS and whose clients log in, is replaced by ours, a member at a time, and back,
-/// under load.
+/// A live ZooKeeper ensemble with TLS between members and SASL for clients is replaced by Ringkeeper one member at a
+/// time, and then replaced back, under load.
 #[test]
 fn a_secured_ensemble_moves_over_and_back() {
     let authority = authority();
@@ -363,7 +369,7 @@ fn a_secured_ensemble_moves_over_and_back() {
     scenario::named("rolling").expect("it is there")(&run);
 }
 
-/// The three steps in which TLS is switched on, each on all members before the next. A session sees nothing of it.
+/// Enables TLS in three steps, each applied to all members before the next. A client session survives all of them.
 #[test]
 fn a_running_ensemble_begins_to_speak_tls() {
     let authority = authority();
@@ -386,7 +392,8 @@ fn a_running_ensemble_begins_to_speak_tls() {
     assert_eq!(session.exists("/mine", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
 }
 
-/// What the original gets wrong: a store with two authorities of one name, and clients whose certificates have to name their address.
+/// Two cases that ZooKeeper gets wrong: a trust store with two authorities of the same name, and clients whose
+/// certificates must contain their address.
 #[test]
 fn authorities_may_share_a_name_and_clients_have_addresses() {
     let (authority, other) = (authority(), Authority::new());
@@ -396,7 +403,7 @@ fn authorities_may_share_a_name_and_clients_have_addresses() {
         let file = format!("carol.{ending}");
         fs::copy(other.path(&file), authority.path(&file)).expect("it was made");
     }
-    // More than anybody needs, and less than would be refused unseen.
+    // A certificate that is larger than any real one, but below the size that is rejected without parsing.
     let comment = format!("1.2.3.4=ASN1:UTF8String:{}", "x".repeat(40_000));
     authority.issue("huge", "/CN=huge", &format!("subjectAltName=IP:127.0.0.1\n{comment}"));
     let both = [&other, &authority].map(|one| fs::read_to_string(one.path("ca.pem")).expect("it was made"));
@@ -411,11 +418,12 @@ fn authorities_may_share_a_name_and_clients_have_addresses() {
     server.change_settings(|settings| settings.line("ssl.clientHostnameVerification", true));
     server.restart();
     assert!(openssl_says(&authority, secure, Some("dave"), &[]), "{}", server.log_tail(5));
-    assert!(!openssl_says(&authority, secure, Some("alice"), &[]), "her certificate names no address");
+    assert!(!openssl_says(&authority, secure, Some("alice"), &[]), "alice's certificate contains no address");
     assert!(server.log().contains("its certificate does not name its address"), "{}", server.log_tail(5));
 }
 
-/// A certificate of the same authority is not enough where names are compared, and silent strangers hold up nobody.
+/// With host name verification, a certificate from the same authority is not enough. Silent connections from unknown
+/// peers do not block the members.
 #[test]
 fn a_member_has_to_be_who_it_says() {
     let authority = authority();
@@ -429,7 +437,7 @@ fn a_member_has_to_be_who_it_says() {
     ensemble.wait_for_leader();
     let ports = (0..2).flat_map(|index| [ensemble.quorum_address(index), ensemble.election_address(index)]);
     let _silent: Vec<TcpStream> = ports.map(|port| TcpStream::connect(port).expect("it listens")).collect();
-    ensemble.wait_for("both sides say why", |ensemble| {
+    ensemble.wait_for("a log line with the reason", |ensemble| {
         let says = |index: usize| ensemble.member(index).log().contains("its certificate names no member");
         (says(0) || says(1)).then_some(())
     });
@@ -447,7 +455,8 @@ fn members_without_fips(authority: &Authority, kinds: [Kind; 3]) -> Ensemble {
     Ensemble::prepare(&kinds, lines.fold(settings, |settings, (key, value)| settings.line(&key, value)))
 }
 
-/// With `fips-mode=false` any certificate of the authority could join, although ZooKeeper verifies host names in that mode.
+/// With `fips-mode=false`, any certificate from the authority used to be able to join, although ZooKeeper verifies host
+/// names in that mode.
 #[test]
 fn members_verify_host_names_without_fips_mode() {
     let authority = authority();
@@ -482,7 +491,8 @@ fn members_verify_host_names_without_fips_mode() {
     expect_refused(&ensemble, "CN=by-name");
 }
 
-/// A server did not start with an EC key from keytool. With TLS 1.2, Java also uses a P-521 key only if the peer offers that curve.
+/// The server used to fail to start with an EC key from keytool. With TLS 1.2, Java also uses a P-521 key only if the
+/// peer offers that curve.
 #[test]
 fn members_share_a_keytool_key_with_zookeeper() {
     let authority = Authority::new();
@@ -533,7 +543,8 @@ fn expiry_metrics_follow_the_stores() {
     assert_eq!(found, [Some(90.0), Some(30.0)], "{mntr}");
 }
 
-/// The log had the library's name for an unrelated error, such as `UnsupportedCertVersion` for an expired certificate.
+/// The log used to show the library's name for an unrelated error, such as `UnsupportedCertVersion` for an expired
+/// certificate.
 #[test]
 fn the_log_explains_certificate_problems() {
     let authority = authority();

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::under_test;
 
-/// Only a hang reaches it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// The name of a store, and its password.
@@ -93,7 +93,7 @@ impl<'d> Subject<'d> {
         }
     }
 
-    /// Returns the TLS versions with which `client` is served, in the words of the script.
+    /// Returns the TLS versions with which `client` is served, in the script's notation.
     fn probe(&self, client: &str) -> &'static str {
         match ["-tls1_2", "-tls1_3"].map(|version| self.serves(client, version)) {
             [true, true] => "yes",

@@ -15,7 +15,7 @@ use support::server::Server;
 
 use crate::{tls, under_test};
 
-/// Only a hang gets near it.
+/// How long a read may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
 type Record = (ContentType, &'static [u8]);
@@ -27,7 +27,7 @@ const RECORDS: [Record; 7] = [
     KEY_UPDATE_HEAD,
     // The rest of that KeyUpdate.
     (Handshake, &[0, 1, 1]),
-    // Two of them in one record, which is forbidden.
+    // Two KeyUpdates in one record, which is forbidden.
     (Handshake, &[24, 0, 0, 1, 0, 24, 0, 0, 1, 0]),
     (Handshake, &[]),
     (ApplicationData, &[]),
@@ -38,7 +38,7 @@ const RECORDS: [Record; 7] = [
 /// Sends `records` at once after a TLS 1.3 handshake, and returns the application data that comes back.
 fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) -> Vec<u8> {
     let mut socket = TcpStream::connect(server).expect("it listens");
-    socket.set_read_timeout(Some(LIMIT)).expect("any time will do");
+    socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
     let mut session = ClientConnection::new(Arc::clone(config), server.ip().into()).expect("the settings fit");
     session.complete_io(&mut socket).expect("the handshake succeeds");
     let cipher = session.negotiated_cipher_suite().and_then(|suite| suite.tls13()).expect("TLS 1.3").aead_alg;

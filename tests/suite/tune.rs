@@ -1,6 +1,6 @@
-//! `ringkeeper tune` on this host: what it says of it, what it writes, and that nothing else changes.
+//! `ringkeeper tune` on this host: what it reports, what it writes, and that nothing else changes.
 //!
-//! Absent     what is wrong with this host: that is the host's affair, so a test takes either exit code.
+//! The findings depend on the host, so the tests accept both exit codes, 0 and 1.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,10 +11,10 @@ use std::time::Duration;
 use support::command::{Finished, run};
 use tempfile::TempDir;
 
-/// How long it may take; it needs about a second.
+/// How long `tune` may take. It needs about a second.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A folder with a zoo.cfg whose data directory is in it and does not exist.
+/// Creates a temporary directory with a zoo.cfg. The configured data directory is inside it and does not exist yet.
 fn configured() -> (TempDir, PathBuf) {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let path = folder.path().join("zoo.cfg");
@@ -27,7 +27,7 @@ fn tune(words: &[&str], zoo_cfg: &Path) -> Finished {
     run(Command::new(env!("CARGO_BIN_EXE_ringkeeper")).arg("tune").args(words).arg(zoo_cfg), LIMIT)
 }
 
-/// Every file below `folder` with what it says.
+/// Returns the contents of every file in `folder`.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
     let entries = fs::read_dir(folder).expect("the folder is there").map(|entry| entry.expect("listed").path());
     entries.map(|path| (path.clone(), fs::read_to_string(path).expect("only files of text"))).collect()
@@ -41,7 +41,7 @@ fn it_finds_the_data_s_file_system_times_it_and_leaves_no_trace() {
     assert!(matches!(said.status.code(), Some(0 | 1)), "{}", said.stderr);
     let device = Command::new("stat").args(["--file-system", "--format=%T"]).arg(folder.path()).output();
     let device = device.expect("stat is in coreutils").stdout;
-    // stat says ext2/ext3 for ext4, too.
+    // stat also reports ext4 as ext2/ext3.
     let kind = String::from_utf8_lossy(&device).trim().replace("ext2/ext3", "ext");
     let real = fs::canonicalize(folder.path()).expect("it exists");
     let found = format!("{} is on {}", real.display(), kind);

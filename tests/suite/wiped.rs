@@ -1,4 +1,4 @@
-//! Members that come back empty, and members of another history.
+//! Members that restart with empty data directories, and members with a different history.
 
 use std::fs;
 
@@ -6,14 +6,14 @@ use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
 
-/// As supervisors know it: the data directory cannot be used.
+/// The exit code for an unusable data directory.
 const EXIT_DATA_DIRECTORY: i32 = 3;
 
 fn ours() -> Kind {
     Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into())
 }
 
-/// Three members, stopped, of which the first has `/kept` and the others have nothing.
+/// Returns three stopped members. The first has `/kept`, and the others have no data.
 fn with_two_wiped(settings: Settings) -> Ensemble {
     let mut ensemble = Ensemble::start(&[ours(), ours(), ours()], settings);
     let mut session = ensemble.session(0);
@@ -39,7 +39,8 @@ fn let_begin(ensemble: &Ensemble, index: usize) {
     fs::write(data_dir.join("initialize"), "").expect("the member's directory is ours");
 }
 
-/// Two of three came back with empty disks, elected each other, and the third threw its data away to join them.
+/// Two of three members used to restart with empty disks and elect a leader, and the third discarded its data to join
+/// them.
 #[test]
 fn a_wiped_majority_waits_for_an_operator_beside_the_data() {
     let mut ensemble = with_two_wiped(Settings::new());
@@ -55,7 +56,7 @@ fn a_wiped_majority_waits_for_an_operator_beside_the_data() {
     ensemble.spawn(2);
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));
-    assert!(!ensemble.member(2).data_dir().join("initialize").exists(), "the word counts once");
+    assert!(!ensemble.member(2).data_dir().join("initialize").exists(), "the initialize file must be used only once");
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn a_member_with_data_stops_beside_a_new_ensemble() {
     let log = ensemble.member(0).log();
     let last = log.trim_end().lines().last().unwrap_or_default();
     assert!(last.contains("would have to throw its data away"), "{last}");
-    // What the message says brings the data back.
+    // Following the advice in the message recovers the data.
     for index in [1, 2] {
         ensemble.kill(index);
         ensemble.wipe(index);

@@ -1,7 +1,7 @@
-//! ZooKeeper's own command line, unchanged: what it prints is what it printed against ZooKeeper 3.9.5.
+//! ZooKeeper's unmodified zkCli must print the same output as it does against ZooKeeper 3.9.5.
 //!
 //! The golden files are recorded with `RINGKEEPER_SERVER=zookeeper RINGKEEPER_BLESS=1` and reviewed as a diff. On a
-//! fresh server every zxid is determined, so only dates are blanked out.
+//! fresh server every zxid is deterministic, so only dates are masked.
 
 use std::env;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use support::{command, peers};
 
 use crate::start;
 
-/// How long a run may take. Only a hang gets near it.
+/// How long a run may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(300);
 
 pub fn testdata(name: &str) -> PathBuf {
@@ -27,15 +27,15 @@ fn zkcli(server: &Server) -> std::process::Command {
     command
 }
 
-/// Dates go, notifications move to the end (another thread prints them, between any two lines), and so does what names
-/// this server or is said once by the logging library.
+/// Masks dates, and moves notifications to the end, because another thread prints them at any point. Removes the lines
+/// that name this server or come from the logging library.
 pub fn normalized(output: &str) -> String {
     let mut lines = Vec::new();
     let mut events = Vec::new();
     for line in output.lines().map(str::trim_end) {
         let moved = line.strip_prefix("WATCHER::").is_some() || line.is_empty();
         if line.starts_with("WatchedEvent ") {
-            // Whether it still prints its own end is a race in zkCli.
+            // Whether zkCli prints its Closed event depends on a race.
             if !line.contains("state:Closed") {
                 events.push(line.to_owned());
             }
@@ -44,7 +44,7 @@ pub fn normalized(output: &str) -> String {
             lines.push(dated.map_or_else(|| line.to_owned(), |start| format!("{start}<date>")));
         }
     }
-    // The identities of whoami come in no order.
+    // The order of the identities from whoami is unspecified.
     let is_identity = |line: &String| line.starts_with("digest: ") || line.starts_with("ip: ");
     lines.chunk_by_mut(|a, b| is_identity(a) && is_identity(b)).for_each(<[_]>::sort);
     lines.push("--- notifications".to_owned());
@@ -61,15 +61,15 @@ fn compare(name: &str, output: &str) {
     }
     let expected = fs::read_to_string(&path).expect("the golden file is in the repository");
     for (number, (expected, got)) in expected.lines().zip(got.lines()).enumerate() {
-        assert_eq!(got, expected, "{name}:{} differs; all of it:\n{output}", number + 1);
+        assert_eq!(got, expected, "{name}:{} differs; full output:\n{output}", number + 1);
     }
-    assert_eq!(got, expected, "{name} has another length");
+    assert_eq!(got, expected, "{name} has a different length");
 }
 
 #[test]
 fn a_session_of_zkcli_prints_what_zookeeper_makes_it_print() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
-    // It reads commands from its standard input when that is no terminal.
+    // zkCli reads commands from its standard input when that is not a terminal.
     let script = server.directory().join("script");
     fs::copy(testdata("zkcli.txt"), &script).expect("our own directory is writable");
     let (out, err) = (server.directory().join("out"), server.directory().join("err"));
@@ -79,7 +79,7 @@ fn a_session_of_zkcli_prints_what_zookeeper_makes_it_print() {
         .stdout(create(&out))
         .stderr(create(&err))
         .spawn()
-        .expect("java is there, the server or the set-up needed it");
+        .expect("java is installed");
     let deadline = std::time::Instant::now() + LIMIT;
     let status = loop {
         if let Some(status) = child.try_wait().expect("the child is ours") {

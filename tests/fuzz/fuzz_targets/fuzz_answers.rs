@@ -1,4 +1,4 @@
-//! What a server may say to a client: its handshake, answers and events.
+//! Everything a server sends to a client: the handshake, replies and events.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! A peer's certificate and its authority.
+//! A peer's certificate and its certificate authority.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! What a client says to prove that it knows a password.
+//! A client's DIGEST-MD5 authentication messages.
 
 #![cfg_attr(fuzzing, no_main)]
 

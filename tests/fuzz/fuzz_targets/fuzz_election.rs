@@ -1,4 +1,4 @@
-//! A connection of the election port: the initial message and notifications, and a notification alone.
+//! A connection to the election port (the initial message, then notifications), and a single notification.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! A line of a file from which nodes are imported.
+//! A line of an export file, from which znodes are imported.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! What the node of a service's instance may hold.
+//! The data of a service instance's znode.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! A file of ZooKeeper's: a snapshot, or a log.
+//! A ZooKeeper snapshot or log file.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! What a browser asks of the operators' page.
+//! A browser's requests to the admin web page.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! A packet of the quorum port, understood.
+//! A quorum port packet, decoded into a protocol message.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! A quota's limits or its statistics, which are the data of a znode that anybody may have written.
+//! A quota's limits or statistics. They are znode data, which any client may have written.
 
 #![cfg_attr(fuzzing, no_main)]
 

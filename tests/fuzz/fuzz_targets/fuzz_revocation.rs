@@ -1,4 +1,4 @@
-//! Lists of revoked certificates, and answers about one.
+//! Certificate revocation lists and OCSP responses.
 
 #![cfg_attr(fuzzing, no_main)]
 

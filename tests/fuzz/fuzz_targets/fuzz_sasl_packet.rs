@@ -1,4 +1,4 @@
-//! What members say to each other when they log in.
+//! The SASL packets with which members authenticate to each other.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! A segment of the log: header, batches, and the search for proof of loss.
+//! A log segment: its header, its batches, and the scan for evidence that data was lost.
 
 #![cfg_attr(fuzzing, no_main)]
 

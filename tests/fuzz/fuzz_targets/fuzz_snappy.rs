@@ -1,4 +1,4 @@
-//! Bytes that a Java program has compressed.
+//! Snappy data as compressed by a Java program.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,4 +1,4 @@
-//! What a server answers to four-letter words, as its clients read it.
+//! A server's output for four-letter commands, as clients parse it.
 
 #![cfg_attr(fuzzing, no_main)]
 

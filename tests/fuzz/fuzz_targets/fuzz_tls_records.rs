@@ -1,4 +1,4 @@
-//! TLS records, forged and cut at any point of a connection.
+//! TLS records, forged and split at any point of a connection.
 
 #![cfg_attr(fuzzing, no_main)]
 

@@ -1,6 +1,7 @@
-//! The ports that members listen on for each other, and a member that reaches nobody.
+//! The election and quorum ports, and a member that cannot reach the others.
 //!
-//! Flow       one member of three, alone -> strangers at its ports, who say too little;  its log, which names the others.
+//! One member of three runs alone. The tests connect to its ports as unknown peers that send too little, and check that
+//! its log names the unreachable members.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use support::ensemble::{Ensemble, Settings};
 
 use crate::under_test;
 
-/// More than may be silent at one port.
+/// More connections than may be unidentified on one port.
 const CROWD: usize = 80;
-/// Longer than it takes to close all of a crowd, and much shorter than each may be silent.
+/// Longer than it takes to close all `CROWD` connections, and much shorter than the timeout for a silent one.
 const MOMENT: Duration = Duration::from_millis(500);
 
-/// The first of three. The others are not there.
+/// Starts only the first of three members.
 fn alone() -> Ensemble {
     let kind = under_test();
     let mut ensemble = Ensemble::prepare(&[kind.clone(), kind.clone(), kind], Settings::new());
@@ -23,24 +24,24 @@ fn alone() -> Ensemble {
     ensemble
 }
 
-/// A connection that has said this.
+/// Opens a connection and sends `words` on it.
 fn stranger(ensemble: &Ensemble, address: SocketAddr, words: &[u8]) -> Connection {
     let mut connection = ensemble.wait_for("open port", |_| Connection::try_open(address).ok());
     connection.send(words);
     connection
 }
 
-/// A connection that said nothing was kept for ever.
+/// A connection that sent nothing used to stay open forever.
 #[test]
 fn who_does_not_say_who_it_is_has_to_go() {
     let ensemble = alone();
     let ports = [ensemble.election_address(0), ensemble.quorum_address(0)];
-    // Half of the election port's first message, and half a length.
+    // Nothing, half of the election port's first message, and half of a length prefix.
     let strangers = ports.map(|port| [&b""[..], b"\xff\xff\xff\xff\xff\xff", b"\0\0"].map(|words| (port, words)));
     let mut strangers: Vec<_> =
         strangers.into_iter().flatten().map(|(port, words)| (port, words, stranger(&ensemble, port, words))).collect();
     for (port, words, connection) in &mut strangers {
-        assert!(connection.closes(), "{port} keeps who says {words:02x?}\n{}", ensemble.logs());
+        assert!(connection.closes(), "{port} keeps a connection open that sent {words:02x?}\n{}", ensemble.logs());
     }
 }
 
@@ -49,14 +50,14 @@ fn a_crowd_that_says_nothing_keeps_no_member_out() {
     let ensemble = alone();
     for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
         let mut crowd: Vec<Connection> = (0..CROWD).map(|_| stranger(&ensemble, port, b"")).collect();
-        assert_eq!(crowd[0].receive(), Received::Closed, "the longest there makes room");
-        let last = crowd.last_mut().expect("a crowd");
+        assert_eq!(crowd[0].receive(), Received::Closed, "the oldest connection must be closed to make room");
+        let last = crowd.last_mut().expect("there are connections");
         last.set_limit(MOMENT);
-        assert_eq!(last.receive(), Received::Silent, "the last may still say who it is");
+        assert_eq!(last.receive(), Received::Silent, "the newest connection must still be open");
     }
 }
 
-/// It looked for a leader in silence.
+/// The member used to search for a leader without logging anything.
 #[test]
 fn a_member_that_is_alone_names_who_is_not_there() {
     let ensemble = alone();

@@ -58,7 +58,7 @@ fn a_password_prompt_works_with_piped_input() {
 #[test]
 fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
     let mut terminal = Terminal::shell();
-    // It does not fork: a shell that waits in vfork(2) is not shown as stopped.
+    // The script does not fork, because a shell that waits in vfork(2) is not reported as stopped.
     let script = "echo $$ > job.pid; read line </dev/tty; echo got-$line";
     terminal.press(&format!("echo piped | $RK lock /l --session-timeout 60000 -- sh -c '{script}'\n"));
     let pid = terminal.place.pid("job");
@@ -107,7 +107,7 @@ fn a_lost_lock_ends_the_children_and_spares_the_pipeline() {
     assert_ended(&pids, "lost");
 }
 
-/// As under `ssh -t`: no shell could continue a stopped job, and only the holder is told of a hangup.
+/// This is the case under `ssh -t`: no shell could continue a stopped job, and only the holder receives the hangup.
 #[test]
 fn a_holder_that_leads_the_session_ignores_ctrl_z_and_forwards_a_hangup() {
     let mut terminal =

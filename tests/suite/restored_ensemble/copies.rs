@@ -1,4 +1,4 @@
-//! File copies of a server's directories: they start, or get advice that leaves the original alone.
+//! File copies of a server's directories. A copy either starts, or gets advice that does not affect the original.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,11 +15,11 @@ use crate::commands::{binary, ringkeeper};
 use crate::reaping::until;
 use crate::under_test;
 
-/// How long a command may take. Only a hang gets near it.
+/// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 const BASE: &str = "version-2/ringkeeper";
 
-/// Returns the zxid of the newest snapshot of ours or ZooKeeper's in a dataDir, or 0.
+/// Returns the zxid of the newest Ringkeeper or ZooKeeper snapshot in a data directory, or 0.
 pub fn newest_snapshot(data_dir: &Path) -> u64 {
     let dirs = ["version-2", "version-2/ringkeeper/snapshots", "version-2/ringkeeper/history-1"];
     let entries = dirs.iter().flat_map(|dir| fs::read_dir(data_dir.join(dir))).flatten().flatten();
@@ -84,7 +84,7 @@ impl Standalone {
         });
     }
 
-    /// Returns the last line of a start that is refused.
+    /// Returns the last log line of a start that is refused.
     fn refusal(&mut self) -> String {
         self.server.try_restart().expect_err("it must not serve");
         self.server.log_tail(1)
@@ -98,7 +98,7 @@ fn paste(message: &str, start: &str) {
     run(Command::new("sh").args(["-c", &script]).arg(binary()), LIMIT).expect_success(command);
 }
 
-/// It was refused, with the advice to move the original's log.
+/// The copy used to be refused, with the advice to move the original's log.
 #[test]
 fn a_copy_starts_next_to_its_running_original() {
     for has_log_dir in [false, true] {
@@ -111,7 +111,7 @@ fn a_copy_starts_next_to_its_running_original() {
     }
 }
 
-/// The copy may be a forgotten one, so the later transactions are not given up without the operator.
+/// The copy may be a stale one, so the later transactions are not abandoned without the operator's consent.
 #[test]
 fn an_older_copy_of_a_stopped_server_starts_after_detach() {
     for has_log_dir in [false, true] {
@@ -147,7 +147,7 @@ fn a_copy_without_its_log_neither_uses_nor_moves_the_log_of_the_original() {
     assert!(copy.has("/before") && original.has("/before"));
 }
 
-/// A copy takes time: the log is copied first, and a snapshot is finished before its turn.
+/// Copying takes time: the log is copied first, and the server finishes a snapshot before the snapshots are copied.
 #[test]
 fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
     for has_log_dir in [false, true] {
@@ -217,7 +217,7 @@ fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
     tripwire.check_independent(&mut copy);
 }
 
-/// The member started from its snapshot, was elected, and erased a write that it had acknowledged.
+/// The member used to start from its snapshot, win the election, and erase a write that it had acknowledged.
 #[test]
 fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let mut ensemble = reconfigurable(&ours());
@@ -244,7 +244,8 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let message = ensemble.member(0).log_tail(1);
     assert!(message.contains("without data: mv -T") && message.contains("ringkeeper detach"), "{message}");
 
-    // A start as a standalone server does not cut the log either. `detach` accepts the copy, and keeps its log as it is.
+    // A start as a standalone server does not truncate the log either. `detach` accepts the copy, and keeps its log
+    // unchanged.
     let mut copy = Standalone::prepare(false);
     copy_files(&data, &copy.server.data_dir());
     paste(&copy.refusal(), "ringkeeper detach");
@@ -258,7 +259,7 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     assert!((0..3).all(|index| has(&ensemble, index, "/acknowledged")));
 }
 
-/// It was refused as a copy of whatever server ran at its old path.
+/// The member used to be refused as a copy of whatever server ran at its old path.
 #[test]
 fn a_moved_member_starts_while_another_server_runs_at_its_old_path() {
     let mut ensemble = Ensemble::start(&ours(), settings());
@@ -290,7 +291,7 @@ fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
     }
 }
 
-/// The only advice was to copy the log too.
+/// The only advice used to be to copy the log too.
 #[test]
 fn the_data_moves_out_of_a_shared_directory_while_the_log_stays() {
     let mut original = Standalone::start(false);
@@ -306,7 +307,7 @@ fn the_data_moves_out_of_a_shared_directory_while_the_log_stays() {
     assert!(message.contains("belongs to the server with dataDir="), "{message}");
 }
 
-/// The second run removed the copied files. Both runs logged a line in the middle of their output.
+/// The second run used to remove the copied files. Both runs also logged a line in the middle of their output.
 #[test]
 fn a_second_detach_keeps_the_copied_files() {
     let mut copy = Standalone::start(false);
@@ -318,7 +319,7 @@ fn a_second_detach_keeps_the_copied_files() {
     assert!(copy.server.data_dir().join("version-2/ringkeeper.replaced.aside-1/log").exists());
 }
 
-/// `check-config` reported a missing log, and `export` failed, although the server would have started.
+/// `check-config` used to report a missing log, and `export` failed, although the server would have started.
 #[test]
 fn commands_accept_a_detach_that_was_interrupted_between_its_renames() {
     let mut copy = Standalone::start(true);

@@ -20,7 +20,7 @@ fn running_without_the_third() -> Ensemble {
     ensemble
 }
 
-/// Restoring the same state again, one member at a time, was undone without a word.
+/// Restoring the same state again, one member at a time, used to be undone without a warning.
 #[test]
 fn a_late_member_warns_that_its_restored_state_is_advanced() {
     let mut ensemble = running_without_the_third();
@@ -30,7 +30,7 @@ fn a_late_member_warns_that_its_restored_state_is_advanced() {
     assert_eq!([0, 1, 2].map(warns), [false, false, true], "{}", ensemble.logs());
 }
 
-/// There was no leader, and no log line that explained it.
+/// The ensemble used to have no leader, with no log line that explained why.
 #[test]
 fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
     let mut ensemble = running_without_the_third();
@@ -48,7 +48,8 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
     assert!(has(&ensemble, 2, "/restored"));
 }
 
-/// The error claimed that the leader had other data, and its first advice discarded the writes since the restore.
+/// The error used to claim that the leader had different data, and its first advice discarded the writes since the
+/// restore.
 #[test]
 fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
     let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
@@ -56,7 +57,7 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
     ensemble.wipe(2);
     [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
     ensemble.session(0).create("/restored", b"", 0).expect("it serves");
-    // The higher number wins an election, unless a session's end has reached only the other member.
+    // The higher server id wins an election, unless the end of a session has reached only the other member.
     for _ in 0..ELECTIONS_MAX {
         if ensemble.wait_for_leader() == 2 {
             break;

@@ -1,8 +1,9 @@
-//! No circle of files: whoever reads one can read what it stands on first.
+//! Files must not depend on each other in a cycle, so that a reader can read a file's dependencies first.
 //!
-//! Flow       paths in a file's code -> the files that they lead to -> whoever leads nowhere is taken away, again and again ->
-//!            what is left goes in a circle.
-//! Absent     the look from a file in a folder to the file that names the folder: the two are one part, and `mod` says so.
+//! The test resolves the paths in each file's code to other files. It then repeatedly removes the files that have no
+//! dependencies or no dependents. The remaining files are in a cycle.
+//!
+//! A reference from a file to one of its parent modules is ignored, because the `mod` declaration makes them one unit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ fn module_of(path: &str, folder: &str) -> Module {
     path.split('/').filter(|part| !["mod", "lib"].contains(part)).map(str::to_owned).collect()
 }
 
-/// The paths of a tree of imports, `a::{b, c::D}` as `a::b` and `a::c::D`. Returns what stands behind it.
+/// Expands an import tree into `found`, such as `a::{b, c::D}` into `a::b` and `a::c::D`. Returns the text after it.
 fn expand<'t>(mut text: &'t str, front: &Module, found: &mut Vec<Module>) -> &'t str {
     let mut path = front.clone();
     loop {
@@ -35,14 +36,14 @@ fn expand<'t>(mut text: &'t str, front: &Module, found: &mut Vec<Module>) -> &'t
             None => {
                 found.push(path);
                 let rest = text[end..].trim_start();
-                // A new name, or something that is no path: nobody looks into it.
+                // Skip a rename, or anything else that is not part of the path.
                 return &rest[rest.find([',', '}', ';', '\n']).unwrap_or(rest.len())..];
             }
         }
     }
 }
 
-/// Every path in a file's code, from the crate's root.
+/// Returns every path in a file's code, relative to the crate's root.
 fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec<Module> {
     let text = without_tests(text).map(code).collect::<Vec<_>>().join("\n");
     let mut found = Vec::new();
@@ -58,7 +59,7 @@ fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec
             expand(rest, &front, &mut found);
         }
     }
-    // A path may begin with a module that the file names itself.
+    // A path may also start with a child module that the file declares.
     let is_child = |other: &&Module| other.len() == module.len() + 1 && other.starts_with(module);
     for child in modules.keys().filter(is_child) {
         let start = format!("{}::", child[module.len()]);
@@ -70,7 +71,7 @@ fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec
     found
 }
 
-/// Which files a file's code leads to.
+/// Returns the files that each file's code refers to.
 fn arrows(folder: &str, sources: &BTreeMap<String, String>) -> BTreeMap<String, BTreeSet<String>> {
     let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
     let inner: Vec<String> =
@@ -107,5 +108,5 @@ fn no_files_form_a_circle() {
             break;
         }
     }
-    none(arrows.iter().map(|(path, others)| format!("{path} -> {others:?}: in a circle")).collect());
+    none(arrows.iter().map(|(path, others)| format!("{path} -> {others:?}: part of a dependency cycle")).collect());
 }

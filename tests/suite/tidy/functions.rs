@@ -1,11 +1,11 @@
-//! No function over 70 lines: what a reader can't see at once has a second idea in it.
+//! No function may exceed 70 lines. A function that does not fit on one screen usually does two things.
 
 use super::{none, rust};
 
-/// Lines of a function, from its name to its end.
+/// The maximum length of a function, from its signature to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
 
-/// Whether a line begins a function.
+/// Returns whether a line starts a function.
 fn begins(line: &str) -> bool {
     let words = ["pub ", "pub(crate) ", "pub(super) ", "const ", "async ", "unsafe ", "extern \"C\" "];
     let mut rest = line.trim_start();
@@ -23,7 +23,7 @@ fn functions_stay_short() {
         let lines: Vec<&str> = text.lines().collect();
         for (start, line) in lines.iter().enumerate().filter(|(_, line)| begins(line)) {
             let indent = &line[..line.len() - line.trim_start().len()];
-            // rustfmt puts the end below the beginning, unless all of it is one line.
+            // rustfmt indents the closing brace like the signature, unless the function is on one line.
             let is_end =
                 |line: &&str| line.strip_prefix(indent).is_some_and(|rest| rest == "}" || rest.ends_with(");"));
             let len = if line.ends_with(['}', ';']) {
@@ -37,6 +37,6 @@ fn functions_stay_short() {
             }
         }
     }
-    assert!(count > 1000, "functions are read wrongly: {count}");
+    assert!(count > 1000, "only {count} functions were found: the parser is broken");
     none(problems);
 }

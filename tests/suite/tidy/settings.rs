@@ -1,33 +1,33 @@
-//! No setting is shown as effective that nothing reads: who sets it would wait for what never comes.
+//! Every setting that is shown as effective must be read somewhere. Otherwise an operator could set it without any
+//! effect.
 //!
-//! Flow       keys of the table without `not_yet` and `never` -> read where the configuration is built;  public fields of what
-//!            is built -> read by the server's own code.
-//! Absent     whether what reads it does the right thing: each setting's own test.
+//! Each key in the table without `not_yet` or `never` must be read where the configuration is built. Each public field
+//! of the built configuration must be read by the server. A setting's own tests check that it does the right thing.
 
 use std::collections::BTreeMap;
 
 use super::crates::PURE;
 use super::{code, none, rust, without_tests};
 
-/// Where the configuration is made, and everything behind it that looks at it.
+/// The directory that builds the configuration.
 const CONFIG: &str = "src/config";
-/// The table.
+/// The directory with the table of keys.
 const KEYS: &str = "src/config/keys";
-/// Its one value is all that is allowed, which the table sees to.
+/// Keys with only one allowed value, which the table itself enforces.
 const WITHOUT_CHOICE: [&str; 1] = ["electionAlg"];
-/// What a key's name stands behind when it is not read, only spoken of.
+/// Calls that mention a key's name without reading its value.
 const REMARKS: [&str; 4] = [".problem(", ".warning(", ".resolve(", ".origin("];
-/// Types beside the configuration: lines of the file, and errors, which tell their own text.
+/// Types that are not part of the configuration: the file's lines, and errors, which format their own fields.
 const NO_CONFIGURATION: [&str; 3] = ["Property", "ParseError", "LoadError"];
 
-/// The code of all files that `is_meant` takes, without comments and tests.
+/// Returns the code of all files that `is_meant` accepts, without comments and tests.
 fn source(is_meant: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
     let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
     let meant = rust().into_iter().filter(|(path, _)| path.starts_with("src/") && !is_test(path) && is_meant(path));
     meant.map(|(path, text)| (path, without_tests(&text).map(code).collect::<Vec<_>>().join("\n"))).collect()
 }
 
-/// The keys of a table that work, by name. TLS has a table of another form, none of which works.
+/// Returns the names of the supported keys in a table. The TLS table has a different form, and yields no keys.
 fn working_keys(text: &str) -> Vec<String> {
     let mut rows: Vec<String> = Vec::new();
     let table = text.lines().skip_while(|line| !line.ends_with(" KEYS: &[Key] = &[")).skip(1);
@@ -42,7 +42,7 @@ fn working_keys(text: &str) -> Vec<String> {
     rows.iter().filter(works).map(name).collect()
 }
 
-/// Whether `name` stands somewhere as what is asked for.
+/// Returns whether `text` reads the value of the key `name`.
 fn is_asked_for(name: &str, text: &str) -> bool {
     let quoted = format!("\"{}\"", name.trim_end_matches('*'));
     text.match_indices(&quoted).any(|(at, _)| !REMARKS.iter().any(|remark| text[..at].ends_with(remark)))
@@ -58,15 +58,15 @@ fn every_key_that_works_is_read() {
             count += 1;
             let is_read = builders.values().any(|text| is_asked_for(&name, text));
             if !is_read && !WITHOUT_CHOICE.contains(&name.as_str()) {
-                problems.push(format!("{path}: nothing reads {name}: mark it never() or not_yet(), or let it work"));
+                problems.push(format!("{path}: nothing reads {name}: mark it never() or not_yet(), or implement it"));
             }
         }
     }
-    assert!(count > 50, "the table is read wrongly: {count} keys");
+    assert!(count > 50, "only {count} keys were found: the parser is broken");
     none(problems);
 }
 
-/// The public fields of a file's types: type and field.
+/// Returns the public fields of a file's structs, as pairs of type and field name.
 fn fields(text: &str) -> Vec<(String, String)> {
     let mut owner = None;
     let mut found = Vec::new();
@@ -105,6 +105,6 @@ fn every_field_of_the_configuration_is_read_by_the_server() {
             }
         }
     }
-    assert!(count > 50, "the types are read wrongly: {count} fields");
+    assert!(count > 50, "only {count} fields were found: the parser is broken");
     none(problems);
 }
