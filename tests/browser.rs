@@ -1,7 +1,9 @@
-//! A real browser, driven over the DevTools protocol: a page is opened, asked, and typed into as a person does.
+//! Drives a real browser over the DevTools protocol, to open a page, query it and send key presses.
 //!
-//! Flow       requests and answers are JSON with a NUL behind each, on two pipes that the browser finds as descriptors 3 and 4.
-//! Invariant  nothing waits for a time: [`Browser::wait_for`] waits for what the page shows.
+//! Requests and responses are NUL-terminated JSON messages on two pipes, which the browser inherits as descriptors 3
+//! and 4.
+//!
+//! Tests never sleep for a fixed time. [`Browser::wait_for`] waits for a condition in the page.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -18,7 +20,7 @@ use serde_json::{Value, json};
 use crate::command::without_habits;
 use crate::peers;
 
-/// How long an answer may take. Only a hang gets near it.
+/// The response timeout. Only a hang reaches it.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// A browser with one page.
@@ -34,10 +36,10 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Opens `url`, with what the browser writes in a new directory.
+    /// Opens `url` in a new browser that keeps its files in `directory`, which must not exist yet.
     ///
     /// # Panics
-    /// If there is no browser, or it does not do what it is told.
+    /// If no browser is installed, or a DevTools command fails.
     pub fn open(directory: &Path, url: &str) -> Browser {
         std::fs::create_dir(directory).expect("a test's own directory is writable");
         let pipes = ["requests", "answers"].map(|name| directory.join(name));
@@ -55,12 +57,12 @@ impl Browser {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let child = without_habits(&mut shell).spawn().expect("there is a shell");
-        // Open for both, as then nobody waits for the other end.
-        let requests = File::options().read(true).write(true).open(&pipes[0]).expect("it is there");
+        // Open for reading and writing, so that the call does not block until the other end is opened.
+        let requests = File::options().read(true).write(true).open(&pipes[0]).expect("the pipe was created above");
         let (sender, answers) = mpsc::channel();
         let answers_pipe = pipes[1].clone();
         thread::spawn(move || {
-            let pipe = BufReader::new(File::open(answers_pipe).expect("it is there"));
+            let pipe = BufReader::new(File::open(answers_pipe).expect("the pipe was created above"));
             for message in pipe.split(0).map_while(Result::ok) {
                 let message = serde_json::from_slice(&message).expect("the browser speaks JSON");
                 if sender.send(message).is_err() {
@@ -85,10 +87,10 @@ impl Browser {
     }
 
     fn hear(&self, about: &str) -> Value {
-        self.answers.recv_timeout(LIMIT).unwrap_or_else(|_| panic!("no word from the browser of {about}"))
+        self.answers.recv_timeout(LIMIT).unwrap_or_else(|_| panic!("timed out waiting for the browser: {about}"))
     }
 
-    /// Something that the browser says by itself.
+    /// Handles an unsolicited event from the browser.
     fn note(&mut self, message: &Value) {
         match message["method"].as_str() {
             Some("Page.loadEventFired") => self.is_loaded = true,
@@ -99,10 +101,10 @@ impl Browser {
         }
     }
 
-    /// Asks the browser something of the DevTools protocol.
+    /// Sends a DevTools command and returns its result.
     ///
     /// # Panics
-    /// If it refuses, or does not answer.
+    /// If the browser returns an error or does not respond.
     pub fn ask(&mut self, method: &str, params: Value) -> Value {
         self.last += 1;
         let mut request = json!({ "id": self.last, "method": method, "params": params });
@@ -120,10 +122,10 @@ impl Browser {
         }
     }
 
-    /// The value of an expression in the page, or of what it promises.
+    /// Evaluates an expression in the page and returns its value. A promise is awaited.
     ///
     /// # Panics
-    /// If it throws.
+    /// If the expression throws.
     pub fn value(&mut self, expression: &str) -> Value {
         let params = json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
         let answer = self.ask("Runtime.evaluate", params);
@@ -131,10 +133,10 @@ impl Browser {
         answer["result"]["value"].clone()
     }
 
-    /// Waits until an expression is true in the page, and gives its value.
+    /// Waits until an expression is true in the page, and returns its value.
     ///
     /// # Panics
-    /// If it does not become so within a generous limit; the page's text is in the message.
+    /// On timeout. The message includes the text of the page.
     pub fn wait_for(&mut self, expression: &str) -> Value {
         let seconds = LIMIT.as_secs() / 2;
         let found = self.value(&format!(
@@ -148,11 +150,11 @@ impl Browser {
             }})"
         ));
         let is_found = !matches!(found, Value::Null | Value::Bool(false));
-        assert!(is_found, "never true: {expression}\n{}", self.value("document.body.innerText"));
+        assert!(is_found, "timed out waiting for: {expression}\n{}", self.value("document.body.innerText"));
         found
     }
 
-    /// Presses and releases a key, by its name: `Tab`, `Enter`, `ArrowLeft`.
+    /// Presses and releases a key, given by name: `Tab`, `Enter` or `ArrowLeft`.
     pub fn press(&mut self, key: &str) {
         let code = match key {
             "Tab" => 9,
@@ -169,7 +171,7 @@ impl Browser {
         }
     }
 
-    /// What the browser has complained of since: exceptions of scripts, and what the page's policy has kept it from.
+    /// Returns the errors reported since the last call: script exceptions and content security policy violations.
     pub fn complaints(&mut self) -> Vec<String> {
         self.complaints.drain(..).collect()
     }
@@ -177,7 +179,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

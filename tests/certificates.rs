@@ -1,7 +1,9 @@
-//! Certificates for tests: an authority, whom it names, and the stores of Java and of OpenSSL in which programs look for them.
+//! Test certificates: a certificate authority, the certificates it issues, and key stores in Java and OpenSSL formats.
 //!
-//! Flow       `Authority::new` -> `issue` -> files by name in its directory: `.key`, `.crt`, `.pem` (both), `.p12`.
-//! Absent     a look at what OpenSSL writes: who reads it is under test.
+//! `Authority::new` creates the CA in a temporary directory. `issue` then writes `<name>.key`, `<name>.crt`,
+//! `<name>.pem` (both together) and `<name>.p12` there.
+//!
+//! OpenSSL's output is not validated here, because the code that reads it is what the tests check.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -14,22 +16,22 @@ use tempfile::TempDir;
 
 use crate::command::run;
 
-/// Of every store.
+/// The password of every key store and trust store.
 pub const PASSWORD: &str = "storesecret";
-/// For who serves on loopback.
+/// The certificate extension for a server that listens on the loopback address.
 pub const LOOPBACK: &str = "subjectAltName=DNS:localhost,IP:127.0.0.1";
 const LIMIT: Duration = Duration::from_secs(60);
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
-/// Who signs.
+/// A certificate authority and the directory that holds its files.
 #[derive(Debug)]
 pub struct Authority(TempDir);
 
 impl Authority {
-    /// With `ca.pem`, and `trust.jks` with the same.
+    /// Creates a CA. Its certificate is written to `ca.pem` and to the trust store `trust.jks`.
     ///
     /// # Panics
-    /// Without OpenSSL and Java's keytool.
+    /// If OpenSSL or Java's keytool is missing.
     pub fn new() -> Self {
         let authority = Self(TempDir::with_prefix("ringkeeper-ca-").expect("a temporary directory can be made"));
         authority.openssl(format!("req -x509 -newkey {EC} -nodes -keyout ca.key -out ca.pem -days 30 -subj /CN=Test"));
@@ -37,25 +39,26 @@ impl Authority {
         authority
     }
 
-    /// Where a file is.
+    /// Returns the path of a file in the CA's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    /// Runs OpenSSL there.
+    /// Runs OpenSSL in the CA's directory.
     ///
     /// # Panics
-    /// If it fails.
+    /// If OpenSSL fails.
     pub fn openssl(&self, arguments: impl AsRef<str>) {
         let arguments = arguments.as_ref();
         let mut command = Command::new("openssl");
         run(command.args(arguments.split(' ')).current_dir(self.0.path()), LIMIT).expect_success(arguments);
     }
 
-    /// Makes a key of a kind that OpenSSL knows, and a certificate with lines of `extensions`; without any it is of version 1.
+    /// Creates a key of the OpenSSL type `key`, and a certificate with the given `extensions` lines. Without
+    /// extensions, the certificate is X.509 version 1.
     pub fn issue_with(&self, name: &str, subject: &str, extensions: &str, key: &str) {
         self.openssl(format!("req -newkey {key} -nodes -keyout {name}.key -out {name}.csr -subj {subject}"));
-        fs::write(self.path("extensions"), extensions).expect("it is our own directory");
+        fs::write(self.path("extensions"), extensions).expect("the test directory is writable");
         let sign =
             format!("x509 -req -in {name}.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 30 -out {name}.crt");
         let extended = if extensions.is_empty() { "" } else { " -extfile extensions" };
@@ -63,31 +66,34 @@ impl Authority {
         self.store(name);
     }
 
-    /// The same with a key that is quickly made.
+    /// Like `issue_with`, using an EC key, which is fast to generate.
     pub fn issue(&self, name: &str, subject: &str, extensions: &str) {
         self.issue_with(name, subject, extensions, EC);
     }
 
-    /// Puts a key and its certificate into one file, as PEM and as PKCS #12.
+    /// Combines a key and its certificate into one PEM file and one PKCS #12 file.
     pub fn store(&self, name: &str) {
         let both: String = ["key", "crt"]
-            .map(|ending| fs::read_to_string(self.path(&format!("{name}.{ending}"))).expect("it was made"))
+            .map(|ending| {
+                fs::read_to_string(self.path(&format!("{name}.{ending}"))).expect("the file was created earlier")
+            })
             .concat();
-        fs::write(self.path(&format!("{name}.pem")), both).expect("it is our own directory");
+        fs::write(self.path(&format!("{name}.pem")), both).expect("the test directory is writable");
         self.openssl(format!(
             "pkcs12 -export -in {name}.pem -certfile ca.pem -name {name} -out {name}.p12 -passout pass:{PASSWORD}"
         ));
     }
 
-    /// Takes certificates back, knows others, and says so in `ca.crl`.
+    /// Revokes the `revoked` certificates, records the `valid` ones as valid, and writes the revocation list to
+    /// `ca.crl`.
     ///
     /// # Panics
     /// If OpenSSL fails.
     pub fn revoke(&self, revoked: &[&str], valid: &[&str]) {
         let settings = "[ca]\ndefault_ca=own\n[own]\ndatabase=index.txt\ncertificate=ca.pem\nprivate_key=ca.key\n\
                         default_md=sha512\ndefault_crl_days=1\nunique_subject=no\n";
-        fs::write(self.path("ca.cnf"), settings).expect("it is our own directory");
-        File::options().create(true).append(true).open(self.path("index.txt")).expect("it is our own directory");
+        fs::write(self.path("ca.cnf"), settings).expect("the test directory is writable");
+        File::options().create(true).append(true).open(self.path("index.txt")).expect("the test directory is writable");
         for (how, names) in [("-valid", valid), ("-revoke", revoked)] {
             names.iter().for_each(|name| self.openssl(format!("ca -config ca.cnf {how} {name}.crt")));
         }
@@ -95,17 +101,17 @@ impl Authority {
         self.openssl("crl -in list.pem -outform DER -out ca.crl");
     }
 
-    /// Runs keytool there, with the password of every store.
+    /// Runs keytool in the CA's directory, with [`PASSWORD`] as the store password.
     ///
     /// # Panics
-    /// If it fails.
+    /// If keytool fails.
     pub fn keytool(&self, arguments: impl AsRef<str>) {
         let mut command = Command::new("keytool");
         command.args(arguments.as_ref().split(' ')).args(["-storepass", PASSWORD]).current_dir(self.0.path());
         run(&mut command, LIMIT).expect_success(arguments.as_ref());
     }
 
-    /// Makes a trust store of a kind that Java knows.
+    /// Creates a trust store of the Java store type `kind`.
     ///
     /// # Panics
     /// If keytool fails.
@@ -117,7 +123,7 @@ impl Authority {
         }
     }
 
-    /// Settings for the stores of `name` and the trust store, behind this prefix.
+    /// Returns the settings for the key store of `name` and for the trust store. Each key starts with `prefix`.
     pub fn settings(&self, prefix: &str, name: &str) -> impl Iterator<Item = (String, String)> {
         let line = |key: &str, value: &dyn Display| (format!("{prefix}{key}"), value.to_string());
         let stores = [("keyStore", format!("{name}.p12")), ("trustStore", "trust.jks".to_owned())];

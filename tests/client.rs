@@ -1,8 +1,10 @@
-//! A blocking client that can say anything: frames by hand below, a session with typed calls above.
+//! A blocking test client that can send arbitrary bytes as well as typed requests.
 //!
-//! Flow       `Connection` moves frames; `Session` adds the handshake, numbers requests, sorts replies from events.
-//! Invariant  every read has a limit, so a silent server fails a test instead of hanging it.
-//! Absent     retries and reconnecting by itself: a test decides.
+//! `Connection` sends and receives frames. `Session` adds the handshake, assigns xids, and separates replies from watch
+//! events.
+//!
+//! Every read has a timeout, so an unresponsive server fails the test instead of hanging it. The client never retries
+//! or reconnects by itself; that is up to the test.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -11,49 +13,49 @@ use std::time::Duration;
 
 use crate::wire::{Reader, Stat, Writer, frame, opcode};
 
-/// How long a frame may take. Only a hang gets near it, or a test that expects silence and sets its own.
+/// The default timeout for a frame. Only a hang reaches it; a test that expects no response sets its own.
 pub const FRAME_LIMIT: Duration = Duration::from_secs(30);
-/// Frames longer than this are a broken length: no test asks for so much.
+/// A larger length prefix is treated as corrupt. No test requests this much data.
 const FRAME_LEN_MAX: usize = 256 << 20;
 
-/// One TCP connection that speaks frames.
+/// A TCP connection that carries length-prefixed frames.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
 }
 
-/// What a read brought.
+/// The result of reading one frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
-    /// A whole frame, without its length.
+    /// A complete frame, without its length prefix.
     Frame(Vec<u8>),
     /// The server closed or reset the connection.
     Closed,
-    /// Nothing came within the limit.
+    /// The read timed out.
     Silent,
 }
 
 impl Connection {
-    /// Connects, without saying anything.
+    /// Connects without sending anything.
     ///
     /// # Panics
-    /// If nobody listens.
+    /// If the connection fails.
     pub fn open(address: SocketAddr) -> Self {
         Self::try_open(address).unwrap_or_else(|error| panic!("cannot connect to {address}: {error}"))
     }
 
-    /// As `open`, for servers that may be down.
+    /// Like `open`, for a server that may be down.
     ///
     /// # Errors
-    /// The kernel's.
+    /// If the connection fails.
     pub fn try_open(address: SocketAddr) -> io::Result<Self> {
         Self::try_open_within(address, FRAME_LIMIT)
     }
 
-    /// As `try_open`, with a limit for the connect and for each read and write from then on.
+    /// Like `try_open`, with a timeout for connecting and for each later read and write.
     ///
     /// # Errors
-    /// The kernel's.
+    /// If the connection fails.
     pub fn try_open_within(address: SocketAddr, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, limit)?;
         stream.set_nodelay(true)?;
@@ -62,28 +64,28 @@ impl Connection {
         Ok(Self { stream })
     }
 
-    /// Sets how long `receive` waits.
+    /// Sets the timeout of `receive`.
     pub fn set_limit(&self, limit: Duration) {
-        self.stream.set_read_timeout(Some(limit)).expect("a limit above zero is legal");
+        self.stream.set_read_timeout(Some(limit)).expect("the timeout is not zero");
     }
 
-    /// Sends bytes as they are. A connection that the server has closed swallows them: the next read tells.
+    /// Sends raw bytes. Write errors are ignored, because the next read reports a closed connection.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// Sends a message with its length before it.
+    /// Sends a message with a length prefix.
     pub fn send_frame(&mut self, message: &[u8]) {
         self.send(&frame(message));
     }
 
-    /// Ends our half of the connection and waits until the server has ended its own: it knows then.
+    /// Shuts down the sending side and waits until the server closes its side, which proves that it has noticed.
     pub fn hang_up(mut self) {
         let _ = self.stream.shutdown(Shutdown::Write);
         while let Received::Frame(_) = self.receive() {}
     }
 
-    /// The next frame, the end, or silence.
+    /// Reads the next frame, or reports that the connection closed or the read timed out.
     pub fn receive(&mut self) -> Received {
         let mut length = [0; 4];
         if let Some(other) = self.fill(&mut length) {
@@ -105,29 +107,30 @@ impl Connection {
         }
     }
 
-    /// Whether the server closes the connection without another frame.
+    /// Returns whether the server closes the connection without sending another frame.
     pub fn closes(&mut self) -> bool {
         self.receive() == Received::Closed
     }
 }
 
-/// What sessions ask for: as much as the tests' servers allow. None of ours pings, and on a busy machine a test takes its time.
+/// The session timeout that tests request, which is the maximum that the test servers allow. This client does not ping,
+/// and tests can be slow on a busy machine.
 pub const TIMEOUT_MS: i32 = 120_000;
 
-/// The first frame of a connection.
+/// A `ConnectRequest`, the first frame of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handshake {
     /// Ignored by servers.
     pub protocol_version: i32,
     /// The highest zxid this client has seen.
     pub last_zxid_seen: i64,
-    /// What the client asks for.
+    /// The requested session timeout.
     pub timeout_ms: i32,
     /// 0 for a new session.
     pub session_id: i64,
     /// 16 bytes, or null.
     pub password: Option<Vec<u8>>,
-    /// Missing in clients up to 3.3.
+    /// Not sent by clients up to version 3.3.
     pub read_only: Option<bool>,
 }
 
@@ -145,7 +148,7 @@ impl Default for Handshake {
 }
 
 impl Handshake {
-    /// The frame's content.
+    /// Encodes the request, without the length prefix.
     pub fn encode(&self) -> Vec<u8> {
         let writer = Writer::new()
             .int(self.protocol_version)
@@ -160,23 +163,23 @@ impl Handshake {
     }
 }
 
-/// The server's first frame.
+/// A `ConnectResponse`, the server's first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
     /// Always 0.
     pub protocol_version: i32,
-    /// Negotiated; 0 when the session was refused.
+    /// The negotiated timeout, or 0 if the session was refused.
     pub timeout_ms: i32,
-    /// The session, 0 when refused.
+    /// The session id, or 0 if the session was refused.
     pub session_id: i64,
     /// 16 bytes.
     pub password: Vec<u8>,
-    /// There iff the request had it.
+    /// Present if and only if the request had this field.
     pub read_only: Option<u8>,
 }
 
 impl Granted {
-    /// Reads the frame's content; anything left over or missing is wrong.
+    /// Decodes a frame. Returns `None` if bytes are missing or left over.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let granted = Self {
@@ -196,22 +199,22 @@ impl Granted {
 /// A watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Of the transaction that fired it.
+    /// The zxid of the transaction that triggered the watch.
     pub zxid: i64,
     /// 1 created, 2 deleted, 3 data changed, 4 children changed.
     pub kind: i32,
     /// Always 3.
     pub state: i32,
-    /// Where.
+    /// The path of the znode.
     pub path: String,
 }
 
-/// A reply's header and the bytes behind it.
+/// A reply header and the body that follows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Echoed.
+    /// The xid of the request.
     pub xid: i32,
-    /// The server's state.
+    /// The server's last zxid.
     pub zxid: i64,
     /// 0 or an error code.
     pub err: i32,
@@ -220,14 +223,14 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Splits a frame that is no notification.
+    /// Splits a frame into the reply header and the body.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let (xid, zxid, err) = (reader.int()?, reader.long()?, reader.int()?);
         Some(Self { xid, zxid, err, body: reader.rest().to_vec() })
     }
 
-    /// The same as an event, if the frame is one.
+    /// Returns the frame as a watch event, if it is one.
     pub fn as_event(&self) -> Option<Event> {
         if self.xid != -1 {
             return None;
@@ -241,54 +244,54 @@ impl Reply {
 #[derive(Debug)]
 pub struct Session {
     connection: Connection,
-    /// What the server granted.
+    /// The server's response to the handshake.
     pub granted: Granted,
-    /// Notifications in the order in which they came.
+    /// The watch notifications received, in order of arrival.
     pub events: VecDeque<Event>,
     /// The highest zxid in any reply.
     pub last_zxid: i64,
     xid: i32,
 }
 
-/// A call's answer: the response record, or the error code.
+/// The result of a call: the response record, or the error code.
 pub type Answer<T> = Result<T, i32>;
 
 impl Session {
-    /// A new session.
+    /// Opens a new session.
     ///
     /// # Panics
-    /// If the server does not grant one.
+    /// If the server does not answer the handshake.
     pub fn open(address: SocketAddr) -> Self {
         Self::handshake(address, &Handshake::default()).expect("the server grants a session")
     }
 
-    /// A connection with this handshake, or how it ended. A refusal (timeout 0) is granted too: look at `granted`.
+    /// Connects and sends `handshake`. A refused session (timeout 0) also returns `Ok`, so check `granted`.
     ///
     /// # Errors
-    /// What came in place of the server's first frame.
+    /// If the connection closes or times out before the server's first frame.
     pub fn handshake(address: SocketAddr, handshake: &Handshake) -> Result<Self, Received> {
         Self::handshake_within(address, handshake, FRAME_LIMIT)
     }
 
-    /// As `handshake`, with a limit for the connect and for each frame from then on.
+    /// Like `handshake`, with a timeout for connecting and for each later frame.
     ///
     /// # Errors
-    /// As `handshake`.
+    /// See `handshake`.
     pub fn handshake_within(address: SocketAddr, handshake: &Handshake, limit: Duration) -> Result<Self, Received> {
         let Ok(connection) = Connection::try_open_within(address, limit) else { return Err(Received::Closed) };
         Self::handshake_on(connection, handshake)
     }
 
-    /// As `handshake`, on a connection that has said nothing yet.
+    /// Like `handshake`, on an open connection that has not sent anything yet.
     ///
     /// # Errors
-    /// As `handshake`.
+    /// See `handshake`.
     pub fn handshake_on(mut connection: Connection, handshake: &Handshake) -> Result<Self, Received> {
         connection.send_frame(&handshake.encode());
         match connection.receive() {
             Received::Frame(bytes) => Ok(Self {
                 connection,
-                granted: Granted::decode(&bytes).unwrap_or_else(|| panic!("no ConnectResponse: {bytes:02x?}")),
+                granted: Granted::decode(&bytes).unwrap_or_else(|| panic!("invalid ConnectResponse: {bytes:02x?}")),
                 events: VecDeque::new(),
                 last_zxid: handshake.last_zxid_seen,
                 xid: 0,
@@ -297,7 +300,7 @@ impl Session {
         }
     }
 
-    /// The handshake by which another connection gets this session, as a client does after a loss.
+    /// Returns the handshake that resumes this session on another connection.
     pub fn again(&self) -> Handshake {
         Handshake {
             session_id: self.granted.session_id,
@@ -308,42 +311,42 @@ impl Session {
         }
     }
 
-    /// The same session on a new connection.
+    /// Resumes this session on a new connection.
     ///
     /// # Errors
-    /// What came in place of the server's first frame.
+    /// If the connection closes or times out before the server's first frame.
     pub fn reattach(&self, address: SocketAddr) -> Result<Self, Received> {
         Self::handshake(address, &self.again())
     }
 
-    /// Its id.
+    /// Returns the session id.
     pub fn id(&self) -> i64 {
         self.granted.session_id
     }
 
-    /// The connection below, for frames by hand.
+    /// Returns the underlying connection, for sending raw frames.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.connection
     }
 
-    /// Sends a request and gives its xid; the reply is for `receive_reply`.
+    /// Sends a request and returns its xid. Read the reply with `receive_reply`.
     pub fn send(&mut self, op: i32, body: &[u8]) -> i32 {
         self.xid += 1;
         self.connection.send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
         self.xid
     }
 
-    /// The next reply; events before it are kept.
+    /// Returns the next reply. Watch events that arrive before it are added to `events`.
     ///
     /// # Errors
-    /// The end of the connection, or silence.
+    /// If the connection closes or the read times out.
     pub fn receive_reply(&mut self) -> Result<Reply, Received> {
         loop {
             let bytes = match self.connection.receive() {
                 Received::Frame(bytes) => bytes,
                 other => return Err(other),
             };
-            let reply = Reply::decode(&bytes).unwrap_or_else(|| panic!("no reply header: {bytes:02x?}"));
+            let reply = Reply::decode(&bytes).unwrap_or_else(|| panic!("invalid reply header: {bytes:02x?}"));
             match reply.as_event() {
                 Some(event) => self.events.push_back(event),
                 None => {
@@ -354,30 +357,30 @@ impl Session {
         }
     }
 
-    /// One request and its reply.
+    /// Sends one request and returns its reply.
     ///
     /// # Errors
-    /// The end of the connection, or silence.
+    /// If the connection closes or the read times out.
     pub fn try_call(&mut self, op: i32, body: &[u8]) -> Result<Reply, Received> {
         let xid = self.send(op, body);
         let reply = self.receive_reply()?;
-        assert!(op == opcode::PING || reply.xid == xid, "reply {} to request {xid}", reply.xid);
+        assert!(op == opcode::PING || reply.xid == xid, "received a reply with xid {}, expected {xid}", reply.xid);
         Ok(reply)
     }
 
-    /// One request; the response record or the error code.
+    /// Sends one request and returns the response record.
     ///
     /// # Errors
     /// The error code of the reply.
     ///
     /// # Panics
-    /// If the connection ends.
+    /// If the connection closes or the read times out.
     pub fn call(&mut self, op: i32, body: &[u8]) -> Answer<Vec<u8>> {
-        let reply = self.try_call(op, body).unwrap_or_else(|end| panic!("opcode {op} was answered by {end:?}"));
+        let reply = self.try_call(op, body).unwrap_or_else(|end| panic!("no reply to opcode {op}: {end:?}"));
         if reply.err == 0 { Ok(reply.body) } else { Err(reply.err) }
     }
 
-    /// create with the open ACL; the final path.
+    /// Creates a znode with the open ACL and returns its actual path.
     ///
     /// # Errors
     /// The error code of the reply.
@@ -387,7 +390,7 @@ impl Session {
         Ok(Reader::new(&reply).string().expect("a CreateResponse"))
     }
 
-    /// delete.
+    /// Sends a `delete` request.
     ///
     /// # Errors
     /// The error code of the reply.
@@ -395,7 +398,7 @@ impl Session {
         self.call(opcode::DELETE, &Writer::new().string(path).int(version).done()).map(|_| ())
     }
 
-    /// exists.
+    /// Sends an `exists` request.
     ///
     /// # Errors
     /// The error code of the reply.
@@ -404,7 +407,7 @@ impl Session {
         Ok(Stat::read(&mut Reader::new(&reply)).expect("a Stat"))
     }
 
-    /// getData; `None` is a null value.
+    /// Sends a `getData` request. A null value is returned as `None`.
     ///
     /// # Errors
     /// The error code of the reply.
@@ -415,7 +418,7 @@ impl Session {
         Ok((data, Stat::read(&mut reader).expect("a Stat")))
     }
 
-    /// setData.
+    /// Sends a `setData` request.
     ///
     /// # Errors
     /// The error code of the reply.
@@ -424,7 +427,7 @@ impl Session {
         Ok(Stat::read(&mut Reader::new(&reply)).expect("a Stat"))
     }
 
-    /// getChildren, sorted.
+    /// Sends a `getChildren` request and returns the names in sorted order.
     ///
     /// # Errors
     /// The error code of the reply.
@@ -435,17 +438,17 @@ impl Session {
         Ok(names)
     }
 
-    /// sync: everything committed before it is visible behind it.
+    /// Sends a `sync` request. Everything committed before it is visible afterwards.
     pub fn sync(&mut self) {
         self.call(opcode::SYNC, &Writer::new().string("/").done()).expect("sync has no error on a standalone server");
     }
 
-    /// closeSession, and the end of the connection.
+    /// Closes the session and waits for the server to close the connection.
     ///
     /// # Panics
-    /// If the server does not close.
+    /// If the server does not close the connection.
     pub fn close(mut self) {
-        self.call(opcode::CLOSE_SESSION, &[]).expect("closing has no error");
-        assert!(self.connection.closes(), "the server closes behind closeSession");
+        self.call(opcode::CLOSE_SESSION, &[]).expect("closeSession succeeds");
+        assert!(self.connection.closes(), "the server must close the connection after closeSession");
     }
 }

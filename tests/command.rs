@@ -1,4 +1,4 @@
-//! Foreign programs with a time limit and their whole output, and without the habits of whoever runs the tests.
+//! Runs external programs with a timeout and a clean environment, and captures their output.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -6,7 +6,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What the environment may tell programs under test about logs, colours, languages, places and JVMs.
+/// Environment variables that affect logging, colours, locale, time zone, search paths or JVMs in the programs under
+/// test.
 const HABITS: [&str; 17] = [
     "RINGKEEPER_LOG",
     "RINGKEEPER_LOG_FORMAT",
@@ -27,7 +28,8 @@ const HABITS: [&str; 17] = [
     "PYTHONPATH",
 ];
 
-/// Keeps from a program what the host has set for others. What the test itself has set stays.
+/// Stops a command from inheriting the variables in `HOST_ENV_VARS`. Variables that the test has set explicitly are
+/// kept.
 pub fn without_habits(command: &mut Command) -> &mut Command {
     let own: Vec<OsString> = command.get_envs().map(|(name, _)| name.to_owned()).collect();
     for habit in HABITS.iter().filter(|habit| own.iter().all(|name| name != **habit)) {
@@ -36,19 +38,19 @@ pub fn without_habits(command: &mut Command) -> &mut Command {
     command
 }
 
-/// What a finished program left.
+/// The exit status and output of a finished program.
 #[derive(Debug)]
 pub struct Finished {
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// Its standard output, lossily as text.
+    /// Standard output, converted lossily to UTF-8.
     pub stdout: String,
-    /// Its standard error, lossily as text.
+    /// Standard error, converted lossily to UTF-8.
     pub stderr: String,
 }
 
 impl Finished {
-    /// Panics with everything it printed unless it ended with 0.
+    /// Panics with the program's full output unless it exited with code 0.
     pub fn expect_success(self, what: &str) -> Self {
         assert!(
             self.status.success(),
@@ -61,18 +63,18 @@ impl Finished {
     }
 }
 
-/// Runs a program to its end; one that takes longer than `limit` is killed, which fails the test.
+/// Runs a program to completion. If it runs longer than `limit`, it is killed and the test fails.
 ///
 /// # Panics
-/// If the program cannot start or overruns its limit.
+/// If the program cannot start or times out.
 pub fn run(command: &mut Command, limit: Duration) -> Finished {
     run_fed(command, Stdio::null(), limit)
 }
 
-/// As `run`, with something to read.
+/// Like `run`, with the given standard input.
 ///
 /// # Panics
-/// As `run`.
+/// See `run`.
 pub fn run_fed(command: &mut Command, stdin: impl Into<Stdio>, limit: Duration) -> Finished {
     let mut child = without_habits(command)
         .stdin(stdin)
@@ -82,17 +84,17 @@ pub fn run_fed(command: &mut Command, stdin: impl Into<Stdio>, limit: Duration) 
         .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     let mut stdout = child.stdout.take().expect("stdout is a pipe, set above");
     let mut stderr = child.stderr.take().expect("stderr is a pipe, set above");
-    // Both pipes are drained while it runs, or a chatty program would block on a full one.
+    // Drain both pipes while the program runs, or it could block on a full pipe.
     let out = thread::spawn(move || drain(&mut stdout));
     let err = thread::spawn(move || drain(&mut stderr));
     let deadline = Instant::now() + limit;
     let status = loop {
-        if let Some(status) = child.try_wait().expect("the child is ours to wait for") {
+        if let Some(status) = child.try_wait().expect("waiting for a child process succeeds") {
             break Some(status);
         }
         if Instant::now() > deadline {
-            child.kill().expect("the child is ours to kill");
-            child.wait().expect("the child is ours to wait for");
+            child.kill().expect("killing a child process succeeds");
+            child.wait().expect("waiting for a child process succeeds");
             break None;
         }
         thread::sleep(Duration::from_millis(10));
@@ -100,14 +102,14 @@ pub fn run_fed(command: &mut Command, stdin: impl Into<Stdio>, limit: Duration) 
     let stdout = out.join().expect("draining does not panic");
     let stderr = err.join().expect("draining does not panic");
     let Some(status) = status else {
-        panic!("{command:?} overran {limit:?}\n--- stdout\n{stdout}\n--- stderr\n{stderr}");
+        panic!("{command:?} timed out after {limit:?}\n--- stdout\n{stdout}\n--- stderr\n{stderr}");
     };
     Finished { status, stdout, stderr }
 }
 
 fn drain(pipe: &mut impl Read) -> String {
     let mut bytes = Vec::new();
-    // A pipe that breaks ends the output; the exit status tells the rest.
+    // A read error just ends the output. The exit status reports any failure.
     let _ = pipe.read_to_end(&mut bytes);
     String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -1,11 +1,15 @@
-//! A disk of a server's own: one in memory that is soon full, or a file system of any kind in a file, which can stand still.
+//! A private disk for one test server: a small in-memory file system that fills up quickly, or a loop-mounted file
+//! system that can be frozen.
 //!
-//! Flow       `mount` or `mount_file` -> `inside` runs a command that sees it -> drop, and it is gone with all it held.
-//!            `fill` -> nobody else finds room there, until the file is removed.
-//!            `stall` -> whoever writes there waits, in the kernel, until the `Stall` is dropped.
-//! Invariant  a disk does not stay frozen: the process that froze it thaws it when we end, however that is.
-//! Absent     limits of the kernel's on a device's bytes or operations: they are not the same in cgroups v1 and v2, let the
-//!            journal's thread pass, and cannot make a disk stand still, which is the case that members must survive.
+//! `mount` or `mount_file` creates the disk, and `inside` runs a command that can see it. Dropping the disk discards
+//! its contents. `fill` uses up all free space until the returned file is removed. `stall` blocks all writers in the
+//! kernel until the `Stall` is dropped.
+//!
+//! Invariant: a disk never stays frozen. The process that froze it thaws it when the test process exits, for whatever
+//! reason.
+//!
+//! The kernel's I/O throttling is not used. It differs between cgroups v1 and v2, does not apply to the journal thread,
+//! and cannot stall a disk completely, which is the case that members must survive.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -15,35 +19,37 @@ use std::process::{Child, Command, Stdio};
 
 use crate::namespace::{Kind, Namespace, first_line};
 
-/// Freezes, says so, and thaws when its standard input ends. Ctrl-C at a terminal reaches it, too, and must not end it.
+/// Freezes the file system, prints a line, and thaws it when standard input closes. The script ignores signals, because
+/// Ctrl-C in a terminal also reaches it.
 const STALL: &str =
     r#"trap '' INT TERM HUP; fsfreeze --freeze "$1" && echo stands; read -r _; fsfreeze --unfreeze "$1""#;
 
-/// File systems that a server may find its data on.
+/// File systems on which a server's data may be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileSystem {
-    /// Without `fallocate`.
+    /// Lacks `fallocate`.
     Ext3,
-    /// The usual one.
+    /// The most common file system.
     Ext4,
-    /// Has clones of files, which are copied on write.
+    /// Supports copy-on-write file clones (reflinks).
     Xfs,
-    /// Copies on write.
+    /// A copy-on-write file system.
     Btrfs,
     /// In memory.
     Tmpfs,
-    /// In memory, without an end and without `fallocate`.
+    /// In memory, without a size limit and without `fallocate`.
     Ramfs,
-    /// What containers have: a layer over another directory.
+    /// A layer over another directory, as used by containers.
     Overlay,
 }
 
 impl FileSystem {
-    /// All of them.
+    /// All file systems.
     pub const ALL: [Self; 7] =
         [Self::Ext3, Self::Ext4, Self::Xfs, Self::Btrfs, Self::Tmpfs, Self::Ramfs, Self::Overlay];
 
-    /// Mounts it at `$1`; those that need one lie in the file `$2`, and those in memory have `$3` MiB.
+    /// Returns the script that mounts the file system at `$1`. `$2` is the image file, if one is needed, and `$3` is
+    /// the size in MiB of an in-memory file system.
     const fn script(self) -> &'static str {
         match self {
             Self::Ext3 => r#"mkfs.ext3 -q "$2" && mount -t ext3 -o loop "$2" "$1""#,
@@ -68,21 +74,21 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts one of so many MiB of memory at `directory`, which exists.
+    /// Mounts a tmpfs of `len_mib` MiB at the existing `directory`.
     ///
     /// # Panics
-    /// If the kernel does not let us.
+    /// If the mount is not permitted.
     pub fn mount(directory: &Path, len_mib: u64) -> Self {
         Self::hold(FileSystem::Tmpfs, directory, Path::new(""), len_mib)
     }
 
-    /// Mounts a file system of so many MiB, which lies in the new file `image`, at `directory`, which exists.
+    /// Creates a file system of `len_mib` MiB in the new file `image`, and mounts it at the existing `directory`.
     ///
     /// # Panics
-    /// If the kernel does not let us, as it does nobody but root, or its tools are missing.
+    /// If the mount is not permitted (it requires root), or the file system's tools are missing.
     pub fn mount_file(system: FileSystem, directory: &Path, image: &Path, len_mib: u64) -> Self {
-        let file = File::create_new(image).expect("the image is new and lies in our own directory");
-        file.set_len(len_mib << 20).expect("a sparse file takes no room");
+        let file = File::create_new(image).expect("the image does not exist yet and the test directory is writable");
+        file.set_len(len_mib << 20).expect("a sparse file needs no space");
         Self::hold(system, directory, image, len_mib)
     }
 
@@ -93,14 +99,14 @@ impl SmallDisk {
         Self { namespace, directory: directory.to_owned() }
     }
 
-    /// Fills it with a new file, up to the last block. Returns its path, by which it can be removed.
+    /// Fills the disk to the last block with a new file. Returns the file's path, so that the caller can remove it.
     ///
     /// # Panics
-    /// If it can't be written for another reason.
+    /// If a write fails for any reason other than a full disk.
     pub fn fill(&self) -> PathBuf {
         let path = self.outside(&self.directory).join("ballast");
-        let mut file = File::create_new(&path).expect("the name is ours");
-        // What is written back may need less than was kept for it.
+        let mut file = File::create_new(&path).expect("the ballast file does not exist yet");
+        // Repeat after each sync, because writeback may use fewer blocks than were reserved.
         for piece_len in [1 << 20, 4096, 4096, 4096] {
             let piece = vec![0xA5; piece_len];
             let end = loop {
@@ -109,58 +115,55 @@ impl SmallDisk {
                 }
             };
             assert_eq!(end.kind(), ErrorKind::StorageFull, "{end}");
-            file.sync_all().expect("it has its room");
+            file.sync_all().expect("space for the written data is reserved");
         }
         path
     }
 
-    /// Runs the shell's `script` where the disk is mounted, with its directory as `$1`.
+    /// Runs a shell script in the disk's mount namespace, with the mount point as `$1`.
     ///
     /// # Panics
-    /// If that fails.
+    /// If the script fails.
     pub fn run(&self, script: &str) {
         let mut shell = Command::new("sh");
         shell.args([OsStr::new("-c"), OsStr::new(script), OsStr::new("sh"), self.directory.as_os_str()]);
-        let output = self.inside(&shell).output().expect("util-linux is there");
+        let output = self.inside(&shell).output().expect("util-linux is installed");
         assert!(output.status.success(), "`{script}`: {}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// The same command, run where the disk is mounted.
+    /// Wraps `command` so that it runs in the disk's mount namespace.
     pub fn inside(&self, command: &Command) -> Command {
         self.namespace.inside(command)
     }
 
-    /// What a path inside is called outside.
+    /// Converts a path inside the mount namespace to one that works outside it.
     pub fn outside(&self, path: &Path) -> PathBuf {
         self.namespace.folder().join("root").join(path.strip_prefix("/").expect("paths of servers are absolute"))
     }
 
-    /// Has it stand still. On return nothing is being written to it any more.
+    /// Freezes the disk. When this returns, no write is in progress.
     ///
     /// # Panics
-    /// If it can't, as one in memory.
+    /// If the file system cannot be frozen, for example because it is in memory.
     pub fn stall(&self) -> Stall {
         let mut shell = Command::new("sh");
         shell.args([OsStr::new("-c"), OsStr::new(STALL), OsStr::new("sh"), self.directory.as_os_str()]);
         let mut command = self.namespace.inside(&shell);
-        let mut freezer = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("util-linux is there");
-        assert_eq!(
-            first_line(&mut freezer),
-            "stands\n",
-            "the disk can't be frozen: is fsfreeze there, and are we root?"
-        );
+        let mut freezer =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("util-linux is installed");
+        assert_eq!(first_line(&mut freezer), "stands\n", "cannot freeze the disk: this requires fsfreeze and root");
         Stall(freezer)
     }
 }
 
-/// A disk that stands still until this is dropped.
+/// Keeps a disk frozen until dropped.
 #[derive(Debug)]
 pub struct Stall(Child);
 
 impl Drop for Stall {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
-        // Whatever it says, nobody is left to mind; a disk that stays frozen shows in the test that waits for it.
+        // Ignore the result. If the disk stays frozen, the test that waits for it fails.
         let _ = self.0.wait();
     }
 }

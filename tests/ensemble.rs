@@ -1,10 +1,13 @@
-//! An ensemble of real processes, each of any kind: started, killed, stopped, wiped and replaced at will.
+//! An ensemble of real server processes of any kind, which a test can start, kill, stop, wipe and replace.
 //!
-//! Flow       `Ensemble::start` writes a zoo.cfg and a myid per member, spawns all, waits until all serve; a test breaks
-//!            members by index; `dump` compares what they hold, `lead` chooses who leads.
-//! Invariant  member `i` has the sid `i + 1`, its ports and its directory for as long as the ensemble lives. Nothing
-//!            outlives the ensemble: dropping it kills every member, stopped ones too.
-//! Absent     TLS, more than one address per member.
+//! `Ensemble::start` writes a zoo.cfg and a myid for each member, spawns them all, and waits until they serve. A test
+//! then injects faults into members by index. `dump` compares the members' state, and `lead` makes a chosen member the
+//! leader.
+//!
+//! Invariant: member `i` has server id `i + 1`, and keeps its ports and its directory for the lifetime of the ensemble.
+//! Dropping the ensemble kills every member, including stopped ones.
+//!
+//! TLS and multiple addresses per member are not supported here.
 
 pub mod digest;
 pub mod dump;
@@ -23,20 +26,20 @@ use crate::four_letter;
 use crate::network::{Host, Network};
 use crate::server::{self, Kind, Server, free_address};
 
-/// How long an ensemble may take for what it does by itself: elect, synchronise, grant a session. Only a hang gets near.
+/// The timeout for electing a leader, synchronising or granting a session. Only a hang reaches it.
 pub const LIMIT: Duration = Duration::from_secs(120);
-/// How long one question may stay unanswered before it is asked anew.
+/// The timeout of one status probe, after which it is retried.
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
-/// Between two looks at a condition. It decides nothing.
+/// The polling interval. It does not affect the outcome of a test.
 const POLL: Duration = Duration::from_millis(10);
-/// Ticks until a member gives up at its start. Generous: several JVMs may share one core.
+/// The `initLimit`. It is generous because several JVMs may share one core.
 const INIT_LIMIT_TICKS: u32 = 40;
-/// Ticks of silence until a member gives another one up.
+/// The `syncLimit`: the ticks of silence after which a member considers a peer failed.
 const SYNC_LIMIT_TICKS: u32 = 6;
-/// Where a member that has a host to itself listens for learners, and for elections.
+/// The quorum port and election port of a member that runs on its own host.
 const HOST_PORTS: (u16, u16) = (2888, 3888);
 
-/// What a test adds to what all members share.
+/// The settings that a test adds to the default configuration of all members.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     each: server::Settings,
@@ -46,7 +49,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Nothing but the shared part; every member votes.
+    /// Returns the default settings, in which every member votes.
     pub fn new() -> Self {
         let each = server::Settings::new().line("initLimit", INIT_LIMIT_TICKS).line("syncLimit", SYNC_LIMIT_TICKS);
         Self { each, ..Self::default() }
@@ -66,35 +69,35 @@ impl Settings {
         self
     }
 
-    /// Changes what every member has as a server.
+    /// Modifies the per-server settings of every member.
     #[must_use]
     pub fn each(mut self, change: impl FnOnce(server::Settings) -> server::Settings) -> Self {
         self.each = change(self.each);
         self
     }
 
-    /// Puts every member's data on a disk that can be made to stand still.
+    /// Puts every member's data on a disk that can be frozen.
     #[must_use]
     pub fn disks_that_stall(mut self) -> Self {
         self.each = self.each.disk_that_stalls();
         self
     }
 
-    /// Puts every member on a host of its own. The test has to live at the network's switch.
+    /// Puts every member on its own host. The test must run in the namespace of the network's switch.
     #[must_use]
     pub fn on(mut self, network: &Network) -> Self {
         self.hosts = network.hosts().to_vec();
         self
     }
 
-    /// Opens the port for operators of every member.
+    /// Enables the admin port of every member.
     #[must_use]
     pub fn operators(mut self) -> Self {
         self.has_operators = true;
         self
     }
 
-    /// Makes the last so many members observers.
+    /// Makes the last `count` members observers.
     #[must_use]
     pub fn observers(mut self, count: usize) -> Self {
         self.observers = count;
@@ -102,36 +105,36 @@ impl Settings {
     }
 }
 
-/// What a member says that it is.
+/// The role that a member reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It votes and follows.
+    /// A voting follower.
     Follower,
-    /// It follows.
+    /// A non-voting observer.
     Observer,
 }
 
-/// Members by index, from 0.
+/// A set of server processes, addressed by zero-based index.
 #[derive(Debug)]
 pub struct Ensemble {
     members: Vec<Server>,
     stopped: Vec<bool>,
-    /// How long every member's log was when a member was started last, in bytes.
+    /// For each member, the length in bytes of every member's log output when that member was last started.
     logs_at_start: Vec<Vec<usize>>,
     observers: usize,
-    /// Their lines in everybody's configuration.
+    /// The `server.N` configuration line of each member.
     lines: Vec<String>,
-    /// Where they answer operators, if asked for.
+    /// The admin addresses, if the admin port is enabled.
     operators: Vec<SocketAddr>,
 }
 
 impl Ensemble {
-    /// Starts a member of each kind and waits until all serve.
+    /// Starts one member per entry of `kinds` and waits until all serve.
     ///
     /// # Panics
-    /// If they do not; the ends of their logs are in the message.
+    /// On timeout. The message includes the tail of each member's log.
     pub fn start(kinds: &[Kind], settings: Settings) -> Self {
         let mut ensemble = Self::prepare(kinds, settings);
         for index in 0..kinds.len() {
@@ -141,9 +144,9 @@ impl Ensemble {
         ensemble
     }
 
-    /// As `start`, with nothing started.
+    /// Like `start`, but does not start any process.
     pub fn prepare(kinds: &[Kind], settings: Settings) -> Self {
-        let voters = kinds.len().checked_sub(settings.observers).expect("observers are members");
+        let voters = kinds.len().checked_sub(settings.observers).expect("there are no more observers than members");
         let is_observer = |index: usize| index >= voters;
         let mut each = settings.each.logged();
         let mut lines = Vec::new();
@@ -175,165 +178,167 @@ impl Ensemble {
         Self { members, stopped: vec![false; count], logs_at_start, observers: settings.observers, lines, operators }
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn size(&self) -> usize {
         self.members.len()
     }
 
-    /// How many of them vote.
+    /// Returns the number of voting members.
     pub fn voters(&self) -> usize {
         self.members.len() - self.observers
     }
 
-    /// Where a member serves clients.
+    /// Returns a member's client address.
     pub fn address(&self, index: usize) -> SocketAddr {
         self.members[index].address()
     }
 
-    /// Where a member answers operators.
+    /// Returns a member's admin address.
     pub fn operators_address(&self, index: usize) -> SocketAddr {
         self.operators[index]
     }
 
-    /// Where all members serve clients.
+    /// Returns the client addresses of all members.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.members.iter().map(Server::address).collect()
     }
 
-    /// A member's line as a reconfiguration wants it, with the address of its clients.
+    /// Returns a member's `server.N` line including its client address, as `reconfig` expects it.
     pub fn line(&self, index: usize) -> String {
         format!("{};{}", self.lines[index], self.address(index))
     }
 
-    /// Where a member listens for learners.
+    /// Returns the address on which a member accepts learners.
     pub fn quorum_address(&self, index: usize) -> SocketAddr {
         self.port(index, 1)
     }
 
-    /// Where a member listens for elections.
+    /// Returns a member's election address.
     pub fn election_address(&self, index: usize) -> SocketAddr {
         self.port(index, 2)
     }
 
     fn port(&self, index: usize, field: usize) -> SocketAddr {
-        let (_, value) = self.lines[index].split_once('=').expect("a line of the configuration");
+        let (_, value) = self.lines[index].split_once('=').expect("a configuration line has the form key=value");
         let fields: Vec<&str> = value.split(':').collect();
-        format!("{}:{}", fields[0], fields[field]).parse().expect("we have written it")
+        format!("{}:{}", fields[0], fields[field]).parse().expect("the generated address is valid")
     }
 
-    /// A member as a process.
+    /// Returns a member's server process.
     pub fn member(&self, index: usize) -> &Server {
         &self.members[index]
     }
 
-    /// Whether a member has a process that is not stopped.
+    /// Returns whether a member has a process that is not stopped by SIGSTOP.
     pub fn runs(&self, index: usize) -> bool {
         self.members[index].process_id().is_some() && !self.stopped[index]
     }
 
-    /// Waits until a member ends by itself, and gives its exit code.
+    /// Waits until a member exits by itself, and returns its exit code.
     ///
     /// # Panics
-    /// If it does not within a generous limit.
+    /// On timeout.
     pub fn wait_for_end(&mut self, index: usize) -> Option<i32> {
         let deadline = Instant::now() + LIMIT;
         loop {
             if let Some(status) = self.members[index].ended() {
                 return status.code();
             }
-            assert!(Instant::now() < deadline, "member {index} runs on\n{}", self.logs());
+            assert!(Instant::now() < deadline, "member {index} did not exit\n{}", self.logs());
             thread::sleep(POLL);
         }
     }
 
-    /// Gives a member that does not run other settings from its next start on.
+    /// Changes the settings of a member that is not running. They take effect at its next start.
     ///
     /// # Panics
-    /// If it runs.
+    /// If the member is running.
     pub fn change_settings(&mut self, index: usize, change: impl FnOnce(server::Settings) -> server::Settings) {
         self.members[index].change_settings(change);
     }
 
-    /// Starts a member's process and does not wait.
+    /// Starts a member's process without waiting for it to serve.
     ///
     /// # Panics
-    /// If there is no such program.
+    /// If the program cannot be started.
     pub fn spawn(&mut self, index: usize) {
         self.logs_at_start[index] = self.members.iter().map(|member| member.log().len()).collect();
         let data_dir = self.members[index].data_dir_from_here();
-        fs::create_dir_all(&data_dir).expect("the member's directory is ours");
-        fs::write(data_dir.join("myid"), format!("{}\n", index + 1)).expect("the member's directory is ours");
+        fs::create_dir_all(&data_dir).expect("the member's directory is writable");
+        fs::write(data_dir.join("myid"), format!("{}\n", index + 1)).expect("the member's directory is writable");
         self.members[index].spawn().unwrap_or_else(|problem| panic!("{problem}"));
     }
 
-    /// Starts a member that was killed, on the data that it left, and waits until it serves.
+    /// Restarts a killed member with its existing data, and waits until it serves.
     ///
     /// # Panics
-    /// As `wait_until_serving`.
+    /// See `wait_until_serving`.
     pub fn restart(&mut self, index: usize) {
         self.spawn(index);
         self.wait_until_serving(index);
     }
 
-    /// SIGKILL.
+    /// Kills a member with SIGKILL.
     pub fn kill(&mut self, index: usize) {
         self.members[index].kill();
         self.stopped[index] = false;
     }
 
-    /// SIGTERM, then waits for the end.
+    /// Sends SIGTERM to a member and waits for it to exit.
     pub fn terminate(&mut self, index: usize) {
         self.members[index].terminate();
     }
 
-    /// SIGSTOP: it keeps its connections and says nothing. On return none of its threads runs any more.
+    /// Stops a member with SIGSTOP. Its connections stay open but silent. When this returns, all its threads are
+    /// stopped.
     ///
     /// # Panics
-    /// If one of them runs on.
+    /// If a thread keeps running.
     pub fn stop(&mut self, index: usize) {
         self.members[index].send_signal("STOP");
         self.stopped[index] = true;
-        let process_id = self.members[index].process_id().expect("it got the signal");
+        let process_id = self.members[index].process_id().expect("the process has just received a signal");
         self.wait_for("standstill", |_| stands(process_id).then_some(()));
     }
 
-    /// SIGCONT: it goes on, and its clock has jumped.
+    /// Resumes a stopped member with SIGCONT. The member sees a jump in its clock.
     pub fn cont(&mut self, index: usize) {
         self.members[index].send_signal("CONT");
         self.stopped[index] = false;
     }
 
-    /// Has a member's disk stand still until what is returned is dropped. Only then can the member end, too.
+    /// Freezes a member's disk until the returned value is dropped. The member cannot exit while its disk is frozen.
     ///
     /// # Panics
-    /// If it has none that can.
+    /// If the ensemble was not configured with `disks_that_stall`.
     pub fn stall_disk(&self, index: usize) -> Stall {
-        self.members[index].disk().expect("disks that stall were asked for").stall()
+        self.members[index].disk().expect("the ensemble was configured with `disks_that_stall`").stall()
     }
 
-    /// Removes what a killed member had on disk, members that it had learnt included. It keeps its sid and its ports.
+    /// Deletes a killed member's data, including any membership changes it has stored. It keeps its server id and
+    /// ports.
     ///
     /// # Panics
-    /// If it runs.
+    /// If the member is running.
     pub fn wipe(&mut self, index: usize) {
-        assert!(self.members[index].process_id().is_none(), "a running member's data stays");
-        fs::remove_dir_all(self.members[index].data_dir()).expect("it has run, so it has data");
-        fs::remove_file(self.members[index].config_path()).expect("it has run, so it has a configuration");
+        assert!(self.members[index].process_id().is_none(), "cannot wipe a running member");
+        fs::remove_dir_all(self.members[index].data_dir()).expect("a member that has run has a data directory");
+        fs::remove_file(self.members[index].config_path()).expect("a member that has run has a configuration file");
     }
 
-    /// A killed member is of this kind from its next start on, with the data that is there.
+    /// Changes the kind of a killed member from its next start on. Its data is kept.
     ///
     /// # Panics
-    /// If it runs.
+    /// If the member is running.
     pub fn become_kind(&mut self, index: usize, kind: &Kind) {
         self.members[index].become_kind(kind);
     }
 
-    /// Ends a member and starts one of this kind in its place, with its sid and its ports, and with its data if the kind
-    /// stays. Waits until it serves.
+    /// Replaces a member with one of `kind` that has the same server id and ports, and waits until it serves. The data
+    /// is kept only if the kind is unchanged.
     ///
     /// # Panics
-    /// As `wait_until_serving`.
+    /// See `wait_until_serving`.
     pub fn replace(&mut self, index: usize, kind: &Kind) {
         if self.members[index].process_id().is_some() {
             self.terminate(index);
@@ -348,24 +353,24 @@ impl Ensemble {
     /// Waits until a running member serves.
     ///
     /// # Panics
-    /// If it ends or takes longer than a generous limit.
+    /// If the member exits, or on timeout.
     pub fn wait_until_serving(&mut self, index: usize) {
         if let Err(problem) = self.members[index].wait_until_serving() {
             panic!("member {index}: {problem}\n{}", self.logs());
         }
     }
 
-    /// Waits until all members serve; all must run.
+    /// Waits until all members serve. All of them must be running.
     ///
     /// # Panics
-    /// As `wait_until_serving`.
+    /// See `wait_until_serving`.
     pub fn wait_until_all_serve(&mut self) {
         for index in 0..self.size() {
             self.wait_until_serving(index);
         }
     }
 
-    /// What a member says that it is; `None` while it does not serve.
+    /// Returns the role that a member reports, or `None` if it is not serving.
     pub fn mode(&self, index: usize) -> Option<Mode> {
         if !self.runs(index) {
             return None;
@@ -379,26 +384,27 @@ impl Ensemble {
         }
     }
 
-    /// Who leads now, if one alone says so: a leader that was stopped and goes on believes in itself for a moment.
+    /// Returns the leader, if exactly one member reports that role. A leader resumed after SIGSTOP briefly still claims
+    /// it.
     pub fn leader(&self) -> Option<usize> {
         let mut leaders = (0..self.size()).filter(|index| self.mode(*index) == Some(Mode::Leader));
         let leader = leaders.next()?;
         leaders.next().is_none().then_some(leader)
     }
 
-    /// Waits for a leader among the members that run.
+    /// Waits for a leader among the running members.
     ///
     /// # Panics
-    /// If none comes up within a generous limit.
+    /// On timeout.
     pub fn wait_for_leader(&self) -> usize {
-        self.wait_for("a leader", Self::leader)
+        self.wait_for("single leader", Self::leader)
     }
 
-    /// Waits until all members serve and one alone leads, and gives that one. One that was stopped or cut off serves on for
-    /// a moment, and then follows.
+    /// Waits until all members serve and exactly one leads, and returns that one. A leader that was stopped or
+    /// partitioned keeps serving briefly before it becomes a follower.
     ///
     /// # Panics
-    /// If that does not come about within a generous limit.
+    /// On timeout.
     pub fn wait_for_agreement(&self) -> usize {
         self.wait_for("agreement", |ensemble| {
             let modes: Vec<_> = (0..ensemble.size()).map(|index| ensemble.mode(index)).collect();
@@ -408,10 +414,10 @@ impl Ensemble {
         })
     }
 
-    /// Waits until `look` sees something.
+    /// Polls `look` until it returns `Some`.
     ///
     /// # Panics
-    /// If it does not within a generous limit; the logs are in the message.
+    /// On timeout. The message includes the members' logs.
     pub fn wait_for<T>(&self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
         let deadline = Instant::now() + LIMIT;
         loop {
@@ -423,10 +429,10 @@ impl Ensemble {
         }
     }
 
-    /// A new session at a member, which may still be on its way to serve.
+    /// Opens a new session on a member, retrying until the member serves.
     ///
     /// # Panics
-    /// If it grants none within a generous limit.
+    /// On timeout.
     pub fn session(&self, index: usize) -> Session {
         self.wait_for("session", |ensemble| {
             let session = Session::handshake(ensemble.address(index), &Handshake::default()).ok()?;
@@ -434,19 +440,20 @@ impl Ensemble {
         })
     }
 
-    /// The same session at another member, which may still be on its way to serve or behind what the session has seen.
+    /// Moves a session to another member, retrying until that member serves and has caught up with the session's last
+    /// zxid.
     ///
     /// # Panics
-    /// If it does not take it within a generous limit, or if the session has expired.
+    /// On timeout, or if the session has expired.
     pub fn moved(&self, session: &Session, index: usize) -> Session {
         self.wait_for("moved session", |ensemble| {
             let moved = session.reattach(ensemble.address(index)).ok()?;
-            assert_eq!(moved.id(), session.id(), "member {index} says that the session has expired");
+            assert_eq!(moved.id(), session.id(), "member {index} reports that the session has expired");
             Some(moved)
         })
     }
 
-    /// The ends of all logs, for messages.
+    /// Returns the tail of every member's log, for failure messages.
     pub fn logs(&self) -> String {
         let tail = |(index, member): (usize, &Server)| {
             format!("--- end of the log of member {index} ({})\n{}\n", member.kind(), member.log_tail(25))
@@ -455,11 +462,11 @@ impl Ensemble {
     }
 }
 
-/// Whether all threads of a process are stopped: the signal takes each when it next runs.
+/// Returns whether all threads of a process are stopped. Each thread stops only when it is next scheduled.
 fn stands(process_id: u32) -> bool {
-    let threads = fs::read_dir(format!("/proc/{process_id}/task")).expect("the process is ours and lives");
+    let threads = fs::read_dir(format!("/proc/{process_id}/task")).expect("the child process is alive");
     threads.flatten().all(|thread| {
-        // The state stands behind the name, which is in parentheses and may hold anything.
+        // The state follows the name, which is in parentheses and may contain any character.
         let text = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
         text.rsplit_once(") ").is_some_and(|(_, behind)| behind.starts_with('T'))
     })

@@ -1,24 +1,24 @@
-//! Four-letter commands: four bytes out, text in until the server closes.
+//! Sends four-letter commands: writes four bytes, then reads text until the server closes the connection.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long an answer may take; only a hang gets near it.
+/// The response timeout. Only a hang reaches it.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Sends a command and gives everything the server says until it closes.
+/// Sends a command and returns the complete response.
 ///
 /// # Errors
-/// When the connection fails, or the answer is no UTF-8.
+/// If the connection fails or the response is not UTF-8.
 pub fn ask(address: SocketAddr, command: &str) -> io::Result<String> {
     ask_bytes(address, command.as_bytes(), ANSWER_LIMIT)
 }
 
-/// As `ask`, with any bytes (`stmk` carries eight more) and with a limit for each read.
+/// Like `ask`, with arbitrary bytes (`stmk` takes eight more) and a timeout for each read.
 ///
 /// # Errors
-/// As `ask`.
+/// See `ask`.
 pub fn ask_bytes(address: SocketAddr, command: &[u8], limit: Duration) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_read_timeout(Some(limit))?;

@@ -1,9 +1,12 @@
-//! What clients asked an ensemble and what came back, with times: the material by which it is judged.
+//! A timed record of the requests that clients sent to an ensemble and of the responses, used to check consistency.
 //!
-//! Flow       `load` runs clients and gives a `History`; `check` judges it, alone and against what members hold in the
-//!            end.
-//! Invariant  every request is in the history, answered or not. Data is unique: whoever reads it knows who wrote it.
-//! Absent     pipelining: a client has one request on its way, so a session's calls are in their order.
+//! `load` runs the clients and produces a `History`. `check` validates it, both by itself and against the members'
+//! final state.
+//!
+//! Invariant: every request is recorded, whether or not it was answered. Every written value is unique, so a value that
+//! is read identifies its write.
+//!
+//! Clients do not pipeline. Each has one request in flight, so the calls of a session are totally ordered.
 
 pub mod check;
 pub mod load;
@@ -12,101 +15,101 @@ use std::time::Duration;
 
 use crate::wire::Stat;
 
-/// What was asked.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// A node at this path (sequential: the path is a prefix).
+    /// Creates a znode.
     Create {
-        /// Where, or how the name starts.
+        /// The path, or the path prefix for a sequential znode.
         path: String,
-        /// Unique.
+        /// A unique value.
         data: String,
-        /// Gone with the session.
+        /// Whether the znode is deleted when the session ends.
         is_ephemeral: bool,
-        /// The server adds the number.
+        /// Whether the server appends a sequence number.
         is_sequential: bool,
     },
-    /// New data, at any version or at this one.
+    /// Sets a znode's data, optionally only at a given version.
     Set {
-        /// Where.
+        /// The znode's path.
         path: String,
-        /// Unique.
+        /// A unique value.
         data: String,
-        /// -1 for any.
+        /// The expected version, or -1 for any.
         version: i32,
     },
-    /// The node away.
+    /// Deletes a znode.
     Delete {
-        /// Where.
+        /// The znode's path.
         path: String,
     },
-    /// Both nodes get the same data in one txn.
+    /// Sets two znodes to the same data in one multi.
     Both {
-        /// Where.
+        /// The paths of the two znodes.
         paths: [String; 2],
-        /// Unique.
+        /// A unique value.
         data: String,
     },
-    /// Data and Stat, behind a sync if `is_synced`.
+    /// Reads a znode's data and Stat.
     Get {
-        /// Where.
+        /// The znode's path.
         path: String,
-        /// Whether a sync went before it.
+        /// Whether a sync preceded the read.
         is_synced: bool,
     },
-    /// The session ends.
+    /// Closes the session.
     Close,
 }
 
 impl Request {
-    /// Whether it changes something.
+    /// Returns whether the request changes state.
     pub fn is_write(&self) -> bool {
         !matches!(self, Self::Get { .. })
     }
 }
 
-/// What came back.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It was done. `zxid` is the reply header's.
+    /// The request succeeded.
     Done {
-        /// Of the reply's header.
+        /// The zxid in the reply header.
         zxid: i64,
-        /// Paths with their Stats behind it: none of a removal, two of a multi.
+        /// The affected paths with their resulting Stats: none for a delete, two for a multi.
         nodes: Vec<(String, Stat)>,
-        /// What a read gave.
+        /// The data that a read returned.
         data: Option<String>,
     },
-    /// It was refused with this code, and has changed nothing.
+    /// The request failed and changed nothing.
     Refused {
-        /// Of the reply's header.
+        /// The zxid in the reply header.
         zxid: i64,
         /// The protocol's error code.
         code: i32,
     },
-    /// Nothing came: it may or may not have been done.
+    /// No reply arrived. The request may or may not have taken effect.
     Lost,
 }
 
-/// One request and its answer.
+/// One request and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// In whose session.
+    /// The id of the session that sent the request.
     pub session: i64,
-    /// Which member was asked.
+    /// The index of the member that received the request.
     pub member: usize,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Duration,
-    /// When the answer was there. Of a lost one, when it was given up: it may take effect later.
+    /// When the reply arrived, or when the client stopped waiting. A request without a reply may take effect later.
     pub returned: Duration,
-    /// What was asked.
+    /// The request.
     pub request: Request,
-    /// What came back.
+    /// The outcome.
     pub answer: Answer,
 }
 
 impl Call {
-    /// The reply header's zxid, if there was a reply.
+    /// Returns the zxid in the reply header, if there was a reply.
     pub fn zxid(&self) -> Option<i64> {
         match self.answer {
             Answer::Done { zxid, .. } | Answer::Refused { zxid, .. } => Some(zxid),
@@ -114,7 +117,7 @@ impl Call {
         }
     }
 
-    /// The txn of an acknowledged write, where the answer tells it exactly.
+    /// Returns the zxid of an acknowledged write, if the reply contains it exactly.
     pub fn txn(&self) -> Option<i64> {
         match (&self.request, &self.answer) {
             (Request::Get { .. }, _) => None,
@@ -124,21 +127,21 @@ impl Call {
     }
 }
 
-/// All that happened.
+/// All calls of one load run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// The node below which all calls are; nothing else is there.
+    /// The parent of all znodes that the calls use. It contains nothing else.
     pub root: String,
-    /// In each session's order; the sessions of a client one behind the other, the clients too.
+    /// The calls, grouped by client, and in the order in which each client made them.
     pub calls: Vec<Call>,
-    /// Sessions that lived when the load ended.
+    /// The sessions that were still open when the load ended.
     pub alive: Vec<i64>,
     /// Sessions that a member declared expired.
     pub expired: Vec<i64>,
 }
 
 impl History {
-    /// How many writes were acknowledged.
+    /// Returns the number of acknowledged writes.
     pub fn acknowledged(&self) -> usize {
         let done = |call: &&Call| call.request.is_write() && matches!(call.answer, Answer::Done { .. });
         self.calls.iter().filter(done).count()

@@ -1,6 +1,6 @@
-//! A realm of Kerberos for tests: its KDC on loopback, and the keys of whoever a test needs.
+//! A Kerberos realm for tests, with a KDC on the loopback address.
 //!
-//! Flow       `Realm::start` -> `keytab` for servers and users -> programs that are told where the realm is.
+//! Call `Realm::start`, create keys for servers and users with `keytab`, and point programs at the realm with `inside`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use crate::command::run;
 use crate::server::free_address;
 
-/// Its name, which kazoo's own tests expect.
+/// The realm name, which kazoo's own tests expect.
 pub const REALM: &str = "KAZOOTEST.ORG";
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A realm that is there as long as this is.
+/// A running Kerberos realm. Dropping it stops the KDC.
 #[derive(Debug)]
 pub struct Realm {
     directory: TempDir,
@@ -25,18 +25,18 @@ pub struct Realm {
 }
 
 impl Realm {
-    /// Makes one, and waits until its KDC answers.
+    /// Creates a realm and waits until its KDC accepts connections.
     ///
     /// # Panics
-    /// Without MIT's KDC.
+    /// If the MIT KDC is not installed.
     pub fn start() -> Self {
         Self::with_tickets_for("1d")
     }
 
-    /// The same whose tickets last so long, as its configuration has it.
+    /// Like `start`, with the maximum ticket lifetime `life`, in the syntax of kdc.conf.
     ///
     /// # Panics
-    /// As `start`.
+    /// See `start`.
     pub fn with_tickets_for(life: &str) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-realm-").expect("a temporary directory can be made");
         let (address, path) = (free_address(), |name: &str| directory.path().join(name).display().to_string());
@@ -51,8 +51,8 @@ impl Realm {
             path("stash"),
             path("kdc.log")
         );
-        fs::write(directory.path().join("krb5.conf"), client).expect("it is our own directory");
-        fs::write(directory.path().join("kdc.conf"), kdc).expect("it is our own directory");
+        fs::write(directory.path().join("krb5.conf"), client).expect("the test directory is writable");
+        fs::write(directory.path().join("kdc.conf"), kdc).expect("the test directory is writable");
         let command = |program: &str| {
             let mut command = Command::new(format!("/usr/sbin/{program}"));
             command.env("KRB5_CONFIG", path("krb5.conf")).env("KRB5_KDC_PROFILE", path("kdc.conf"));
@@ -60,30 +60,30 @@ impl Realm {
         };
         run(command("kdb5_util").args(["create", "-s", "-P", "master"]), LIMIT).expect_success("kdb5_util");
         let kdc = command("krb5kdc").arg("-n").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let realm = Self { directory, kdc: kdc.expect("tests/setup has brought it") };
+        let realm = Self { directory, kdc: kdc.expect("tests/setup has installed krb5kdc") };
         let begun = Instant::now();
         while std::net::TcpStream::connect(address).is_err() {
-            assert!(begun.elapsed() < LIMIT, "the KDC does not listen");
+            assert!(begun.elapsed() < LIMIT, "timed out waiting for the KDC to listen");
             thread::sleep(Duration::from_millis(10));
         }
         realm
     }
 
-    /// Where a file of it is.
+    /// Returns the path of a file in the realm's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// Has a program live in the realm, as a user whose keytab this is.
+    /// Configures `command` to use this realm, with the keytab named `user`.
     pub fn inside<'c>(&self, command: &'c mut Command, user: &str) -> &'c mut Command {
         command.env("KRB5_CONFIG", self.path("krb5.conf")).env("KRB5_CLIENT_KTNAME", self.path(user));
         command.env("KRB5CCNAME", format!("FILE:{}", self.path(&format!("{user}.tickets")).display()))
     }
 
-    /// Gets tickets for who has these keys, and says which file has them.
+    /// Obtains tickets for `principal` using `keytab`, and returns the path of the credential cache.
     ///
     /// # Panics
-    /// If the KDC gives none.
+    /// If the KDC issues no ticket.
     pub fn tickets(&self, principal: &str, keytab: &str) -> PathBuf {
         let mut command = Command::new("kinit");
         self.inside(&mut command, keytab).arg("-kt").arg(self.path(keytab)).arg(principal);
@@ -91,21 +91,21 @@ impl Realm {
         self.path(&format!("{keytab}.tickets"))
     }
 
-    /// How often somebody has begun anew, with his keys.
+    /// Returns the number of initial authentications (`AS_REQ`) that the KDC has logged.
     pub fn logins(&self) -> usize {
         fs::read_to_string(self.path("kdc.log")).unwrap_or_default().matches("AS_REQ").count()
     }
 
-    /// Ends the KDC.
+    /// Stops the KDC.
     ///
     /// # Panics
-    /// If its process is not ours.
+    /// If the process cannot be killed.
     pub fn stop(&mut self) {
-        self.kdc.kill().expect("the child is ours to kill");
-        self.kdc.wait().expect("the child is ours to wait for");
+        self.kdc.kill().expect("killing a child process succeeds");
+        self.kdc.wait().expect("waiting for a child process succeeds");
     }
 
-    /// Makes a principal, and a file of this name with its key.
+    /// Creates a principal and writes its key to the keytab file `name`.
     pub fn keytab(&self, principal: &str, name: &str) {
         for query in
             [format!("addprinc -randkey {principal}"), format!("ktadd -k {} {principal}", self.path(name).display())]

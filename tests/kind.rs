@@ -1,8 +1,9 @@
-//! Which program a server is, and how it is called.
+//! The server implementations that tests can run, and their command lines.
 //!
-//! Invariant  every kind takes the same zoo.cfg, the same `-Dkey=value` and the same data directory layout from outside:
-//!            a test that names no kind runs with any.
-//! Absent     a JVM tuned for speed: most of a test's time is its start, so that is what the flags are for.
+//! Invariant: every kind accepts the same zoo.cfg, the same `-Dkey=value` options and the same data directory paths. A
+//! test that does not name a kind therefore runs with any of them.
+//!
+//! The JVM flags favour fast startup over throughput, because startup dominates a test's run time.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,9 +11,9 @@ use std::{fmt, fs};
 
 use crate::peers;
 
-/// Heap of a real ZooKeeper. Its trees are small here and many run side by side.
+/// The heap size of a real ZooKeeper. Test trees are small, and many servers run in parallel.
 const ZOOKEEPER_HEAP_MIB: u32 = 256;
-/// What a logged Java server says: every warning, and how it elects and synchronises.
+/// The logging settings of a Java server: all warnings, plus details of elections and synchronisation.
 const LOGGERS: [&str; 7] = [
     "defaultLogLevel=warn",
     "showDateTime=true",
@@ -23,54 +24,54 @@ const LOGGERS: [&str; 7] = [
     "log.org.apache.zookeeper.server.quorum.Follower=info",
 ];
 
-/// Which program serves.
+/// A server implementation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Ours, at this path.
+    /// Ringkeeper, with the path of its binary.
     Ringkeeper(PathBuf),
-    /// The original, from the jars that `tests/setup` fetched.
+    /// ZooKeeper 3.9.5, from the jars that `tests/setup` downloaded.
     ZooKeeper395,
-    /// The oldest that we share an ensemble with, as Debian 12 has it.
+    /// ZooKeeper 3.8.0 from Debian 12, the oldest version that Ringkeeper can share an ensemble with.
     ZooKeeper380,
 }
 
 impl Kind {
-    /// The kind of this name, as `Display` writes it; ours is at the path that `ringkeeper` gives.
+    /// Parses a kind from its `Display` name. `ringkeeper` supplies the path of the Ringkeeper binary.
     ///
     /// # Errors
-    /// Which names there are.
+    /// If the name is unknown. The message lists the valid names.
     pub fn parse(name: &str, ringkeeper: impl FnOnce() -> PathBuf) -> Result<Self, String> {
         match name {
             "ringkeeper" => {
                 let path = ringkeeper();
-                // Servers run in folders of their own. What is found through PATH stays as it is.
+                // Servers run in their own directories, so make the path absolute. A name to look up in PATH is kept.
                 Ok(Self::Ringkeeper(fs::canonicalize(&path).unwrap_or(path)))
             }
             "zookeeper395" => Ok(Self::ZooKeeper395),
             "zookeeper380" => Ok(Self::ZooKeeper380),
-            other => Err(format!("{other:?} is none of ringkeeper, zookeeper395, zookeeper380")),
+            other => Err(format!("unknown server kind {other:?}: expected ringkeeper, zookeeper395 or zookeeper380")),
         }
     }
 
-    /// Kinds of these names with commas between them.
+    /// Parses a comma-separated list of kinds.
     ///
     /// # Errors
-    /// As `parse`.
+    /// See `parse`.
     pub fn parse_list(names: &str, ringkeeper: &Path) -> Result<Vec<Self>, String> {
         names.split(',').map(|name| Self::parse(name.trim(), || ringkeeper.to_owned())).collect()
     }
 
-    /// Whether it is an original.
+    /// Returns whether this is the Java ZooKeeper.
     pub fn is_java(&self) -> bool {
         !matches!(self, Self::Ringkeeper(_))
     }
 
-    /// The program with everything but the configuration file, which is the last argument of each.
+    /// Builds the server's command line, except for the configuration file, which is the last argument for every kind.
     pub fn command(&self, properties: impl Iterator<Item = String>, is_logged: bool) -> Command {
         let jars = match self {
             Self::Ringkeeper(binary) => {
                 let mut command = Command::new(binary);
-                // Segments are filled with zeros ahead of use, and hundreds of servers start here.
+                // Use small segments: they are zero-filled before use, and the tests start hundreds of servers.
                 command.args(["server", "-Dringkeeper.log.segmentSizeKb=17408"]).args(properties);
                 return command;
             }

@@ -1,10 +1,14 @@
-//! What the tests share: servers as processes, the peers they are compared with, and a client that can say anything.
+//! Test support library: server processes, the reference implementations they are compared with, and a raw protocol
+//! client.
 //!
-//! Flow       `server` starts Ringkeeper or a real ZooKeeper; `client` speaks to it; `differential` does so to both.
-//!            `ensemble` starts several of any kind; a `scenario` breaks them under a load, and `history` judges.
-//! Invariant  a test owns its server and its directory, so tests run side by side; nothing outlives its owner.
-//! Absent     Ringkeeper's own codecs: `wire` is a second reading of the protocol, so that an error that the server's
-//!            decoder and encoder share cannot hide here.
+//! `server` starts Ringkeeper or a real ZooKeeper, `client` talks to it, and `differential` sends the same requests to
+//! both. `ensemble` starts several servers of any kind, a `scenario` injects faults into them under load, and `history`
+//! checks the recorded results.
+//!
+//! Invariant: each test owns its server and its directory, so tests can run in parallel. Nothing outlives its owner.
+//!
+//! Ringkeeper's own codecs are deliberately not used. `wire` is an independent implementation of the protocol, so that
+//! a bug shared by the server's encoder and decoder is still detected.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 

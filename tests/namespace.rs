@@ -1,8 +1,9 @@
-//! Namespaces of the kernel's, for what a test must not do to the machine: mounts, networks.
+//! Linux namespaces that isolate a test's mounts and networks from the host.
 //!
-//! Flow       `hold` -> a process makes the namespace, prepares it and stays in it -> `inside` runs programs there -> drop,
-//!            and it is gone with all it held.
-//! Invariant  nothing outlives us: the holder ends when its standard input does, however we end.
+//! `hold` starts a holder process that creates the namespace, prepares it and stays in it. `inside` runs programs
+//! there. Dropping the `Namespace` destroys it with all its contents.
+//!
+//! Invariant: the namespace never outlives the test process. The holder exits when its standard input closes.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -11,17 +12,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-/// What a namespace separates.
+/// The type of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// What is mounted where.
+    /// Mount points.
     Mount,
     /// Interfaces, addresses and routes.
     Net,
 }
 
 impl Kind {
-    /// What `unshare` and `nsenter` call it.
+    /// Returns the option for `unshare` and `nsenter`.
     const fn option(self) -> &'static str {
         match self {
             Kind::Mount => "--mount",
@@ -30,7 +31,7 @@ impl Kind {
     }
 }
 
-/// One namespace, and the process that holds it.
+/// A namespace and the process that keeps it alive.
 #[derive(Debug)]
 pub struct Namespace {
     kind: Kind,
@@ -39,11 +40,11 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Makes one and runs the shell's `script` in it, with these arguments from `$1` on. Root does it as root, others as
-    /// root of a user namespace.
+    /// Creates a namespace and runs the shell `script` in it, with `arguments` as `$1` and up. If the caller is not
+    /// root, the script runs as root of a new user namespace.
     ///
     /// # Panics
-    /// If the kernel does not let us.
+    /// If creating the namespace is not permitted.
     pub fn hold(kind: Kind, script: &str, arguments: &[&OsStr]) -> Self {
         let is_root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
         let mut command = Command::new("unshare");
@@ -52,13 +53,13 @@ impl Namespace {
         }
         command.arg(kind.option()).args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = command.spawn().expect("util-linux brings `unshare`");
+        let mut holder = command.spawn().expect("`unshare` from util-linux is installed");
         let said = first_line(&mut holder);
-        assert_eq!(said, "held\n", "`{script}` does not work here: it needs root, or user namespaces");
+        assert_eq!(said, "held\n", "`{script}` failed: it requires root or user namespaces");
         Self { kind, holder, is_root }
     }
 
-    /// The same command, run inside.
+    /// Wraps `command` so that it runs inside the namespace.
     pub fn inside(&self, command: &Command) -> Command {
         let mut inside = Command::new("nsenter");
         inside.args(["--target", &self.process_id().to_string(), self.kind.option()]);
@@ -75,12 +76,12 @@ impl Namespace {
         inside
     }
 
-    /// Who holds it.
+    /// Returns the pid of the holder process.
     pub fn process_id(&self) -> u32 {
         self.holder.id()
     }
 
-    /// The holder's own folder in /proc, by which the namespace is reached from outside.
+    /// Returns the holder's directory in /proc, through which the namespace is accessible from outside.
     pub fn folder(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}", self.process_id()))
     }
@@ -88,16 +89,16 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // It may have ended already; whatever it says, nobody is left to mind.
+        // The holder may have exited already, so ignore errors.
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }
 }
 
-/// The first line that a process says; empty if it ends without a word.
+/// Returns the first line of a process's standard output, or an empty string if it exits without output.
 pub fn first_line(child: &mut Child) -> String {
     let mut said = String::new();
-    let stdout = child.stdout.take().expect("it was asked for");
-    BufReader::new(stdout).read_line(&mut said).expect("a shell's words are text");
+    let stdout = child.stdout.take().expect("stdout is piped");
+    BufReader::new(stdout).read_line(&mut said).expect("the script's output is UTF-8");
     said
 }

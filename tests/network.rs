@@ -1,13 +1,14 @@
-//! A network of its own: a switch and hosts behind it, each of them cut off from any other at will, in either direction.
+//! A private network of hosts on one switch, in which any link between hosts can be cut in either direction.
 //!
-//! Flow       `within` -> a thread that lives at the switch runs the test, and what it starts lives there, too, but for what
-//!            `Host::inside` puts on a host -> `cut`, `heal` -> the test is over, and the network is gone.
-//! Invariant  nothing of it is in the machine's own network and nothing has a name, so that tests run side by side. The
-//!            switch reaches every host at all times: only hosts are cut off from each other.
-//! Absent     loss, delay: the simulator has those.
+//! `within` runs the test on a thread in the switch's network namespace. Processes that the test starts run there too,
+//! unless `Host::inside` places them on a host. The test calls `cut` and `heal`, and the network is destroyed when it
+//! returns.
 //!
-//! A cut changes what the sender believes about its neighbour: the packets go to an Ethernet address that nobody has. They
-//! vanish without a word, as where a cable is broken, in this direction alone; nothing is needed for it but `ip`.
+//! Invariant: the machine's own network is untouched and the namespaces are anonymous, so tests can run in parallel.
+//! The switch can always reach every host; only links between hosts are cut.
+//!
+//! A cut changes the sender's neighbour entry to an unused Ethernet address. Packets in that direction are then dropped
+//! silently, as with a broken cable. This needs only the `ip` tool. Random loss and delay are left to the simulator.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -24,15 +25,15 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use crate::command;
 use crate::namespace::{Kind, Namespace};
 
-/// How long `ip` may take. Only a hang gets near it.
+/// The timeout for `ip`. Only a hang reaches it.
 const LIMIT: Duration = Duration::from_secs(30);
-/// The switch, with an address of its own for whoever lives there.
+/// The script that creates the switch, with an address for the processes in its namespace.
 const SWITCH: &str = "ip link set lo up && ip link add switch type bridge && ip link set switch up &&
                       ip address add 10.77.0.254/24 dev switch";
-/// An Ethernet address that nobody has.
+/// An Ethernet address that no interface has.
 const NOBODY: &str = "02:00:00:00:ff:ff";
 
-/// One host behind the switch.
+/// A host connected to the switch.
 #[derive(Debug)]
 pub struct Host {
     number: u8,
@@ -40,12 +41,12 @@ pub struct Host {
 }
 
 impl Host {
-    /// A place on it.
+    /// Returns the address of `port` on this host.
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 77, 0, self.number)), port)
     }
 
-    /// The same command, run there.
+    /// Wraps `command` so that it runs on this host.
     pub fn inside(&self, command: &Command) -> Command {
         self.namespace.inside(command)
     }
@@ -54,24 +55,24 @@ impl Host {
         format!("02:00:00:00:00:{:02x}", self.number)
     }
 
-    /// Has it send what is for `to` to this Ethernet address.
+    /// Makes this host send packets for `to` to the given Ethernet address.
     fn reach(&self, to: &Host, ethernet: &str) {
         let address = to.at(0).ip();
         ip(&self.namespace, &format!("neighbour replace {address} lladdr {ethernet} dev wire nud permanent"));
     }
 }
 
-/// See the head of the file.
+/// A switch and its hosts, each in its own network namespace.
 #[derive(Debug)]
 pub struct Network {
     switch: Namespace,
     hosts: Vec<Arc<Host>>,
 }
 
-/// Makes a network of so many hosts, and runs `test` at its switch.
+/// Creates a network of `hosts` hosts, and runs `test` in the switch's namespace.
 ///
 /// # Panics
-/// If the kernel does not let us make one: that takes root. And as `test` does.
+/// If the network cannot be created (this requires root), or if `test` panics.
 pub fn within<T: Send>(hosts: usize, test: impl FnOnce(&Network) -> T + Send) -> T {
     let network = Network::new(hosts);
     thread::scope(|scope| {
@@ -106,17 +107,17 @@ impl Network {
         ip(&host.namespace, "link set wire up");
     }
 
-    /// All hosts.
+    /// Returns all hosts.
     pub fn hosts(&self) -> &[Arc<Host>] {
         &self.hosts
     }
 
-    /// Nothing that one host sends arrives at the other any more.
+    /// Drops all packets from host `from` to host `to`.
     pub fn cut(&self, from: usize, to: usize) {
         self.hosts[from].reach(&self.hosts[to], NOBODY);
     }
 
-    /// Every host reaches every other.
+    /// Restores all links.
     pub fn heal(&self) {
         for from in &self.hosts {
             for to in self.hosts.iter().filter(|to| to.number != from.number) {
@@ -126,11 +127,11 @@ impl Network {
     }
 }
 
-/// Moves this thread, and what it starts from now on, into a network namespace.
+/// Moves this thread into a network namespace. Threads and processes that it starts later inherit the namespace.
 fn enter(namespace: &Namespace) {
-    let file = File::open(namespace.folder().join("ns/net")).expect("its holder lives");
+    let file = File::open(namespace.folder().join("ns/net")).expect("the holder process is alive");
     move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
-        .expect("a network of one's own takes root");
+        .expect("entering a network namespace requires root");
 }
 
 fn ip(inside: &Namespace, arguments: &str) {
@@ -145,15 +146,15 @@ mod tests {
 
     use super::*;
 
-    /// A socket that stays on the host, wherever it is used.
+    /// Opens a socket on `host`. It stays in that namespace, whichever thread uses it.
     fn socket(host: &Host) -> UdpSocket {
         thread::scope(|scope| {
             let open = || {
                 enter(&host.namespace);
-                UdpSocket::bind(host.at(9)).expect("a fresh host")
+                UdpSocket::bind(host.at(9)).expect("the port is free on a new host")
             };
-            let socket = scope.spawn(open).join().expect("it binds");
-            socket.set_read_timeout(Some(LIMIT)).expect("any time will do");
+            let socket = scope.spawn(open).join().expect("the thread does not panic");
+            socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
             socket
         })
     }
@@ -165,16 +166,16 @@ mod tests {
             let (one, other) = (socket(&hosts[0]), socket(&hosts[1]));
             let heard = |socket: &UdpSocket| {
                 let mut word = [0; 8];
-                let len = socket.recv(&mut word).expect("something comes");
+                let len = socket.recv(&mut word).expect("a datagram arrives");
                 String::from_utf8_lossy(&word[..len]).into_owned()
             };
             network.cut(0, 1);
-            one.send_to(b"lost", hosts[1].at(9)).expect("the sender sees nothing of it");
-            other.send_to(b"back", hosts[0].at(9)).expect("as above");
+            one.send_to(b"lost", hosts[1].at(9)).expect("a cut is invisible to the sender");
+            other.send_to(b"back", hosts[0].at(9)).expect("the send succeeds");
             assert_eq!(heard(&one), "back");
             network.heal();
-            one.send_to(b"there", hosts[1].at(9)).expect("as above");
-            assert_eq!(heard(&other), "there", "what was lost stays lost");
+            one.send_to(b"there", hosts[1].at(9)).expect("the send succeeds");
+            assert_eq!(heard(&other), "there", "a dropped datagram must not arrive after healing");
         });
     }
 }

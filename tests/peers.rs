@@ -1,7 +1,8 @@
-//! Where the real peers are: Java programs with their class path, kazoo's Python, the C compiler.
+//! Locates the third-party programs that tests use: Java programs and their class paths, Python with kazoo, and the C
+//! compiler.
 //!
-//! Flow       `tests/setup` puts them in one directory, this names what is in it.
-//! Invariant  a missing peer fails the test and says how to get it; it is never skipped in silence.
+//! `tests/setup` installs them in one directory. If one is missing, the test fails with instructions; it is never
+//! skipped silently.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -14,7 +15,7 @@ use rustix::process::geteuid;
 
 use crate::command;
 
-/// The directory that `tests/setup` filled.
+/// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {
     match env::var_os("RINGKEEPER_PEERS") {
         Some(given) => PathBuf::from(given),
@@ -24,7 +25,7 @@ pub fn directory() -> PathBuf {
     }
 }
 
-/// The folder of the foreign programs' sources.
+/// Returns the directory with the sources of the Java, Python and C test clients.
 pub fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }
@@ -34,7 +35,7 @@ fn present(path: PathBuf) -> PathBuf {
     path
 }
 
-/// The class path of ZooKeeper, its client and Curator with its service discovery, with `first` in front.
+/// Returns the class path of ZooKeeper, its client and Curator with service discovery, preceded by `first`.
 pub fn class_path(first: Option<&Path>) -> OsString {
     let mut path = OsString::new();
     if let Some(first) = first {
@@ -48,11 +49,11 @@ pub fn class_path(first: Option<&Path>) -> OsString {
     path
 }
 
-/// The class path of a server whose jars are in this folder, with the library that makes it log if it shall.
+/// Returns the class path of a server whose jars are in the directory `jars`. `is_logged` adds a logging backend.
 pub fn server_class_path(jars: &str, is_logged: bool) -> OsString {
     let mut path = OsString::new();
-    // Debian's library, which both versions know. It stands in front, as 3.9.5's jars have a newer interface that lacks
-    // a way to log; 3.8.0's have none.
+    // Debian's logging library works with both versions. It must come first, because the jars of 3.9.5 have a newer API
+    // without a backend. The jars of 3.8.0 have neither.
     let log = (is_logged || jars != "jars").then_some("jars-log");
     // The AdminServer of 3.9.5 needs Jetty.
     let admin = (jars == "jars").then_some("jars-jetty");
@@ -63,40 +64,40 @@ pub fn server_class_path(jars: &str, is_logged: bool) -> OsString {
     path
 }
 
-/// A small, fast-starting JVM. `heap_mib` bounds its memory, since many run side by side.
+/// Returns the command for a small, fast-starting JVM. `heap_mib` limits its memory, since many run in parallel.
 pub fn java(heap_mib: u32, first: Option<&Path>) -> Command {
     java_of(heap_mib, &class_path(first))
 }
 
-/// As `java`, with any class path.
+/// Like `java`, with an arbitrary class path.
 pub fn java_of(heap_mib: u32, class_path: &OsStr) -> Command {
     let mut command = Command::new("java");
-    // Whoever starts it may not go through `run`.
+    // The caller may spawn the command without `run`, so clean the environment here.
     command::without_habits(&mut command)
         .arg(format!("-Xmx{heap_mib}m"))
         .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"])
-        // English and UTC, whatever the machine is set to: the texts are compared.
+        // Force English and UTC regardless of the host's settings, because tests compare the output.
         .args(["-Duser.language=en", "-Duser.country=US", "-Duser.timezone=UTC"])
         .arg("-cp")
         .arg(class_path);
     command
 }
 
-/// Chromium without a window, with what it writes in `profile`.
+/// Returns the command for a headless Chromium that keeps its files in `profile`.
 pub fn browser(profile: &Path) -> Command {
     let mut command = Command::new("chromium");
     command.args(["--headless", "--disable-gpu", "--no-first-run", "--window-size=1400,1000"]);
-    // What it would ask the network for by itself.
+    // Disable Chromium's own background network traffic.
     command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]);
     command.arg(format!("--user-data-dir={}", profile.display()));
     if geteuid().is_root() {
-        // It does not start as root with its sandbox.
+        // Chromium refuses to start as root with the sandbox enabled.
         command.arg("--no-sandbox");
     }
     command
 }
 
-/// Compiles one Java source of `clients/` and gives the folder to put in front of the class path.
+/// Compiles a Java source file from `clients/`, and returns the directory to prepend to the class path.
 pub fn compile_java(source: &str, into: &Path) -> PathBuf {
     fs::create_dir_all(into).expect("a test's own directory is writable");
     let mut command = Command::new("javac");
@@ -106,46 +107,48 @@ pub fn compile_java(source: &str, into: &Path) -> PathBuf {
     into.to_owned()
 }
 
-/// Compiles one C source of `clients/` against the multi-threaded C client and gives the program.
+/// Compiles a C source file from `clients/` against the multi-threaded C client, and returns the program's path.
 pub fn compile_c(source: &str, into: &Path) -> PathBuf {
     let program = into.join(source.trim_end_matches(".c"));
     let mut command = Command::new("gcc");
-    // THREADED chooses the half of the header that has the synchronous calls.
+    // THREADED enables the synchronous calls in the header.
     command.args(["-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror", "-DTHREADED", "-o"]).arg(&program);
     command.arg(sources().join(source)).args(["-lzookeeper_mt", "-lpthread"]);
     command::run(&mut command, Duration::from_secs(120)).expect_success("gcc");
     program
 }
 
-/// The Python that has kazoo.
+/// Returns the command for the Python interpreter that has kazoo installed.
 pub fn python() -> Command {
     let mut command = Command::new(present(directory().join("venv/bin/python")));
     command.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONUNBUFFERED", "1");
     command
 }
 
-/// Debian's Python, which has a binding to the system's Kerberos, with the same kazoo.
+/// Returns the command for Debian's Python, which has bindings to the system's Kerberos, with the same kazoo.
 pub fn system_python() -> Command {
-    let versions = fs::read_dir(present(directory().join("venv/lib"))).expect("it is there");
+    let versions = fs::read_dir(present(directory().join("venv/lib"))).expect("the virtual environment is readable");
     let packages = versions.filter_map(|version| Some(version.ok()?.path().join("site-packages")));
     let mut command = Command::new("/usr/bin/python3");
-    command.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONPATH", env::join_paths(packages).expect("plain names"));
+    command
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("PYTHONPATH", env::join_paths(packages).expect("the paths contain no separator"));
     command
 }
 
-/// A program that checks the script of the server's page, in that script's folder.
+/// Returns the command for a tool that checks the admin page's script. It runs in that script's directory.
 pub fn web_tool(name: &str) -> Command {
     let mut command = Command::new(present(directory().join("web/node_modules/.bin").join(name)));
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/server/admin/page"));
     command
 }
 
-/// The root of a Debian into which nothing has been installed. To be copied.
+/// Returns the root directory of a minimal Debian installation. Copy it before use.
 pub fn clean_root() -> PathBuf {
     present(directory().join("debian"))
 }
 
-/// A program of Python's world.
+/// Returns the command for a program installed in the Python virtual environment.
 pub fn tool(name: &str) -> Command {
     Command::new(present(directory().join("venv/bin").join(name)))
 }

@@ -1,16 +1,17 @@
-//! Random numbers from a seed: the same everywhere and for ever, so a seed in a report replays.
+//! A seeded random number generator. Its output is the same on every platform and never changes, so reported seeds can
+//! be replayed.
 
-/// SplitMix64 (Steele, Lea, Flood 2014): one word of state, any seed is good.
+/// SplitMix64 (Steele, Lea, Flood 2014). It has one word of state and works with any seed.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// A generator that gives the same numbers for the same seed.
+    /// Creates a generator. The same seed always gives the same numbers.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,23 +20,23 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number in `0..bound`. The bias of the remainder (< 2^-32 for small bounds) does not matter here.
+    /// Returns a number in `0..bound`. The modulo bias (< 2^-32 for small bounds) does not matter here.
     pub fn below(&mut self, bound: usize) -> usize {
-        assert!(bound > 0, "nothing lies below zero");
+        assert!(bound > 0, "the bound must be positive");
         usize::try_from(self.bits() % bound as u64).expect("less than a usize")
     }
 
-    /// True `percent` times in a hundred.
+    /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
 
-    /// One of them, all equally likely.
+    /// Picks an element uniformly.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len())]
     }
 
-    /// An index into `weights`, as likely as its weight says.
+    /// Returns an index into `weights`, with probability proportional to its weight.
     pub fn weighted(&mut self, weights: &[u32]) -> usize {
         let total: u32 = weights.iter().sum();
         let mut point = self.below(total as usize) as u32;
@@ -45,6 +46,6 @@ impl Random {
             }
             point -= weight;
         }
-        unreachable!("the point lies below the sum of the weights")
+        unreachable!("the point is less than the sum of the weights")
     }
 }

@@ -1,10 +1,12 @@
-//! What happens to ensembles in tests: members are killed, stopped, wiped and replaced under a load.
+//! Fault scenarios for real ensembles: members are killed, stopped, wiped and replaced under load.
 //!
-//! Flow       a scenario starts an ensemble of the kinds it is given and a load, breaks something, waits until all
-//!            members serve again, and ends with `conclude`.
-//! Invariant  scenarios know no kind: three members of one kind, or any mixture, pass all of them. What a Java member's
-//!            log says about how it synchronised is checked where there is one.
-//! Absent     loss, delay, clocks that jump: the simulator has those.
+//! A scenario starts an ensemble of the given kinds and a load, injects faults, waits until all members serve again,
+//! and ends with `conclude`.
+//!
+//! Invariant: scenarios do not depend on the kind of server, so any mix of kinds must pass all of them. If a Java
+//! member takes part, its log is also used to check how learners synchronised.
+//!
+//! Packet loss, delay and clock jumps are left to the simulator.
 
 mod absence;
 mod disks;
@@ -26,32 +28,33 @@ use crate::history::check::{Promises, assert_kept};
 use crate::history::load::Load;
 use crate::server::Kind;
 
-/// What a scenario is run with.
+/// The parameters of a scenario run.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// A member of each kind.
+    /// The kind of each member.
     pub kinds: Vec<Kind>,
-    /// How many of them, the last ones, are observers.
+    /// The number of observers, which are the last members.
     pub observers: usize,
-    /// Of the load.
+    /// The seed of the load.
     pub seed: u64,
-    /// What members are replaced by, in the scenario that replaces them.
+    /// The kind that the `rolling` scenario replaces members with.
     pub other: Kind,
-    /// What all members are told besides what the scenario tells them.
+    /// Extra zoo.cfg lines for all members, in addition to the scenario's own.
     pub lines: Vec<(String, String)>,
-    /// The same as properties of a JVM.
+    /// Extra Java system properties for all members.
     pub properties: Vec<(String, String)>,
-    /// A program that lives through it. It says a line when it is ready, and ends well when its input does.
+    /// A client program that runs throughout the scenario. It prints a line when it is ready, and must exit
+    /// successfully when its standard input closes.
     pub witness: Option<fn(&[SocketAddr]) -> Command>,
 }
 
-/// A witness that runs.
+/// A running witness program.
 struct Witness(Child);
 
 impl Witness {
     fn call(run: &Run, ensemble: &Ensemble) -> Option<Self> {
         let mut command = run.witness?(&ensemble.addresses());
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the witness starts");
         let mut witness = Self(child);
         witness.says("ready");
         Some(witness)
@@ -59,26 +62,26 @@ impl Witness {
 
     fn says(&mut self, expected: &str) {
         let mut line = String::new();
-        let stdout = self.0.stdout.as_mut().expect("it is a pipe");
-        // A byte at a time: what follows is for the next look.
+        let stdout = self.0.stdout.as_mut().expect("stdout is piped");
+        // Read one byte at a time, so that later lines remain for the next call.
         while !line.ends_with('\n') {
             let mut byte = [0];
-            stdout.read_exact(&mut byte).expect("the witness has ended early: see above");
+            stdout.read_exact(&mut byte).expect("the witness exited early; see its output above");
             line.push(byte[0].into());
         }
-        assert!(line.starts_with(expected), "the witness says {line}");
+        assert!(line.starts_with(expected), "unexpected output from the witness: {line}");
         println!("  witness: {}", line.trim_end());
     }
 
     fn end(mut self) {
         drop(self.0.stdin.take());
         self.says("the same");
-        assert!(self.0.wait().expect("the child is ours to wait for").success());
+        assert!(self.0.wait().expect("waiting for a child process succeeds").success());
     }
 }
 
 impl Run {
-    /// All vote, and each is replaced by its own kind.
+    /// Creates a run in which all members vote, and replacements are of the first member's kind.
     pub fn new(kinds: &[Kind], seed: u64) -> Self {
         Self {
             kinds: kinds.to_vec(),
@@ -98,10 +101,10 @@ impl Run {
     }
 }
 
-/// A scenario by its name.
+/// A scenario's name and function.
 pub type Scenario = (&'static str, fn(&Run));
 
-/// All there are, the quick ones first.
+/// All scenarios, the quick ones first.
 pub const ALL: [Scenario; 13] = [
     ("smoke", smoke::run),
     ("short-absence", absence::short),
@@ -118,39 +121,45 @@ pub const ALL: [Scenario; 13] = [
     ("rolling", rolling::run),
 ];
 
-/// The scenario of this name.
+/// Looks up a scenario by name.
 pub fn named(name: &str) -> Option<fn(&Run)> {
     ALL.iter().find(|(known, _)| *known == name).map(|(_, run)| *run)
 }
 
-/// Clients per member of a load.
+/// The number of load clients per member.
 const CLIENTS_PER_MEMBER: usize = 2;
 
-/// Writes in the end, with all members there.
+/// The number of writes at the end of a scenario, with all members present.
 const WRITES_TOGETHER: usize = 50;
 
 fn load(ensemble: &Ensemble, run: &Run) -> Load {
     Load::start(&ensemble.addresses(), CLIENTS_PER_MEMBER * ensemble.size(), run.seed)
 }
 
-/// Ends a load and judges: all members hold the same, it is what the history says, and closed sessions leave nothing.
+/// Stops the load and checks the result: all members have the same state, it matches the history, and closing the
+/// sessions removes their ephemerals.
 fn conclude(ensemble: &mut Ensemble, load: Load, promises: Promises) {
     ensemble.wait_until_all_serve();
     let mismatches = ensemble.digest_mismatch_counts();
     load.wait_for_writes(WRITES_TOGETHER);
     let (history, sessions) = load.finish();
     let end = ensemble.check_equal();
-    assert_eq!(ensemble.digest_mismatch_counts(), mismatches, "digests while all serve\n{}", ensemble.logs());
+    assert_eq!(
+        ensemble.digest_mismatch_counts(),
+        mismatches,
+        "digest mismatches occurred while all members were serving\n{}",
+        ensemble.logs()
+    );
     let has_java = (0..ensemble.size()).any(|index| ensemble.member(index).kind().is_java());
     assert_kept(&history, &end, Promises { sync_is_strict: promises.sync_is_strict && !has_java });
     sessions.close(ensemble.address(0));
     let left = ensemble.check_equal().owned();
-    assert!(left.is_empty(), "sessions were closed and left {left:?}");
+    assert!(left.is_empty(), "ephemerals remain after their sessions were closed: {left:?}");
     let (calls, writes) = (history.calls.len(), history.acknowledged());
-    println!("  {calls} calls, {writes} writes acknowledged, {} nodes in the end", end.nodes.len());
+    println!("  {calls} calls, {writes} writes acknowledged, {} znodes at the end", end.nodes.len());
 }
 
-/// Tells how long a step took: these runs are long, and whoever watches wants to know where they are.
+/// Prints how long a step took when dropped, to show the progress of these long runs.
 struct Step(&'static str, Instant);
 
 impl Step {

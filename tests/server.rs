@@ -1,10 +1,12 @@
-//! A server as a process: Ringkeeper or a real ZooKeeper, on a free loopback port and a directory of its own.
+//! A server process, Ringkeeper or a real ZooKeeper, with a free loopback port and its own directory.
 //!
-//! Flow       `Server::start` writes zoo.cfg, spawns, waits until it serves; `kill` is SIGKILL; `restart` serves the
-//!            same directory on the same port; drop kills and removes everything. A member of an ensemble is prepared,
-//!            spawned and waited for in three steps, since none serves before the others run.
-//! Invariant  while a `Server` says it runs, its process is alive and was seen to answer `srvr`.
-//! Absent     choosing by port scan of others: ports come from below the kernel's ephemeral range, one after another.
+//! `Server::start` writes zoo.cfg, spawns the process and waits until it serves. `kill` sends SIGKILL, and `restart`
+//! reuses the directory and the port. Dropping the server kills it and removes its files. An ensemble member is
+//! prepared, spawned and awaited in three separate steps, because it cannot serve until the others run.
+//!
+//! Invariant: when `start` or `restart` returns, the process is alive and has answered `srvr`.
+//!
+//! Ports are allocated sequentially from below the kernel's ephemeral range.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -23,32 +25,33 @@ use crate::four_letter;
 pub use crate::kind::Kind;
 use crate::network::Host;
 
-/// How long a server may take to serve. Only a hang gets near it; a loaded machine with a cold JVM needs 10 s.
+/// The startup timeout. Only a hang reaches it; a cold JVM on a loaded machine needs about 10 s.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// How long one question at start may stay unanswered.
+/// The timeout of one `srvr` probe during startup.
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
-/// Ports are taken from here up to the kernel's ephemeral range (32768), where outgoing connections get theirs.
+/// The first port to allocate. The range ends below the kernel's ephemeral range (32768), which outgoing connections
+/// use.
 const PORT_FIRST: u32 = 12_000;
-/// One past the last port taken.
+/// The exclusive end of the port range.
 const PORT_END: u32 = 32_000;
-/// Where a server listens that has a host to itself.
+/// The client port of a server that runs on its own host.
 const HOST_PORT: u16 = 2181;
-/// Length of a disk in a file: a few segments of the log, and snapshots of small trees.
+/// The size of a file-backed disk. It fits a few log segments and snapshots of small trees.
 const FILE_DISK_MIB: u64 = 512;
 
-/// What a server's data lies on.
+/// The storage for a server's data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum DiskKind {
     /// The machine's own disk.
     #[default]
     Shared,
-    /// Memory, so many MiB.
+    /// A tmpfs of this many MiB.
     Memory(u64),
-    /// A file system of its own in a file, so many MiB, which can stand still.
+    /// A file-backed file system of this many MiB, which can be frozen.
     File(FileSystem, u64),
 }
 
-/// What a test adds to the configuration that all share.
+/// The settings that a test adds to the default server configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     lines: Vec<(String, String)>,
@@ -61,7 +64,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Nothing but the shared part.
+    /// Returns the default settings.
     pub fn new() -> Self {
         Self::default()
     }
@@ -73,7 +76,7 @@ impl Settings {
         self
     }
 
-    /// Opens the port for operators.
+    /// Enables the admin port at `address`.
     #[must_use]
     pub fn operators(self, address: SocketAddr) -> Self {
         let settings = self.property("zookeeper.admin.serverAddress", address.ip());
@@ -86,56 +89,56 @@ impl Settings {
         Self { lacks_plain_port: true, ..self }
     }
 
-    /// Takes a line out again.
+    /// Removes a line that was added earlier.
     #[must_use]
     pub fn without(mut self, key: &str) -> Self {
         self.lines.retain(|(known, _)| known != key);
         self
     }
 
-    /// Adds a Java system property, which Ringkeeper takes as `-Dkey=value` too.
+    /// Adds a Java system property. Ringkeeper also accepts it as `-Dkey=value`.
     #[must_use]
     pub fn property(mut self, key: &str, value: impl ToString) -> Self {
         self.properties.push((key.to_owned(), value.to_string()));
         self
     }
 
-    /// Adds a variable to its environment.
+    /// Sets an environment variable for the server.
     #[must_use]
     pub fn environment(mut self, key: &str, value: impl ToString) -> Self {
         self.environment.push((key.to_owned(), value.to_string()));
         self
     }
 
-    /// Puts the data on a disk of so many MiB.
+    /// Puts the data on a tmpfs of `len_mib` MiB.
     #[must_use]
     pub fn disk_mib(mut self, len_mib: u64) -> Self {
         self.disk = DiskKind::Memory(len_mib);
         self
     }
 
-    /// Puts the data on a disk that can be made to stand still.
+    /// Puts the data on a disk that can be frozen.
     #[must_use]
     pub fn disk_that_stalls(mut self) -> Self {
         self.disk = DiskKind::File(FileSystem::Ext4, FILE_DISK_MIB);
         self
     }
 
-    /// Puts the data on a file system of this kind, of so many MiB.
+    /// Puts the data on a file system of the given type and size.
     #[must_use]
     pub fn file_system(mut self, system: FileSystem, len_mib: u64) -> Self {
         self.disk = DiskKind::File(system, len_mib);
         self
     }
 
-    /// Puts the server on a host of its own. Whoever asks it has to live at that network's switch.
+    /// Runs the server on `host`. Its clients must run in the namespace of that network's switch.
     #[must_use]
     pub fn host(mut self, host: &Arc<Host>) -> Self {
         self.host = Some(Arc::clone(host));
         self
     }
 
-    /// Makes a Java server write its log; Ringkeeper always does.
+    /// Enables logging for a Java server. Ringkeeper always logs.
     #[must_use]
     pub fn logged(mut self) -> Self {
         self.is_logged = true;
@@ -155,17 +158,17 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts one on an empty directory and waits until it serves.
+    /// Starts a server on an empty directory and waits until it serves.
     ///
     /// # Panics
-    /// If it does not serve in time; the end of its log is in the message.
+    /// If it does not serve in time. The message includes the tail of its log.
     pub fn start(kind: &Kind, settings: Settings) -> Self {
         let mut server = Self::prepare(kind, settings);
         server.restart();
         server
     }
 
-    /// As `start`, without starting it.
+    /// Like `start`, but does not start the process.
     pub fn prepare(kind: &Kind, settings: Settings) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let data_dir = data_dir(directory.path());
@@ -183,60 +186,60 @@ impl Server {
         Self { kind: kind.clone(), settings, directory, address, disk, child: None }
     }
 
-    /// Makes it another program from its next start on. The data stays: whoever changes the kind clears it if need be.
+    /// Changes the server's kind from its next start on. The data is kept; the caller must remove it if necessary.
     pub fn become_kind(&mut self, kind: &Kind) {
-        assert!(self.child.is_none(), "a running server stays what it is");
+        assert!(self.child.is_none(), "cannot change the kind of a running server");
         self.kind = kind.clone();
     }
 
-    /// Gives it other settings from its next start on.
+    /// Changes the server's settings from its next start on.
     pub fn change_settings(&mut self, change: impl FnOnce(Settings) -> Settings) {
-        assert!(self.child.is_none(), "a running server has read its settings");
+        assert!(self.child.is_none(), "cannot change the settings of a running server");
         self.settings = change(std::mem::take(&mut self.settings));
     }
 
-    /// Starts it again on the same directory and port. It must have been killed or have ended.
+    /// Restarts the server with the same directory and port. It must not be running.
     ///
     /// # Panics
-    /// As `start`.
+    /// See `start`.
     pub fn restart(&mut self) {
         if let Err(problem) = self.try_restart() {
             panic!("{problem}\n--- end of the server's log\n{}", self.log_tail(60));
         }
     }
 
-    /// As `restart`, for tests in which the server may refuse to start.
+    /// Like `restart`, for tests in which the server may refuse to start.
     ///
     /// # Errors
-    /// Why it does not serve.
+    /// If the server cannot be spawned, exits, or does not serve in time.
     pub fn try_restart(&mut self) -> Result<(), String> {
         self.spawn()?;
         self.wait_until_serving()
     }
 
-    /// Starts it and kills it so long after, wherever its start has got to.
+    /// Spawns the server and kills it after the given time, however far its startup has progressed.
     pub fn kill_during_start(&mut self, after: Duration) {
-        self.spawn().expect("it started before");
+        self.spawn().expect("the server could be spawned before");
         thread::sleep(after);
         self.kill();
     }
 
-    /// Starts its process and does not wait.
+    /// Spawns the server process without waiting for it to serve.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the process cannot be spawned.
     pub fn spawn(&mut self) -> Result<(), String> {
-        assert!(self.child.is_none(), "a running server is not started twice");
+        assert!(self.child.is_none(), "the server is already running");
         if !self.has_rewritten_config() {
             self.write_config();
         }
         let log =
-            File::options().create(true).append(true).open(self.log_path()).expect("the log lies in our own directory");
+            File::options().create(true).append(true).open(self.log_path()).expect("the test directory is writable");
         let mut command = self.command();
         command
             .current_dir(self.directory.path())
             .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a descriptor can be doubled"))
+            .stdout(log.try_clone().expect("the descriptor can be duplicated"))
             .stderr(log);
         let child =
             without_habits(&mut command).spawn().map_err(|error| format!("cannot start {command:?}: {error}"))?;
@@ -258,7 +261,8 @@ impl Server {
         command
     }
 
-    /// Whether the server has written its members into its zoo.cfg: they count at its next start.
+    /// Returns whether the server has rewritten its zoo.cfg to use a dynamic configuration, which the next start must
+    /// keep.
     fn has_rewritten_config(&self) -> bool {
         fs::read_to_string(self.config_path()).is_ok_and(|text| text.contains("\ndynamicConfigFile="))
     }
@@ -274,20 +278,21 @@ impl Server {
         for (key, value) in &self.settings.lines {
             text.push_str(&format!("{key}={value}\n"));
         }
-        fs::write(self.config_path(), text).expect("our own directory is writable");
+        fs::write(self.config_path(), text).expect("the test directory is writable");
     }
 
-    /// Waits until it answers `srvr` with its role. Read-only mode is none: such a member has not joined a leader yet.
+    /// Waits until the server reports its role in `srvr`. Read-only mode does not qualify, because such a member has
+    /// not joined a leader yet.
     ///
     /// # Errors
-    /// It ended, or a generous limit passed; it is killed then.
+    /// If the server exits, or on timeout, in which case it is killed.
     pub fn wait_until_serving(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + START_LIMIT;
         loop {
             if let Some(status) = self.ended() {
-                return Err(format!("the server ended with {status} before it served"));
+                return Err(format!("the server exited with {status} before it served"));
             }
-            // The original never answers a command that comes while its threads start: ask anew soon.
+            // ZooKeeper never answers a command that arrives while its threads are starting, so retry quickly.
             let answer = four_letter::ask_bytes(self.address, b"srvr", PROBE_LIMIT);
             if answer.is_ok_and(|answer| answer.contains("Mode: ") && !answer.contains("Mode: read-only")) {
                 return Ok(());
@@ -300,101 +305,101 @@ impl Server {
         }
     }
 
-    /// Its exit status, if it has ended by itself since it was started. It counts as not running from then on.
+    /// Returns the exit status if the server has exited by itself. From then on it is treated as not running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        let status = self.child.as_mut()?.try_wait().expect("the child is ours to wait for")?;
+        let status = self.child.as_mut()?.try_wait().expect("waiting for a child process succeeds")?;
         self.child = None;
         Some(status)
     }
 
-    /// SIGKILL: what a power cut does to the process (not to the page cache). Nothing happens if it has ended already.
+    /// Kills the server with SIGKILL, if it is running. Unlike a power failure, this keeps the page cache.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            child.kill().expect("the child is ours to kill");
-            child.wait().expect("the child is ours to wait for");
+            child.kill().expect("killing a child process succeeds");
+            child.wait().expect("waiting for a child process succeeds");
         }
     }
 
-    /// SIGTERM, then waits for the end and gives its status.
+    /// Sends SIGTERM, waits for the server to exit, and returns its status.
     ///
     /// # Panics
-    /// As `signal`.
+    /// See `signal`.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal("TERM")
     }
 
-    /// Sends the signal of this name (without `SIG`), then waits for the end and gives its status.
+    /// Sends the named signal (without the `SIG` prefix), waits for the server to exit, and returns its status.
     ///
     /// # Panics
-    /// If it does not run, or does not end within a generous limit.
+    /// If the server is not running, or does not exit in time.
     pub fn signal(&mut self, name: &str) -> ExitStatus {
         self.send_signal(name);
-        let mut child = self.child.take().expect("it got the signal");
+        let mut child = self.child.take().expect("the process has just received a signal");
         let deadline = Instant::now() + START_LIMIT;
         loop {
-            if let Some(status) = child.try_wait().expect("the child is ours to wait for") {
+            if let Some(status) = child.try_wait().expect("waiting for a child process succeeds") {
                 return status;
             }
             if Instant::now() > deadline {
-                child.kill().expect("the child is ours to kill");
-                child.wait().expect("the child is ours to wait for");
+                child.kill().expect("killing a child process succeeds");
+                child.wait().expect("waiting for a child process succeeds");
                 panic!("the server ignored SIG{name} for {START_LIMIT:?}");
             }
             thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Sends a signal that it survives, as STOP and CONT.
+    /// Sends a signal without waiting for the server to exit, for example STOP or CONT.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If the server is not running.
     pub fn send_signal(&self, name: &str) {
-        let child = self.child.as_ref().expect("only a running server gets signals");
+        let child = self.child.as_ref().expect("the server is running");
         let sent = Command::new("kill").arg(format!("-{name}")).arg(child.id().to_string()).status();
         assert!(sent.is_ok_and(|status| status.success()), "SIG{name} could not be sent");
     }
 
-    /// Where it listens.
+    /// Returns the client address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The same as a client's connect string.
+    /// Returns the client address as a connect string.
     pub fn connect_string(&self) -> String {
         self.address.to_string()
     }
 
-    /// Which program it is.
+    /// Returns the server's kind.
     pub fn kind(&self) -> &Kind {
         &self.kind
     }
 
-    /// The process while it runs.
+    /// Returns the pid, if the server is running.
     pub fn process_id(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Its data directory.
+    /// Returns the data directory, as the server sees it.
     pub fn data_dir(&self) -> PathBuf {
         data_dir(self.directory.path())
     }
 
-    /// Its data directory as we see it, who do not see its disk if that is one of its own.
+    /// Returns the data directory as the test process sees it. This differs if the server has a private disk.
     pub fn data_dir_from_here(&self) -> PathBuf {
         self.disk.as_ref().map_or_else(|| self.data_dir(), |disk| disk.outside(&self.data_dir()))
     }
 
-    /// Its disk, if it has one of its own.
+    /// Returns the server's private disk, if it has one.
     pub fn disk(&self) -> Option<&SmallDisk> {
         self.disk.as_ref()
     }
 
-    /// Its own directory, for whatever a test wants to keep beside the data.
+    /// Returns the server's temporary directory, where a test may store other files.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// Its zoo.cfg.
+    /// Returns the path of zoo.cfg.
     pub fn config_path(&self) -> PathBuf {
         self.directory.path().join("zoo.cfg")
     }
@@ -403,12 +408,12 @@ impl Server {
         self.directory.path().join("server.log")
     }
 
-    /// Everything that it wrote to standard output and error since its first start.
+    /// Returns everything that the server has written to standard output and standard error since its first start.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }
 
-    /// The last lines of its log.
+    /// Returns the last `lines` lines of the log.
     pub fn log_tail(&self, lines: usize) -> String {
         let text = self.log();
         let all: Vec<&str> = text.lines().collect();
@@ -417,7 +422,8 @@ impl Server {
 }
 
 impl Drop for Server {
-    /// Fails the test if the server has panicked: a test that kills members or expects a refusal would not notice.
+    /// Fails the test if the server has panicked. A test that kills members or expects a failure would not notice
+    /// otherwise.
     fn drop(&mut self) {
         self.kill();
         if !thread::panicking() {
@@ -432,7 +438,7 @@ fn data_dir(directory: &Path) -> PathBuf {
     directory.join("data")
 }
 
-/// A loopback address nobody listens on. Processes start their search at different points, threads share a counter.
+/// Returns an unused loopback address. Each process starts its search at a different port, and threads share a counter.
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let span = PORT_END - PORT_FIRST;

@@ -1,6 +1,7 @@
-//! Jute and the client protocol's frames, as the tests read them: small, complete, and no code shared with the server.
+//! A small, complete implementation of jute and the client protocol's framing for tests. It shares no code with the
+//! server.
 //!
-//! Invariant  a `Reader` never panics and never allocates more than the bytes it was given.
+//! Invariant: a `Reader` never panics, and never allocates more than the size of its input.
 
 /// Opcodes by their protocol names.
 pub mod opcode {
@@ -8,23 +9,23 @@ pub mod opcode {
     pub const CREATE: i32 = 1;
     /// Delete a node.
     pub const DELETE: i32 = 2;
-    /// A node's Stat.
+    /// Get a node's Stat.
     pub const EXISTS: i32 = 3;
-    /// A node's data and Stat.
+    /// Get a node's data and Stat.
     pub const GET_DATA: i32 = 4;
     /// Replace a node's data.
     pub const SET_DATA: i32 = 5;
-    /// A node's ACL list.
+    /// Get a node's ACL list.
     pub const GET_ACL: i32 = 6;
     /// Replace a node's ACL list.
     pub const SET_ACL: i32 = 7;
-    /// Children's names.
+    /// List a node's children.
     pub const GET_CHILDREN: i32 = 8;
     /// Catch up with the leader.
     pub const SYNC: i32 = 9;
     /// Keep the session alive.
     pub const PING: i32 = 11;
-    /// Children's names and the parent's Stat.
+    /// List a node's children and get its Stat.
     pub const GET_CHILDREN2: i32 = 12;
     /// Version check, legal inside multi only.
     pub const CHECK: i32 = 13;
@@ -34,7 +35,7 @@ pub mod opcode {
     pub const CREATE2: i32 = 15;
     /// Change the membership.
     pub const RECONFIG: i32 = 16;
-    /// Is there such a watch?
+    /// Check whether a watch exists.
     pub const CHECK_WATCHES: i32 = 17;
     /// Remove watches of one path.
     pub const REMOVE_WATCHES: i32 = 18;
@@ -52,17 +53,17 @@ pub mod opcode {
     pub const SET_WATCHES: i32 = 101;
     /// One step of a SASL exchange.
     pub const SASL: i32 = 102;
-    /// The session's ephemeral nodes.
+    /// List the session's ephemeral nodes.
     pub const GET_EPHEMERALS: i32 = 103;
-    /// The number of descendants.
+    /// Count a node's descendants.
     pub const GET_ALL_CHILDREN_NUMBER: i32 = 104;
-    /// As `SET_WATCHES`, with the persistent ones.
+    /// Like `SET_WATCHES`, including persistent watches.
     pub const SET_WATCHES2: i32 = 105;
     /// Add a persistent watch.
     pub const ADD_WATCH: i32 = 106;
-    /// The connection's identities.
+    /// List the connection's identities.
     pub const WHO_AM_I: i32 = 107;
-    /// Internal: make a session.
+    /// Internal: create a session.
     pub const CREATE_SESSION: i32 = -10;
     /// End the session.
     pub const CLOSE_SESSION: i32 = -11;
@@ -72,9 +73,9 @@ pub mod opcode {
 pub mod code {
     /// Success.
     pub const OK: i32 = 0;
-    /// The server can't do it now.
+    /// An internal server error.
     pub const SYSTEM_ERROR: i32 = -1;
-    /// Results of a multi behind the one that failed.
+    /// The result of the operations in a multi that follow the failed one.
     pub const RUNTIME_INCONSISTENCY: i32 = -2;
     /// The body can't be decoded.
     pub const MARSHALLING_ERROR: i32 = -5;
@@ -86,27 +87,27 @@ pub mod code {
     pub const NO_NODE: i32 = -101;
     /// The ACL does not allow it.
     pub const NO_AUTH: i32 = -102;
-    /// Another version is current.
+    /// The node's version does not match.
     pub const BAD_VERSION: i32 = -103;
     /// The parent is ephemeral.
     pub const NO_CHILDREN_FOR_EPHEMERALS: i32 = -108;
-    /// The name is taken.
+    /// The node already exists.
     pub const NODE_EXISTS: i32 = -110;
     /// The node has children.
     pub const NOT_EMPTY: i32 = -111;
-    /// The ACL list is not legal.
+    /// The ACL list is invalid.
     pub const INVALID_ACL: i32 = -114;
-    /// The auth packet was refused.
+    /// Authentication failed.
     pub const AUTH_FAILED: i32 = -115;
-    /// The server has no quorum.
+    /// The server is read-only because it has no quorum.
     pub const NOT_READ_ONLY: i32 = -119;
-    /// Only its server knows the session, which can own no ephemerals.
+    /// A local session cannot own ephemeral nodes.
     pub const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;
     /// There is no such watch.
     pub const NO_WATCHER: i32 = -121;
     /// Reconfiguration is off.
     pub const RECONFIG_DISABLED: i32 = -123;
-    /// A hard quota refuses.
+    /// A hard quota was exceeded.
     pub const QUOTA_EXCEEDED: i32 = -125;
 }
 
@@ -115,42 +116,42 @@ pub mod code {
 pub struct Writer(Vec<u8>);
 
 impl Writer {
-    /// An empty record.
+    /// Creates an empty record.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What was written.
+    /// Returns the encoded bytes.
     pub fn done(self) -> Vec<u8> {
         self.0
     }
 
-    /// Bytes as they are.
+    /// Appends raw bytes.
     #[must_use]
     pub fn raw(mut self, bytes: &[u8]) -> Self {
         self.0.extend_from_slice(bytes);
         self
     }
 
-    /// One byte: boolean or byte.
+    /// Appends a byte or a boolean.
     #[must_use]
     pub fn byte(self, value: u8) -> Self {
         self.raw(&[value])
     }
 
-    /// A 32-bit number.
+    /// Appends a 32-bit integer.
     #[must_use]
     pub fn int(self, value: i32) -> Self {
         self.raw(&value.to_be_bytes())
     }
 
-    /// A 64-bit number.
+    /// Appends a 64-bit integer.
     #[must_use]
     pub fn long(self, value: i64) -> Self {
         self.raw(&value.to_be_bytes())
     }
 
-    /// A buffer or string; `None` is null.
+    /// Appends a buffer or string. `None` is encoded as null.
     #[must_use]
     pub fn buffer(self, value: Option<&[u8]>) -> Self {
         match value {
@@ -159,40 +160,40 @@ impl Writer {
         }
     }
 
-    /// A string.
+    /// Appends a string.
     #[must_use]
     pub fn string(self, value: &str) -> Self {
         self.buffer(Some(value.as_bytes()))
     }
 
-    /// The open ACL: everybody may do everything.
+    /// Appends the open ACL, which grants all permissions to all clients.
     #[must_use]
     pub fn open_acl(self) -> Self {
         self.int(1).int(31).string("world").string("anyone")
     }
 }
 
-/// A length as jute writes it.
+/// Converts a length to jute's 32-bit representation.
 pub fn length(bytes: usize) -> i32 {
     i32::try_from(bytes).expect("a test's message is far below 2 GiB")
 }
 
-/// Puts the length before a message.
+/// Prefixes a message with its length.
 pub fn frame(message: &[u8]) -> Vec<u8> {
     Writer::new().int(length(message.len())).raw(message).done()
 }
 
-/// Reads jute records; `None` when the bytes run out.
+/// Reads jute records. Its methods return `None` if the input is too short.
 #[derive(Clone, Debug)]
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// From the first byte.
+    /// Creates a reader at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// What has not been read.
+    /// Returns the unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.0
     }
@@ -203,22 +204,22 @@ impl<'a> Reader<'a> {
         Some(head)
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub fn byte(&mut self) -> Option<u8> {
         self.take(1).map(|bytes| bytes[0])
     }
 
-    /// A 32-bit number.
+    /// Reads a 32-bit integer.
     pub fn int(&mut self) -> Option<i32> {
         self.take(4).map(|bytes| i32::from_be_bytes(bytes.try_into().expect("four were taken")))
     }
 
-    /// A 64-bit number.
+    /// Reads a 64-bit integer.
     pub fn long(&mut self) -> Option<i64> {
         self.take(8).map(|bytes| i64::from_be_bytes(bytes.try_into().expect("eight were taken")))
     }
 
-    /// A buffer or string; the inner `None` is null.
+    /// Reads a buffer or string. The inner `None` is null.
     pub fn buffer(&mut self) -> Option<Option<&'a [u8]>> {
         match self.int()? {
             -1 => Some(None),
@@ -226,18 +227,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string that is neither null nor broken.
+    /// Reads a string. Returns `None` if it is null or not UTF-8.
     pub fn string(&mut self) -> Option<String> {
         String::from_utf8(self.buffer()??.to_vec()).ok()
     }
 
-    /// The elements of a vector; the inner `None` is a null vector.
+    /// Reads a vector. The inner `None` is a null vector.
     pub fn vector<T>(&mut self, mut element: impl FnMut(&mut Self) -> Option<T>) -> Option<Option<Vec<T>>> {
         let count = self.int()?;
         if count == -1 {
             return Some(None);
         }
-        // A count is a claim: elements are collected as long as there are bytes.
+        // The count is untrusted, so do not preallocate. Reading stops when the input runs out.
         (0..count).map(|_| element(self)).collect::<Option<Vec<T>>>().map(Some)
     }
 }

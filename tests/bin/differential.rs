@@ -1,7 +1,7 @@
-//! Replays seeds of the differential test: `differential [--against PATH] [--seed N] [--seeds N] [--ops N] [--jobs N]`.
+//! Runs seeds of the differential test: `differential [--against PATH] [--seed N] [--seeds N] [--ops N] [--jobs N]`.
 //!
-//! Without `--against` a real ZooKeeper is compared with itself, which must never diverge: that is how the test is
-//! tested. The suite's own run is `differential.rs` there; this is for one seed at a time, and for long nights.
+//! Without `--against`, a real ZooKeeper is compared with itself. That must never diverge, which validates the test
+//! itself. The test suite has its own `differential.rs`; this program is for replaying one seed and for long runs.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -27,7 +27,10 @@ fn main() -> ExitCode {
             ("--ops", Ok(number)) => range.operations = number as usize,
             ("--jobs", Ok(number)) => range.jobs = number as usize,
             _ => {
-                eprintln!("unknown: {name} {value}; see the head of tests/bin/differential.rs");
+                eprintln!(
+                    "invalid option: {name} {value}\nusage: differential [--against PATH] [--seed N] [--seeds N] \
+                     [--ops N] [--jobs N]"
+                );
                 return ExitCode::from(2);
             }
         }
@@ -35,7 +38,7 @@ fn main() -> ExitCode {
     let mut failed = false;
     hunt(&range, &kind, &|seed, found| match found {
         None => println!("seed {seed}: no divergence"),
-        Some(divergence) => println!("{}", describe(&divergence, ["ZooKeeper 3.9.5", "the other"])),
+        Some(divergence) => println!("{}", describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])),
     })
     .into_iter()
     .for_each(|_| failed = true);

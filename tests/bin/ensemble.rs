@@ -1,8 +1,12 @@
-//! Runs scenarios on ensembles of any kinds:
-//! `ensemble [--kinds K,K,K] [--test NAME] [--other KIND] [--observers N] [--seed N] [--rounds N] [--ringkeeper PATH]`.
+//! Runs fault scenarios on ensembles of any mix of server kinds.
 //!
-//! Kinds are `zookeeper395`, `zookeeper380` and `ringkeeper`, which is at the path given behind `--ringkeeper`. Without
-//! `--test` all scenarios run; `--other` is what `rolling` replaces members by. The suite runs a part of this.
+//! ```text
+//! ensemble [--kinds K,K,K] [--test NAME] [--other KIND] [--observers N] [--seed N] [--rounds N] [--ringkeeper PATH]
+//! ```
+//!
+//! The kinds are `zookeeper395`, `zookeeper380` and `ringkeeper`; `--ringkeeper` gives the path of the binary. Without
+//! `--test`, all scenarios run. `--other` is the kind that the `rolling` scenario replaces members with. The test suite
+//! runs a subset of these combinations.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -18,7 +22,7 @@ fn main() -> ExitCode {
     match parse(env::args().skip(1)) {
         Ok(plan) => plan.run(),
         Err(problem) => {
-            eprintln!("{problem}; see the head of tests/bin/ensemble.rs");
+            eprintln!("{problem}; the options are documented in tests/bin/ensemble.rs");
             ExitCode::from(2)
         }
     }
@@ -35,7 +39,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
     let (mut ringkeeper, mut tests) = (PathBuf::from("ringkeeper"), Vec::new());
     let (mut observers, mut seed, mut rounds) = (0, 1, 1);
     while let Some(name) = arguments.next() {
-        let value = arguments.next().ok_or_else(|| format!("{name} wants a value"))?;
+        let value = arguments.next().ok_or_else(|| format!("{name} requires a value"))?;
         let number = || value.parse::<u64>().map_err(|error| format!("{name} {value}: {error}"));
         match name.as_str() {
             "--kinds" => kinds = value,
@@ -46,9 +50,9 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--rounds" => rounds = number()?,
             "--test" => {
                 let known = scenario::ALL.iter().find(|(known, _)| *known == value);
-                tests.push(known.ok_or_else(|| format!("no scenario is called {value}"))?.0);
+                tests.push(known.ok_or_else(|| format!("unknown scenario: {value}"))?.0);
             }
-            _ => return Err(format!("unknown: {name}")),
+            _ => return Err(format!("unknown option: {name}")),
         }
     }
     let kinds = Kind::parse_list(&kinds, &ringkeeper)?;
@@ -70,7 +74,7 @@ impl Plan {
             for name in &self.tests {
                 println!("{name}, {}, seed {}", kinds.join(","), self.run.seed);
                 let begin = Instant::now();
-                scenario::named(name).expect("checked when it was read")(&self.run);
+                scenario::named(name).expect("the name was validated during parsing")(&self.run);
                 println!("{name}: {:.1} s", begin.elapsed().as_secs_f64());
             }
             self.run.seed += 1;

@@ -1,14 +1,20 @@
-//! Measures how long nobody can write when a leader is lost:
-//! `failover [--ensemble K,K,K]... [--fault kill|stop|end] [--rounds N] [--clients N] [--tick-ms N] [--sync-limit N]
-//! [--ringkeeper PATH]`.
+//! Measures how long writes are unavailable when the leader is lost.
 //!
-//! Flow       for each ensemble: start, then rounds: all clients write without a pause, the leader gets SIGKILL, SIGSTOP or SIGTERM,
-//!            all clients write again, the member comes back. The ensembles have their rounds in one run.
-//! Invariant  a gap is measured between two acknowledged writes: of any clients, and of the one with the longest.
-//! Absent     a threshold: figures are for people.
+//! ```text
+//! failover [--ensemble K,K,K]... [--fault kill|stop|end] [--rounds N] [--clients N] [--tick-ms N] [--sync-limit N]
+//!          [--ringkeeper PATH]
+//! ```
 //!
-//! Clients are pinned to a member each, in turn, and go to the next as soon as theirs is lost. Connects have 10 ms; the
-//! handshake and a write have longer limits, which matter for members that accept and then say nothing.
+//! Each ensemble is started once and then runs several rounds. In a round, all clients write continuously, the leader
+//! receives SIGKILL, SIGSTOP or SIGTERM, the clients resume writing, and the member rejoins. All ensembles are measured
+//! in the same run.
+//!
+//! A gap is the time between two acknowledged writes. It is reported across all clients, and for the client with the
+//! longest gap. The program only reports measurements; there is no pass or fail threshold.
+//!
+//! Clients are assigned to members round-robin and move to the next member as soon as theirs fails. The connect timeout
+//! is 10 ms. The handshake and write timeouts are longer, and matter for members that accept a connection but do not
+//! respond.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -26,17 +32,17 @@ use support::ensemble::{Ensemble, LIMIT, Settings};
 use support::server::Kind;
 use support::wire::{Writer, opcode};
 
-/// How long a connect may take.
+/// The connect timeout.
 const CONNECT_LIMIT: Duration = Duration::from_millis(10);
-/// How long a member may take for a handshake: it asks the leader about the session.
+/// The handshake timeout. It allows for the member validating the session with the leader.
 const HANDSHAKE_LIMIT: Duration = Duration::from_millis(250);
-/// How long a write may take before the client goes elsewhere.
+/// How long a client waits for a write before it tries another member.
 const WRITE_LIMIT: Duration = Duration::from_millis(1_000);
-/// Between two attempts of a client that nobody takes: six clients in a hot loop would take the CPU from the election.
+/// The delay between connection attempts. Six clients in a busy loop would take CPU time from the election.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(2);
-/// Writing before the first fault, for JVMs to get warm.
+/// How long clients write before the first fault, to warm up the JVMs.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// Each client must have written so often since the fault for a round to end.
+/// The number of writes that each client must complete after the fault before a round ends.
 const WRITES_AFTER: usize = 50;
 
 struct Plan {
@@ -52,7 +58,7 @@ struct Plan {
 enum Fault {
     Kill,
     Stop,
-    /// A planned stop.
+    /// A graceful shutdown (SIGTERM).
     End,
 }
 
@@ -63,7 +69,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(problem) => {
-            eprintln!("{problem}; see the head of tests/bin/failover.rs");
+            eprintln!("{problem}; the options are documented in tests/bin/failover.rs");
             ExitCode::from(2)
         }
     }
@@ -76,12 +82,12 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
         faults: Vec::new(),
         rounds: 5,
         clients: 6,
-        // Those of ZooKeeper's own sample configuration.
+        // The values from ZooKeeper's sample configuration.
         tick_ms: 2_000,
         sync_limit: 5,
     };
     while let Some(name) = arguments.next() {
-        let value = arguments.next().ok_or_else(|| format!("{name} wants a value"))?;
+        let value = arguments.next().ok_or_else(|| format!("{name} requires a value"))?;
         let number = || value.parse::<u32>().map_err(|error| format!("{name} {value}: {error}"));
         match (name.as_str(), value.as_str()) {
             ("--ensemble", _) => ensembles.push(value),
@@ -93,7 +99,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
             ("--clients", _) => plan.clients = number()?.max(1) as usize,
             ("--tick-ms", _) => plan.tick_ms = number()?,
             ("--sync-limit", _) => plan.sync_limit = number()?,
-            _ => return Err(format!("unknown: {name} {value}")),
+            _ => return Err(format!("invalid option: {name} {value}")),
         }
     }
     if ensembles.is_empty() {
@@ -129,7 +135,7 @@ impl Plan {
     }
 }
 
-/// The longest times without an acknowledged write around a fault.
+/// The longest intervals without an acknowledged write around a fault.
 struct Gap {
     of_all: Duration,
     of_one: Duration,
@@ -144,7 +150,7 @@ fn round(ensemble: &mut Ensemble, fleet: &Fleet, fault: Fault) -> Gap {
         Fault::Stop => ensemble.stop(leader),
         Fault::End => ensemble.terminate(leader),
     }
-    // What was on its way at the fault counts too: one write per client, of many.
+    // A write that was in flight during the fault is counted too, but that is at most one of many per client.
     fleet.wait(WRITES_AFTER);
     let gap = fleet.gap();
     eprintln!("{fault:?} of member {leader}: {} ms, {} ms", gap.of_all.as_millis(), gap.of_one.as_millis());
@@ -162,7 +168,7 @@ fn spread(mut gaps: Vec<Duration>) -> String {
     format!("{least} / {median} / {most}")
 }
 
-/// Clients that write without a pause.
+/// A set of clients that write continuously.
 struct Fleet {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<()>>,
@@ -171,9 +177,9 @@ struct Fleet {
 struct Shared {
     addresses: Vec<SocketAddr>,
     ending: AtomicBool,
-    /// Acknowledged writes of each client.
+    /// The number of acknowledged writes of each client.
     written: Vec<AtomicUsize>,
-    /// When each client's writes were acknowledged, since the last `forget`.
+    /// The times at which each client's writes were acknowledged, since the last `clear_times`.
     times: Vec<Mutex<Vec<Instant>>>,
 }
 
@@ -193,27 +199,27 @@ impl Fleet {
         Self { shared, clients }
     }
 
-    /// Waits until each client has so many more writes.
+    /// Waits until each client has completed `writes` more writes.
     fn wait(&self, writes: usize) {
         let goals: Vec<usize> =
             self.shared.written.iter().map(|count| count.load(Ordering::Relaxed) + writes).collect();
         let deadline = Instant::now() + LIMIT;
         for (count, goal) in self.shared.written.iter().zip(goals) {
             while count.load(Ordering::Relaxed) < goal {
-                assert!(Instant::now() < deadline, "a client can't write");
+                assert!(Instant::now() < deadline, "timed out waiting for a client to write");
                 thread::sleep(Duration::from_millis(1));
             }
         }
     }
 
     fn forget(&self) {
-        self.shared.times.iter().for_each(|times| times.lock().expect("no client panics with it").clear());
+        self.shared.times.iter().for_each(|times| times.lock().expect("the lock is not poisoned").clear());
     }
 
     fn gap(&self) -> Gap {
         let longest = |times: &[Instant]| times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
         let each: Vec<Vec<Instant>> =
-            self.shared.times.iter().map(|times| times.lock().expect("no client panics with it").clone()).collect();
+            self.shared.times.iter().map(|times| times.lock().expect("the lock is not poisoned").clone()).collect();
         let mut all: Vec<Instant> = each.iter().flatten().copied().collect();
         all.sort_unstable();
         Gap { of_all: longest(&all), of_one: each.iter().map(|times| longest(times)).max().unwrap_or_default() }
@@ -234,11 +240,11 @@ impl Shared {
             session = self.connect(member, None);
         }
         let Some(mut session) = session else { return };
-        session.create(&path, b"", 0).expect("a fresh ensemble");
+        session.create(&path, b"", 0).expect("the znode does not exist in a new ensemble");
         let body = Writer::new().string(&path).buffer(Some(&[7; 100])).int(-1).done();
         while !self.ending.load(Ordering::Relaxed) {
             if session.try_call(opcode::SET_DATA, &body).is_ok_and(|reply| reply.err == 0) {
-                self.times[index].lock().expect("no client panics with it").push(Instant::now());
+                self.times[index].lock().expect("the lock is not poisoned").push(Instant::now());
                 self.written[index].fetch_add(1, Ordering::Relaxed);
                 continue;
             }
@@ -256,7 +262,7 @@ impl Shared {
         connection.set_limit(HANDSHAKE_LIMIT);
         let handshake = old.map_or_else(Handshake::default, Session::again);
         let mut session = Session::handshake_on(connection, &handshake).ok()?;
-        // A session that a fault outlived would make all writes fail: that is worth a stop.
+        // If the session expired during a fault, all further writes would fail, so abort the run.
         assert!(session.id() != 0, "a session expired");
         session.connection().set_limit(WRITE_LIMIT);
         Some(session)

@@ -1,68 +1,68 @@
-//! A server's frames as values that say which numbers are zxids, times and session ids.
+//! Decodes a server's frames into values in which zxids, timestamps and session ids are tagged.
 //!
-//! Invariant  decoding loses nothing: bytes behind the last field stand in the value, a body that is no record at all
-//!            stands there as it is.
+//! Invariant: decoding loses nothing. Trailing bytes are kept in the value, and a body that cannot be decoded is kept
+//! as raw bytes.
 
 use crate::wire::{Reader, Stat, opcode};
 
-/// What one connection brought in one step.
+/// One thing that a connection received during a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The answer to a handshake.
+    /// The response to a handshake.
     Granted(Value),
     /// A notification.
     Event {
-        /// Of the transaction.
+        /// The zxid of the transaction that triggered the watch.
         zxid: i64,
-        /// Kind, state, path.
+        /// The event type, state and path.
         body: Value,
     },
     /// A reply.
     Reply {
-        /// To this opcode, by the order of requests.
+        /// The opcode of the request, matched by the order of requests.
         opcode: i32,
-        /// Echoed.
+        /// The xid of the request.
         xid: i32,
-        /// The server's.
+        /// The zxid in the reply header.
         zxid: i64,
         /// 0 or an error code.
         err: i32,
-        /// The record.
+        /// The response record.
         body: Value,
     },
-    /// The server closed.
+    /// The server closed the connection.
     Closed,
-    /// The server said nothing for a long time, and did not close.
+    /// The read timed out while the connection was still open.
     Silent,
 }
 
 /// A decoded field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
-    /// Compared as it is.
+    /// A number, compared exactly.
     Number(i64),
-    /// Compared as it is.
+    /// Bytes or null, compared exactly.
     Bytes(Option<Vec<u8>>),
-    /// Mapped between the servers.
+    /// A zxid, compared through the mapping between the servers.
     Zxid(i64),
     /// A time in ms, and the zxid of the transaction that set it.
     Time(i64, i64),
-    /// Mapped between the servers.
+    /// A session id, compared through the mapping between the servers.
     Session(i64),
-    /// A session's password, and its session.
+    /// A session password and its session id.
     Password(Vec<u8>, i64),
-    /// In this order.
+    /// An ordered list.
     List(Vec<Value>),
-    /// In any order.
+    /// An unordered list.
     Set(Vec<Value>),
     /// Named fields.
     Record(Vec<(&'static str, Value)>),
-    /// What could not be read.
+    /// Bytes that could not be decoded.
     Rest(Vec<u8>),
 }
 
 impl Value {
-    /// A field of a record.
+    /// Returns a field of a record.
     pub fn field(&self, name: &str) -> Option<&Value> {
         match self {
             Self::Record(fields) => fields.iter().find(|(field, _)| *field == name).map(|(_, value)| value),
@@ -70,7 +70,7 @@ impl Value {
         }
     }
 
-    /// A field that is a plain number.
+    /// Returns a field that is a plain number.
     pub fn number(&self, name: &str) -> Option<i64> {
         match self.field(name)? {
             Self::Number(number) => Some(*number),
@@ -78,7 +78,7 @@ impl Value {
         }
     }
 
-    /// A field that is text.
+    /// Returns a field that is UTF-8 text.
     pub fn text(&self, name: &str) -> Option<String> {
         match self.field(name)? {
             Self::Bytes(Some(bytes)) => String::from_utf8(bytes.clone()).ok(),
@@ -86,7 +86,7 @@ impl Value {
         }
     }
 
-    /// The elements of a list or set.
+    /// Returns the elements of a list or set.
     pub fn elements(&self) -> &[Value] {
         match self {
             Self::List(values) | Self::Set(values) => values,
@@ -97,9 +97,9 @@ impl Value {
 
 type Field = (&'static str, Value);
 
-/// The record behind a reply header, or `Rest` when it is not that record.
+/// Decodes the record that follows a reply header. Returns `Rest` if the body is not the expected record.
 pub fn decode(op: i32, err: i32, body: &[u8]) -> Value {
-    // A refused multiRead carries a stray end marker, which is a defect of the original and ignored by clients.
+    // ZooKeeper appends a stray end marker to a rejected multiRead. This is a ZooKeeper bug that clients ignore.
     if err != 0 && op == opcode::MULTI_READ {
         return Value::Record(Vec::new());
     }
@@ -143,7 +143,7 @@ fn record(op: i32, reader: &mut Reader<'_>) -> Option<Vec<Field>> {
     })
 }
 
-/// The body of a notification.
+/// Decodes the body of a notification.
 pub fn event(body: &[u8]) -> Value {
     whole(body, |reader| {
         Some(vec![
@@ -154,7 +154,7 @@ pub fn event(body: &[u8]) -> Value {
     })
 }
 
-/// A ConnectResponse.
+/// Decodes a `ConnectResponse`.
 pub fn granted(body: &[u8]) -> Value {
     whole(body, |reader| {
         let version = reader.int()?;
@@ -177,8 +177,8 @@ fn bytes(reader: &mut Reader<'_>) -> Option<Value> {
     Some(Value::Bytes(reader.buffer()?.map(utf8)))
 }
 
-/// The original writes a character above U+FFFF as two surrogates of three bytes each, which is no UTF-8. It can only
-/// be seen where a path is echoed that no node can have; there we read it as the character that was asked for.
+/// Converts surrogate pairs to UTF-8. ZooKeeper encodes a character above U+FFFF as two three-byte surrogates, which is
+/// not valid UTF-8. This is only visible when it echoes a path that no znode can have.
 fn utf8(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut rest = bytes;
@@ -231,8 +231,8 @@ fn identity(reader: &mut Reader<'_>) -> Option<Value> {
     Some(Value::Record(vec![("scheme", bytes(reader)?), ("user", bytes(reader)?)]))
 }
 
-/// An ACL list in its order, but for neighbouring digest entries with the same permissions: the expansion of scheme
-/// `auth` writes one per identity in an undefined order.
+/// Decodes an ACL list in order, but sorts adjacent digest entries that have the same permissions. Expanding the `auth`
+/// scheme produces one entry per identity, in an undefined order.
 fn acl(reader: &mut Reader<'_>) -> Option<Value> {
     let entries = reader.vector(|reader| {
         let perms = Value::Number(reader.int()?.into());

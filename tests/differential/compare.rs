@@ -1,14 +1,14 @@
-//! Are two outcomes the same, when the numbers that differ between servers are mapped by order of appearance?
+//! Compares the outcomes of two servers. Values that differ between servers are mapped in order of appearance.
 //!
-//! Invariant  the mapping of zxids is one to one and keeps their order; that of session ids is one to one; a time
-//!            belongs to a zxid and never goes back as zxids rise. What was mapped once stays mapped.
+//! Invariants: the zxid mapping is one-to-one and preserves order. The session id mapping is one-to-one. Each zxid has
+//! one timestamp, and timestamps never decrease as zxids increase. A mapping never changes once it is made.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::answer::{Frame, Value};
 use crate::wire;
 
-/// The mapping so far.
+/// The zxids, session ids and timestamps that have been matched between the two servers so far.
 #[derive(Debug, Default)]
 pub struct Mapping {
     zxids: BTreeMap<i64, i64>,
@@ -18,15 +18,15 @@ pub struct Mapping {
     times: [BTreeMap<i64, i64>; 2],
 }
 
-/// Numbers that mean the same on every server: nothing yet, none, not from a transaction.
+/// Zxid values that mean the same on every server: 0 (no transaction yet) and -1 (not from a transaction).
 const FIXED_ZXIDS: [i64; 2] = [0, -1];
 
 impl Mapping {
-    /// Compares what one connection brought, frame by frame. A session that ends removes its ephemerals in no order:
-    /// with `any_order` the notifications of one transaction are a set.
+    /// Compares the frames that one connection received. With `any_order`, the notifications of one transaction are
+    /// compared as a set, because a closing session deletes its ephemerals in no defined order.
     ///
     /// # Errors
-    /// Where they differ first.
+    /// A description of the first difference.
     pub fn frames(&mut self, left: &[Frame], right: &[Frame], any_order: bool) -> Result<(), String> {
         if any_order {
             return self.frames(&sorted(left), &sorted(right), false);
@@ -35,7 +35,7 @@ impl Mapping {
             self.frame(left, right).map_err(|problem| format!("frame {index}: {problem}"))?;
         }
         if left.len() != right.len() {
-            return Err(format!("{} frames against {}", left.len(), right.len()));
+            return Err(format!("frame counts differ: {} vs {}", left.len(), right.len()));
         }
         Ok(())
     }
@@ -99,16 +99,16 @@ impl Mapping {
             return if *known == right {
                 Ok(())
             } else {
-                Err(format!("{place}: zxid {left:#x} stood for {known:#x} before, now for {right:#x}"))
+                Err(format!("{place}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"))
             };
         }
         if let Some(known) = self.zxids_back.get(&right) {
-            return Err(format!("{place}: zxid {right:#x} stood for {known:#x} before, now for {left:#x}"));
+            return Err(format!("{place}: zxid {right:#x} was mapped to {known:#x}, but now corresponds to {left:#x}"));
         }
         let below = self.zxids.range(..left).next_back().is_none_or(|(_, below)| *below < right);
         let above = self.zxids.range(left..).next().is_none_or(|(_, above)| right < *above);
         if !below || !above {
-            return Err(format!("{place}: zxids {left:#x} and {right:#x} stand in another order"));
+            return Err(format!("{place}: zxids {left:#x} and {right:#x} are ordered differently on the two servers"));
         }
         self.zxids.insert(left, right);
         self.zxids_back.insert(right, left);
@@ -124,10 +124,10 @@ impl Mapping {
         if there == right && back == left {
             return Ok(());
         }
-        Err(format!("{place}: session {left:#x} stood for {there:#x}, {right:#x} for {back:#x}"))
+        Err(format!("{place}: session mismatch: {left:#x} was mapped to {there:#x}, and {right:#x} to {back:#x}"))
     }
 
-    /// On one server: a transaction has one time, and later ones no earlier time.
+    /// Checks on one server that a transaction has one timestamp, and that timestamps do not decrease.
     fn time(&mut self, side: usize, place: &str, ms: i64, zxid: i64) -> Result<(), String> {
         let times = &mut self.times[side];
         let known = *times.entry(zxid).or_insert(ms);
@@ -136,11 +136,14 @@ impl Mapping {
         if known == ms && before && after && (zxid == 0) == (ms == 0) {
             return Ok(());
         }
-        Err(format!("{place}: server {side}: time {ms} of zxid {zxid:#x} fits no order of times (known {known})"))
+        Err(format!(
+            "{place}: server {side}: time {ms} of zxid {zxid:#x} conflicts with the times seen so far (recorded: \
+             {known})"
+        ))
     }
 }
 
-/// The same frames, with each transaction's notifications in the order of their content.
+/// Returns the frames with the notifications of each transaction sorted by content.
 fn sorted(frames: &[Frame]) -> Vec<Frame> {
     let mut frames = frames.to_vec();
     let together =
@@ -155,5 +158,5 @@ fn sorted(frames: &[Frame]) -> Vec<Frame> {
 }
 
 fn same<T: PartialEq + std::fmt::Debug>(place: &str, left: &T, right: &T) -> Result<(), String> {
-    if left == right { Ok(()) } else { Err(format!("{place}: {left:?} against {right:?}")) }
+    if left == right { Ok(()) } else { Err(format!("{place}: {left:?} vs {right:?}")) }
 }

@@ -1,19 +1,20 @@
-//! Known defects of the original: what plans must not say to it, since it would never recover.
+//! Known ZooKeeper bugs that plans must avoid, because ZooKeeper never recovers from them.
 //!
-//! The numbers are those of the list in `tests/suite/defects.rs`, where each is said to Ringkeeper. Others need no
-//! avoiding: the answers agree (a container flag in create), or the difference is ignored where answers are decoded
-//! (the stray body of a refused multiRead).
+//! The numbers refer to the list in `tests/suite/defects.rs`, which sends each of these requests to Ringkeeper. The
+//! other bugs need not be avoided: either the responses agree (a container flag in create), or the decoder ignores the
+//! difference (the stray body of a rejected multiRead).
 
 use super::request::{Data, Op, Path, Request, Spoil};
 use crate::wire::opcode;
 
-/// Whether this request may stop the original for good.
+/// Returns whether this request may permanently break ZooKeeper.
 pub fn stops_the_original(request: &Request) -> bool {
     by_op(&request.op, false) || by_spoil(request)
 }
 
-/// Whether the original may remove what this creates when the session closes behind it, though it is no ephemeral:
-/// createContainer with an ephemeral flag makes a container, but while it is on its way it counts as the session's own.
+/// Returns whether ZooKeeper may delete the created znode if the session closes right afterwards, although it is not
+/// ephemeral. createContainer with an ephemeral flag creates a container, but ZooKeeper treats it as owned by the
+/// session while the request is in flight.
 pub fn outlives_its_session(op: &Op) -> bool {
     match op {
         Op::Create { opcode: opcode::CREATE_CONTAINER, flags: 1 | 3, .. } => true,
@@ -24,7 +25,7 @@ pub fn outlives_its_session(op: &Op) -> bool {
 
 fn by_op(op: &Op, inside_multi: bool) -> bool {
     match op {
-        // 1: a createTTL without a TTL is logged and can't be applied.
+        // 1: a createTTL without a TTL is logged but cannot be applied.
         Op::CreateTtl { path, flags, ttl, .. } => {
             (!inside_multi && (0..=4).contains(flags) && *ttl < 0) || root_quota(path)
         }
@@ -35,13 +36,14 @@ fn by_op(op: &Op, inside_multi: bool) -> bool {
         // 4, 10: quota nodes that do not parse.
         Op::SetData { path, data, .. } => quota_node(path) && !parses(data),
         Op::Multi { ops, .. } => ops.iter().any(|op| by_op(op, true)),
-        // 5, 6: internal opcodes that the original carries out for anybody.
+        // 5, 6: internal opcodes that ZooKeeper executes for any client.
         Op::Unknown { opcode, .. } => [opcode::DELETE_CONTAINER, opcode::CREATE_SESSION].contains(opcode),
         _ => false,
     }
 }
 
-/// A replaced byte can turn a harmless request into one of the above; those that are near one are left whole.
+/// Replacing one byte can turn a harmless request into one of the above, so similar requests are never corrupted that
+/// way.
 fn by_spoil(request: &Request) -> bool {
     matches!(request.spoil, Spoil::Replace(..)) && near(&request.op)
 }

@@ -1,4 +1,4 @@
-//! A plan from a seed: what is likely to collide is likely to be said.
+//! Generates a plan from a seed, favouring requests that are likely to conflict with each other.
 
 use std::collections::VecDeque;
 
@@ -11,21 +11,21 @@ use super::{defect, pool};
 use crate::random::Random;
 use crate::wire::{code, opcode};
 
-/// How many watched paths a slot remembers: few, so that most are still watched.
+/// The number of watched paths that a slot remembers. It is small, so that most of them are still watched.
 const WATCHED_MAX: usize = 4;
 
-/// Makes a plan step by step. What it says next depends on the seed and on what the original answered.
+/// Generates a plan step by step. Each step depends on the seed and on ZooKeeper's earlier responses.
 #[derive(Debug)]
 pub struct Generator {
     random: Random,
     profile: Profile,
     guess: Guess,
-    /// The guess before the step that is under way.
+    /// The tree model as it was before the current step.
     before: Guess,
     slot: usize,
     xid: i32,
     connected: usize,
-    /// Paths that each slot lately asked to watch.
+    /// The paths on which each slot has recently set watches.
     watched: [VecDeque<Path>; SLOTS],
 }
 
@@ -37,8 +37,8 @@ fn text_of(path: &Path) -> String {
     path.as_deref().map(|path| String::from_utf8_lossy(path).into_owned()).unwrap_or_default()
 }
 
-/// createContainer with an ephemeral mode makes a container, but until that is applied the original takes it for an
-/// ephemeral node: no children, and gone with its session.
+/// Returns whether `op` is a createContainer with an ephemeral mode. That creates a container, but until it is applied
+/// ZooKeeper treats it as ephemeral: it cannot have children and is deleted with its session.
 fn is_half_ephemeral(op: &Op) -> bool {
     match op {
         Op::Create { opcode: opcode::CREATE_CONTAINER, flags: 1 | 3, .. } => true,
@@ -47,13 +47,13 @@ fn is_half_ephemeral(op: &Op) -> bool {
     }
 }
 
-/// Sequential modes by their flags.
+/// Returns whether `flags` is a sequential create mode.
 fn is_sequential(flags: i32) -> bool {
     [2, 3, 6].contains(&flags)
 }
 
 impl Generator {
-    /// The generator of a seed.
+    /// Creates the generator for a seed.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let profile =
@@ -70,12 +70,12 @@ impl Generator {
         }
     }
 
-    /// An empty plan with this seed's configuration.
+    /// Returns an empty plan with this seed's configuration.
     pub fn plan(&self, seed: u64) -> Plan {
         Plan { seed, profile: self.profile, steps: Vec::new() }
     }
 
-    /// The next step. First every slot connects.
+    /// Returns the next step. The first steps connect each slot.
     pub fn next_step(&mut self) -> Step {
         self.before = self.guess.clone();
         if self.connected < SLOTS {
@@ -85,7 +85,7 @@ impl Generator {
         self.step()
     }
 
-    /// What the original answered to the step; the guess is right again where the answers tell.
+    /// Corrects the tree model from ZooKeeper's responses to `step`.
     pub fn learn(&mut self, step: &Step, outcome: &Outcome) {
         self.guess = self.before.clone();
         let frames = outcome.first().map_or(&[][..], |(_, frames)| frames);
@@ -117,7 +117,7 @@ impl Generator {
             (Op::Multi { ops, .. }, code::OK) => {
                 for (op, result) in ops.iter().zip(body.field("results").map_or(&[][..], Value::elements)) {
                     let err = result.number("code").unwrap_or(0);
-                    // In a failed multi nothing was done, and only one operation was refused for its own sake.
+                    // A failed multi changes nothing, and only one of its operations carries the real error.
                     if result.number("type") != Some(-1) || err != i64::from(code::OK) {
                         self.learn_op(op, i32::try_from(err).unwrap_or(0), result);
                     }
@@ -157,7 +157,7 @@ impl Generator {
         }
     }
 
-    /// Mostly one request, sometimes several in one write.
+    /// Returns a batch to send in one write: usually one request, sometimes several.
     fn batch(&mut self) -> Vec<Request> {
         if self.random.chance(75) {
             return vec![self.request()];
@@ -173,8 +173,9 @@ impl Generator {
         if batch.is_empty() { vec![self.request()] } else { batch }
     }
 
-    /// What the original decides by whether the write before has been applied already: it checks enforced quotas against
-    /// what is applied, and does not tell later writes of an ACL that is still on its way.
+    /// Returns whether ZooKeeper's response to `request` depends on whether an earlier write in `batch` has been
+    /// applied yet. ZooKeeper checks enforced quotas against the applied state, and later writes do not see an ACL
+    /// change that is still in flight.
     fn races(&self, batch: &[Request], request: &Request) -> bool {
         let before = |other: &Request| {
             matches!(other.op, Op::SetAcl { .. }) || (self.profile.enforce_quota && other.op.is_write())
@@ -190,7 +191,7 @@ impl Generator {
         self.batch().into_iter().filter(|request| !alone(&request.op)).collect()
     }
 
-    /// closeSession, perhaps behind other requests.
+    /// Returns a batch that ends with closeSession.
     fn closing(&mut self) -> Vec<Request> {
         let mut batch = self.batch_or_none();
         batch.retain(|request| !defect::outlives_its_session(&request.op));
@@ -199,7 +200,8 @@ impl Generator {
         batch
     }
 
-    /// Sets a quota on a node as zkCli does, in one multi so that half of them do not stay without their parents.
+    /// Sets a quota on a znode as zkCli does. A multi is sometimes used, so that the quota nodes are created all or not
+    /// at all.
     fn quota(&mut self) -> Vec<Request> {
         let path = self.guess.existing(&mut self.random);
         let mut ops = Vec::new();
@@ -221,7 +223,8 @@ impl Generator {
             create(&format!("{quota_path}/zookeeper_limits"), pool::quota(&mut self.random));
             create(&format!("{quota_path}/zookeeper_stats"), Some(b"count=0,bytes=0".to_vec()));
         }
-        // Some of the parents are there already: each on its own then, in one write when nothing races.
+        // A multi fails if a parent already exists, so usually send separate requests in one write, unless they would
+        // race.
         if self.random.chance(30) || self.profile.enforce_quota {
             return vec![self.plain(Op::Multi { opcode: opcode::MULTI, ops })];
         }
@@ -232,7 +235,8 @@ impl Generator {
     fn hello(&mut self) -> Hello {
         let r = &mut self.random;
         let session =
-            // Far from the other slots' sessions: with a wrong password the original closes their connections (8).
+            // Far from the other slots' session ids: a wrong password makes ZooKeeper close their connections (defect
+            // 8).
             [Which::Own, Which::New, Which::Unknown(1_000_000)][r.weighted(&[80, 12, 8])];
         let password = [Password::Right, Password::Wrong, Password::Short, Password::Null][r.weighted(&[88, 6, 3, 3])];
         let last_zxid = [LastZxid::Seen, LastZxid::Zero, LastZxid::TooHigh][r.weighted(&[80, 15, 5])];
@@ -243,19 +247,19 @@ impl Generator {
             timeout_ms: r.pick(&[0, -5, 1, 600_000, 700_000, 1_000_000, i32::MAX, i32::MIN]),
             read_only: r.pick(&[Some(false), Some(false), Some(true), None]),
             protocol_version: r.pick(&[0, 0, 0, 1, -1, i32::MAX]),
-            // 8: the original closes the owner's connection before it looks at the password.
+            // Defect 8: ZooKeeper closes the owner's connection before it checks the password.
             leave_old_open: r.chance(40) && password == Password::Right,
         }
     }
 
     fn raw(&mut self, slot: usize) -> Step {
         let (bytes, server_closes): (&[u8], bool) = match self.random.below(5) {
-            // Lengths that no frame may have.
+            // Invalid frame lengths.
             0 => (&[0xff, 0xff, 0xff, 0xff], true),
             1 => (&[0x80, 0, 0, 0, 1, 2, 3], true),
             2 => (&[0x7f, 0xff, 0xff, 0xff], true),
             3 => (&[0x00, 0x10, 0x00, 0x00], true),
-            // Half a frame, and then the client is gone.
+            // A partial frame, after which the client disconnects.
             _ => (&[0, 0, 0, 50, 0, 0, 0, 1, 0], false),
         };
         Step::Raw { slot, bytes: bytes.to_vec(), server_closes }
@@ -279,7 +283,8 @@ impl Generator {
     fn request(&mut self) -> Request {
         loop {
             let request = Request { xid: self.next_xid(), op: self.op(), spoil: self.spoil() };
-            // An unknown opcode's body has no end to miss, and auth is read by another part of the server.
+            // Not corrupted: an unknown opcode's body has no defined length, and auth is parsed by another part of the
+            // server.
             let whole = request.spoil == Spoil::No || !request.op.stands_alone();
             if whole && !defect::stops_the_original(&request) {
                 return request;
@@ -299,7 +304,7 @@ impl Generator {
         }
     }
 
-    /// A node that should be there, or any path at all.
+    /// Returns a path that probably exists, or an arbitrary path.
     fn path(&mut self) -> Path {
         if self.random.chance(78) {
             path_of(self.guess.existing(&mut self.random))
@@ -367,7 +372,7 @@ impl Generator {
         watched.truncate(WATCHED_MAX);
     }
 
-    /// A path that this slot may have a watch on.
+    /// Returns a path on which this slot may have a watch.
     fn watched_path(&mut self) -> Path {
         let watched = &self.watched[self.slot];
         if watched.is_empty() || self.random.chance(15) {
@@ -466,7 +471,7 @@ impl Generator {
 
     fn set_acl(&mut self) -> Op {
         let mut path = self.path();
-        // A locked root makes everything below dull; once in a while is enough.
+        // A restrictive ACL on the root makes most later requests fail, so keep it rare.
         if path.as_deref() == Some(b"/") && self.random.chance(80) {
             path = Some(b"/a".to_vec());
         }
@@ -487,11 +492,11 @@ impl Generator {
         Op::Multi { opcode: opcode::MULTI, ops }
     }
 
-    /// What a multi may hold, and now and then what it may not.
+    /// Returns an operation for a multi. Occasionally it is one that a multi does not allow.
     fn sub_op(&mut self) -> Op {
         match self.random.weighted(&[40, 4, 14, 28, 12, 1]) {
             0 => match self.create() {
-                // Flags that the frame can't have would fail the whole multi.
+                // Invalid flags would fail the whole multi.
                 Op::Create { opcode, path, data, acl, flags } if !(0..=4).contains(&flags) => {
                     let flags = if self.random.chance(80) { 0 } else { flags };
                     Op::Create { opcode, path, data, acl, flags }
@@ -554,7 +559,7 @@ impl Generator {
             })
             .collect();
         if self.random.chance(8) {
-            // The lists before a null one are carried out, and then it fails.
+            // The lists before a null list are applied, and then the request fails.
             lists[self.random.below(count)] = None;
         }
         let relative = match self.random.below(8) {

@@ -1,15 +1,17 @@
-//! What the generator believes the tree to be, so that most requests meet something.
+//! The generator's approximate model of the tree, used to make most requests refer to existing znodes.
 //!
-//! Flow       the original's answers are learnt after every step; within a step creates and deletes are taken as passed.
-//! Invariant  every node but the root has a parent here. Whether the servers agree with any of it decides nothing.
+//! The model is corrected from ZooKeeper's responses after every step. Within a step, creates and deletes are assumed
+//! to succeed.
+//!
+//! Invariant: every node except the root has a parent in the model. The model never affects whether the test passes.
 
 use std::collections::BTreeMap;
 
 use crate::random::Random;
 
-/// Names of nodes. Few, so that creates meet what is there.
+/// The znode names. There are few, so that creates often hit existing znodes.
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "ü", ".x"];
-/// How deep creates go.
+/// The maximum depth of created znodes.
 const DEPTH_MAX: usize = 4;
 
 #[derive(Clone, Debug, Default)]
@@ -21,35 +23,35 @@ struct Node {
     owner: Option<usize>,
 }
 
-/// The believed tree.
+/// The expected contents of the tree.
 #[derive(Clone, Debug)]
 pub struct Guess(BTreeMap<String, Node>);
 
 impl Guess {
-    /// A fresh server's tree, as far as plans care.
+    /// Creates the model of a new server's tree, which has only the root.
     pub fn new() -> Self {
         Self(BTreeMap::from([("/".to_owned(), Node::default())]))
     }
 
-    /// A node that should be there. The root is rarely meant.
+    /// Picks a znode that should exist. The root is rarely picked.
     pub fn existing(&self, random: &mut Random) -> String {
         let skip = usize::from(self.0.len() > 1 && random.chance(95));
         let place = skip + random.below(self.0.len() - skip);
-        self.0.keys().nth(place).expect("the place lies below the count").clone()
+        self.0.keys().nth(place).expect("the index is less than the number of nodes").clone()
     }
 
-    /// A node without children.
+    /// Picks a znode without children.
     pub fn leaf(&self, random: &mut Random) -> String {
         let leaves: Vec<&String> = self.0.iter().filter(|(_, node)| node.children == 0).map(|(path, _)| path).collect();
         if leaves.is_empty() { "/".to_owned() } else { leaves[random.below(leaves.len())].clone() }
     }
 
-    /// A name that a create may have: below some node that may have children, taken or not.
+    /// Picks a path to create, under a znode that can have children. The path may already exist.
     pub fn new_child(&self, random: &mut Random) -> String {
         join(&self.parent(random), random.pick(&NAMES))
     }
 
-    /// A prefix for a sequential create.
+    /// Picks a prefix for a sequential create.
     pub fn new_prefix(&self, random: &mut Random) -> String {
         join(&self.parent(random), random.pick(&["s-", "s-", "s-", "", "."]))
     }
@@ -60,17 +62,18 @@ impl Guess {
         parents[random.below(parents.len())].clone()
     }
 
-    /// The version that a node should have.
+    /// Returns the expected version of a znode.
     pub fn version(&self, path: &str) -> i32 {
         self.0.get(path).map_or(0, |node| node.version)
     }
 
-    /// The ACL version that a node should have.
+    /// Returns the expected ACL version of a znode.
     pub fn acl_version(&self, path: &str) -> i32 {
         self.0.get(path).map_or(0, |node| node.acl_version)
     }
 
-    /// A create by slot `owner` that should pass. Gives the final path.
+    /// Records a create that should succeed, and returns the resulting path. `owner` is the slot that owns an
+    /// ephemeral.
     pub fn created(&mut self, path: &str, sequential: bool, owner: Option<usize>) -> String {
         let parent = self.0.get(&parent_of(path));
         let number = parent.map_or(0, |parent| parent.created);
@@ -79,7 +82,7 @@ impl Guess {
         path
     }
 
-    /// A node that is there, whoever made it.
+    /// Records that a znode exists.
     pub fn is_there(&mut self, path: &str, owner: Option<usize>) {
         if self.0.contains_key(path) || !path.starts_with('/') {
             return;
@@ -90,17 +93,17 @@ impl Guess {
         self.0.insert(path.to_owned(), Node { owner, ..Node::default() });
     }
 
-    /// A node that is not there, nor anything below it.
+    /// Records that a znode and its descendants do not exist.
     pub fn is_absent(&mut self, path: &str) {
         let below = format!("{path}/");
         let gone: Vec<String> = self.0.keys().filter(|key| *key == path || key.starts_with(&below)).cloned().collect();
-        // Children sort behind their parents.
+        // Children sort after their parents.
         for path in gone.iter().rev() {
             self.deleted(path);
         }
     }
 
-    /// A delete that passed, or should.
+    /// Records a delete that succeeded or should succeed.
     pub fn deleted(&mut self, path: &str) {
         if path == "/" || self.0.get(path).is_none_or(|node| node.children > 0) {
             return;
@@ -111,7 +114,7 @@ impl Guess {
         }
     }
 
-    /// A node's versions after a change.
+    /// Records a znode's versions after a change.
     pub fn versions(&mut self, path: &str, version: i32, acl_version: i32) {
         if let Some(node) = self.0.get_mut(path) {
             node.version = version;
@@ -119,7 +122,7 @@ impl Guess {
         }
     }
 
-    /// A session that ended with its ephemerals.
+    /// Records that a slot's session was closed, which deletes its ephemerals.
     pub fn closed(&mut self, slot: usize) {
         let gone: Vec<String> =
             self.0.iter().filter(|(_, node)| node.owner == Some(slot)).map(|(path, _)| path.clone()).collect();

@@ -1,10 +1,13 @@
-//! The same random sequence of requests against two servers, every answer compared.
+//! Differential testing: sends the same random request sequence to two servers and compares every response.
 //!
-//! Flow       seed -> `generate` -> step -> `play` on each server -> outcomes -> `compare` -> the next step, which may
-//!            build on what the original answered; a `Divergence` holds the plan so far, `shrink` drops what it can.
-//! Invariant  a plan says everything: replayed, it gives the same requests whatever the servers answer. What depends
-//!            on a server (session ids, the last zxid seen) is named in the plan and filled in per server.
-//! Absent     sequences that stop the original for good, see `defect`.
+//! `generate` derives a step from the seed, `play` runs it on each server, and `compare` checks the outcomes. The next
+//! step may build on ZooKeeper's responses. On a mismatch, a `Divergence` holds the plan so far, and `shrink` removes
+//! the steps that are not needed.
+//!
+//! Invariant: a plan is self-contained, so a replay sends the same requests whatever the servers respond. Values that
+//! depend on the server (session ids, the last zxid seen) are symbolic in the plan and are filled in per server.
+//!
+//! Requests that permanently break ZooKeeper are never sent; see `defect`.
 
 pub mod answer;
 pub mod compare;
@@ -25,21 +28,21 @@ use std::thread;
 use crate::server::Kind;
 use report::Divergence;
 
-/// Which plans are played.
+/// The seeds to run, and the size of their plans.
 #[derive(Clone, Copy, Debug)]
 pub struct Range {
-    /// The first seed; the others follow it.
+    /// The first seed. The others are consecutive.
     pub first: u64,
-    /// How many.
+    /// The number of seeds.
     pub seeds: u64,
-    /// Requests in each plan.
+    /// The number of requests in each plan.
     pub operations: usize,
-    /// Plans played at once, each with two servers.
+    /// The number of plans that run in parallel, each with two servers.
     pub jobs: usize,
 }
 
-/// Plays every seed of a range on a ZooKeeper 3.9.5 and on `kind`, shrinks what diverges and gives the seeds that did.
-/// `told` hears of each seed as it is done.
+/// Runs every seed of `range` against ZooKeeper 3.9.5 and `kind`, shrinks each divergence, and returns the seeds that
+/// diverged. `told` is called as each seed finishes.
 pub fn hunt(range: &Range, kind: &Kind, told: &(dyn Fn(u64, Option<Box<Divergence>>) + Sync)) -> Vec<u64> {
     let next = AtomicU64::new(range.first);
     let failed = Mutex::new(Vec::new());
@@ -55,12 +58,12 @@ pub fn hunt(range: &Range, kind: &Kind, told: &(dyn Fn(u64, Option<Box<Divergenc
                     let found = report::explore(seed, range.operations, kinds).err();
                     let found = found.map(|found| shrink::shrink(found, kinds));
                     if found.is_some() {
-                        failed.lock().expect("nobody panics with the lock").push(seed);
+                        failed.lock().expect("the lock is not poisoned").push(seed);
                     }
                     told(seed, found);
                 }
             });
         }
     });
-    failed.into_inner().expect("nobody panics with the lock")
+    failed.into_inner().expect("the lock is not poisoned")
 }

@@ -1,8 +1,9 @@
-//! Plays a plan's steps on one server and brings what every connection received.
+//! Runs the steps of a plan on one server and collects what each connection receives.
 //!
-//! Flow       a step's bytes go out in one write; as many replies are awaited as requests were sent, then a `sync` on
-//!            every open connection fences the notifications that the step caused.
-//! Invariant  behind a step nothing is in flight: the next step starts from the same state on every server.
+//! The bytes of a step are sent in one write, and one reply is awaited per request. Then a `sync` on every open
+//! connection acts as a fence, which flushes the notifications that the step caused.
+//!
+//! Invariant: nothing is in flight after a step, so the next step starts from the same state on every server.
 
 use std::net::SocketAddr;
 
@@ -12,14 +13,14 @@ use super::step::{Hello, LastZxid, Password, Step, Which};
 use crate::client::{Connection, Granted, Handshake, Received, Reply};
 use crate::wire::{self, Writer, code, frame, opcode};
 
-/// Clients in a plan.
+/// The number of clients in a plan.
 pub const SLOTS: usize = 3;
-/// Xid of the fences. Requests use smaller ones.
+/// The xid of fence requests. Other requests use smaller xids.
 const FENCE_XID: i32 = 0x7f00_0000;
 /// Far above any zxid that a test reaches.
 const TOO_HIGH: i64 = 0x7fff_ffff_ffff;
 
-/// What every slot received in one step, in the order in which it came.
+/// The frames that each slot received in one step, in order of arrival.
 pub type Outcome = Vec<(usize, Vec<Frame>)>;
 
 #[derive(Debug, Default)]
@@ -38,12 +39,12 @@ pub struct Player {
 }
 
 impl Player {
-    /// Clients without connections. They connect when their first step comes.
+    /// Creates the clients. Each one connects at its first step.
     pub fn new(address: SocketAddr) -> Self {
         Self { address, slots: (0..SLOTS).map(|_| Slot::default()).collect() }
     }
 
-    /// Does one step and gives what came.
+    /// Runs one step and returns the frames received.
     pub fn play(&mut self, step: &Step) -> Outcome {
         let slot = step.slot();
         let mut frames = Vec::new();
@@ -70,7 +71,7 @@ impl Player {
         outcome
     }
 
-    /// A client whose connection is gone comes back: with its session, or with a new one if that is refused.
+    /// Reconnects a slot that has no connection. It resumes its session, or opens a new one if that is refused.
     fn ensure_connected(&mut self, slot: usize, frames: &mut Vec<Frame>) {
         if self.slots[slot].connection.is_some() {
             return;
@@ -96,14 +97,14 @@ impl Player {
     fn connect(&mut self, slot: usize, hello: &Hello, requests: &[Request], frames: &mut Vec<Frame>) {
         let handshake = self.handshake(slot, hello);
         let mut old = self.slots[slot].connection.take();
-        // The original forgets a session's new connection when it notices the end of the old one later.
+        // ZooKeeper loses track of a session's new connection if it notices the old one closing only afterwards.
         if !hello.leave_old_open
             && let Some(old) = old.take()
         {
             old.hang_up();
         }
         let Ok(mut connection) = Connection::try_open(self.address) else {
-            // The server is gone, which the other one will not be.
+            // The server is down. The other server should not be, so this is reported as a divergence.
             return frames.push(Frame::Closed);
         };
         let mut bytes = frame(&handshake.encode());
@@ -111,7 +112,7 @@ impl Player {
         connection.send(&bytes);
         let Some(granted) = first_frame(&mut connection, frames) else { return };
         if granted.timeout_ms <= 0 {
-            // Refused: the session is not usable, the server closes.
+            // The session was refused, and the server closes the connection.
             frames.push(end(&mut connection));
             return;
         }
@@ -166,7 +167,7 @@ impl Player {
         requests.iter().flat_map(|request| frame(&request.encode(last_zxid))).collect()
     }
 
-    /// All fences go out before the first answer is awaited: one round trip for all connections.
+    /// Sends all fences before awaiting any reply, so that all connections need only one round trip.
     fn fence(&mut self, outcome: &mut Outcome) {
         let fence = Writer::new().int(FENCE_XID).int(opcode::SYNC).string("/").done();
         for slot in self.slots.iter_mut() {
@@ -199,7 +200,7 @@ impl Slot {
         }
     }
 
-    /// Notifications up to the next reply, and that.
+    /// Receives the next reply and any notifications before it.
     fn receive_one(&mut self, op: i32, frames: &mut Vec<Frame>) {
         while let Some(connection) = &mut self.connection {
             let bytes = match connection.receive() {
@@ -239,7 +240,7 @@ impl Slot {
     }
 }
 
-/// Whether the server closes behind this reply. It may take a moment, in which it would still answer a fence.
+/// Returns whether the server closes the connection after this reply. Until it does, it could still answer a fence.
 fn is_last(frame: &Frame) -> bool {
     match frame {
         Frame::Reply { opcode: opcode::CLOSE_SESSION, .. } | Frame::Reply { err: code::AUTH_FAILED, .. } => true,
@@ -265,7 +266,7 @@ fn first_frame(connection: &mut Connection, frames: &mut Vec<Frame>) -> Option<G
     }
 }
 
-/// The end of a connection that must end now.
+/// Reads from a connection that the server is expected to close now.
 fn end(connection: &mut Connection) -> Frame {
     match connection.receive() {
         Received::Frame(bytes) => Frame::Granted(answer::Value::Rest(bytes)),

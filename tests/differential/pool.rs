@@ -1,12 +1,12 @@
-//! Few paths, few values, few versions: random choices that meet each other.
+//! Small pools of paths, values and versions, so that random requests often interact.
 
 use super::request::{Acl, AclList, Data, Path};
 use crate::random::Random;
 
-/// Paths that are legal, whether or not something is there.
+/// Valid paths, which may or may not exist.
 const PATHS: [&str; 10] = ["/a", "/a/b", "/a/b/c", "/b", "/b/a", "/c", "/d/a", "/nothing", "/ü/日本", "/d/..."];
 
-/// Names that sequential creates have a chance to make.
+/// Paths that sequential creates are likely to produce.
 const SEQUENTIAL: [&str; 8] = [
     "/a/s-0000000000",
     "/a/s-0000000001",
@@ -18,10 +18,10 @@ const SEQUENTIAL: [&str; 8] = [
     "/a/b/s-0000000000",
 ];
 
-/// What sequential creates are asked for.
+/// Path prefixes for sequential creates.
 const PREFIXES: [&str; 8] = ["/a/s-", "/a/s-", "/d/s-", "/a/", "/a/b/s-", "/s-", "/a/.", "/b/s-"];
 
-/// Paths below /zookeeper, with the quota of /a and of /a/b.
+/// The root and paths under /zookeeper, including the quota nodes of /a and /a/b.
 const RESERVED: [&str; 11] = [
     "/",
     "/zookeeper",
@@ -36,7 +36,7 @@ const RESERVED: [&str; 11] = [
     "/zookeeper/own",
 ];
 
-/// Not valid, each for its own reason.
+/// Invalid paths, each invalid for a different reason.
 const BAD: [&[u8]; 22] = [
     b"",
     b"nopath",
@@ -66,7 +66,7 @@ fn bytes(text: &str) -> Path {
     Some(text.as_bytes().to_vec())
 }
 
-/// A path that may be anything, or nothing.
+/// Picks a path, which may be valid, invalid or null.
 pub fn path(random: &mut Random) -> Path {
     match random.weighted(&[40, 15, 25, 18, 2]) {
         0 => bytes(random.pick(&PATHS)),
@@ -77,12 +77,12 @@ pub fn path(random: &mut Random) -> Path {
     }
 }
 
-/// What a sequential create is asked for.
+/// Picks a prefix for a sequential create.
 pub fn prefix(random: &mut Random) -> Path {
     bytes(random.pick(&PREFIXES))
 }
 
-/// A value: null and empty differ, the large ones lie around the border where servers may store them elsewhere.
+/// Picks a value, which may be null or empty. Some lengths are near the size at which servers may switch storage.
 pub fn data(random: &mut Random) -> Data {
     let length = match random.weighted(&[5, 10, 60, 10, 10, 5]) {
         0 => return None,
@@ -96,7 +96,7 @@ pub fn data(random: &mut Random) -> Data {
     Some(vec![letter; length])
 }
 
-/// A value that the quota nodes can be given: limits that parse, null nowhere.
+/// Picks a value for a quota node. It is never null and always parses.
 pub fn quota(random: &mut Random) -> Data {
     let number = |random: &mut Random| random.pick(&["-1", "0", "1", "2", "3", "10", "100"]);
     let soft = format!("count={},bytes={}", number(random), number(random));
@@ -109,7 +109,7 @@ pub fn quota(random: &mut Random) -> Data {
     Some(text.into_bytes())
 }
 
-/// A version to ask for, where `right` may be the right one.
+/// Picks an expected version for a request. `right` is the version that the znode probably has.
 pub fn version(random: &mut Random, right: i32) -> i32 {
     match random.weighted(&[50, 35, 15]) {
         0 => -1,
@@ -118,17 +118,17 @@ pub fn version(random: &mut Random, right: i32) -> i32 {
     }
 }
 
-/// A watch flag; any byte but 0 is true.
+/// Picks a watch flag. Any byte other than 0 means true.
 pub fn watch(random: &mut Random) -> u8 {
     random.pick(&[0, 0, 1, 1, 1, 2, 255])
 }
 
 /// A user and the SHA-1 of `bob:pw` in base64, as the digest scheme stores them.
 pub const BOB: &str = "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=";
-/// The super user the same way, for the servers' configuration.
+/// The super user in the same format, for the servers' configuration.
 pub const SUPER: &str = "super:Z3dqc6aPbvbSpFf45hrhLBB44xU=";
 
-/// Data of an auth packet of scheme digest: a few users, so that identities meet ACLs, and the super user.
+/// Picks credentials for the digest scheme: one of a few users (so that identities match ACLs), or the super user.
 pub fn auth_data(random: &mut Random) -> Data {
     let text: &[u8] = match random.weighted(&[40, 25, 15, 5, 5, 3, 4, 3]) {
         0 => b"bob:pw",
@@ -143,22 +143,22 @@ pub fn auth_data(random: &mut Random) -> Data {
     Some(text.to_vec())
 }
 
-/// The super user's auth data, by which a plan frees what ACLs have locked.
+/// Returns the super user's credentials, which bypass all ACLs.
 pub fn super_auth() -> Data {
     Some(b"super:duper".to_vec())
 }
 
-/// Everybody may do everything.
+/// Returns the ACL that grants all permissions to all clients.
 pub fn open_acl() -> AclList {
     Some(vec![world(31)])
 }
 
-/// An ACL list: mostly open.
+/// Picks an ACL list, usually the open one.
 pub fn acl(random: &mut Random) -> AclList {
     if random.chance(84) { open_acl() } else { odd_acl(random) }
 }
 
-/// An ACL list to trip over.
+/// Picks a restrictive or invalid ACL list.
 pub fn odd_acl(random: &mut Random) -> AclList {
     match random.weighted(&[24, 30, 10, 30, 3, 3]) {
         0 => Some(vec![world(1)]),
@@ -181,7 +181,7 @@ fn entry(perms: i32, scheme: &str, id: &str) -> Acl {
     Acl { perms, scheme: Some(scheme.to_owned()), id: Some(id.to_owned()) }
 }
 
-/// Schemes and ids of all kinds, legal and not.
+/// A variety of valid and invalid schemes and ids.
 const ENTRIES: [(&str, &str); 35] = [
     ("world", "anyone"),
     ("world", "anyone"),

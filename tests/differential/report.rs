@@ -1,4 +1,4 @@
-//! Runs a plan on two servers and says where they part.
+//! Runs a plan on two servers and reports where they diverge.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -16,34 +16,34 @@ use crate::four_letter;
 use crate::server::{Kind, Server, Settings};
 use crate::wire::opcode;
 
-/// Xids of the requests that compare the trees at the end.
+/// The xid of the requests that compare the trees at the end.
 const FINAL_XID: i32 = 0x7e00_0000;
-/// How long gauges may take to agree: a server notices closed connections on its own time.
+/// How long the gauges may take to agree. A server notices closed connections asynchronously.
 const GAUGE_LIMIT: Duration = Duration::from_secs(5);
-/// Gauges that must agree when everything is still.
+/// The gauges that must agree once both servers are idle.
 const GAUGES: [&str; 5] =
     ["zk_approximate_data_size", "zk_znode_count", "zk_watch_count", "zk_ephemerals_count", "zk_global_sessions"];
 
-/// Where two servers part.
+/// A difference between the behaviour of two servers.
 #[derive(Debug)]
 pub struct Divergence {
-    /// The plan up to there.
+    /// The plan up to and including the diverging step.
     pub plan: Plan,
-    /// What differs.
+    /// A description of the difference.
     pub problem: String,
-    /// The step's frames on each server.
+    /// The frames that each server sent in that step.
     pub answers: [Outcome; 2],
 }
 
-/// The servers' configuration for a plan.
+/// Returns the servers' configuration for a plan.
 pub fn settings(profile: Profile) -> Settings {
     Settings::new()
-        // Sessions must not expire, nodes not be reaped: those are matters of time, with tests of their own.
+        // Disable session expiry and znode reaping. They depend on timing and have their own tests.
         .line("minSessionTimeout", 600_000)
         .line("maxSessionTimeout", 1_200_000)
         .property("znode.container.checkIntervalMs", 86_400_000)
         .property("zookeeper.DigestAuthenticationProvider.superDigest", pool::SUPER)
-        // Ours knows these schemes without being told.
+        // Only ZooKeeper needs these settings; Ringkeeper has the schemes built in.
         .property("zookeeper.authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
         .property("zookeeper.authProvider.x509", "org.apache.zookeeper.server.auth.X509AuthenticationProvider")
         .property("zookeeper.extendedTypesEnabled", profile.extended_types)
@@ -51,7 +51,7 @@ pub fn settings(profile: Profile) -> Settings {
         .property("zookeeper.skipACL", if profile.skip_acl { "yes" } else { "no" })
 }
 
-/// Makes the plan of a seed while it is played: the original's answers decide what is worth saying next.
+/// Generates and runs the plan of a seed. ZooKeeper's responses guide the choice of the next step.
 ///
 /// # Errors
 /// The first divergence.
@@ -68,7 +68,7 @@ pub fn explore(seed: u64, operations: usize, kinds: [&Kind; 2]) -> Result<(), Bo
     pair.finish()
 }
 
-/// Plays a plan as it stands.
+/// Runs an existing plan unchanged.
 ///
 /// # Errors
 /// The first divergence.
@@ -80,7 +80,7 @@ pub fn replay(plan: &Plan, kinds: [&Kind; 2]) -> Result<(), Box<Divergence>> {
     pair.finish()
 }
 
-/// Two fresh servers, and what was said to both.
+/// Two new servers and the steps that have been sent to both.
 struct Pair {
     servers: [Server; 2],
     players: [Player; 2],
@@ -92,13 +92,13 @@ impl Pair {
     fn start(said: Plan, kinds: [&Kind; 2]) -> Self {
         let servers = thread::scope(|scope| {
             let starting = kinds.map(|kind| scope.spawn(|| Server::start(kind, settings(said.profile))));
-            starting.map(|handle| handle.join().expect("starting a server panics only with its log"))
+            starting.map(|handle| handle.join().expect("the server starts (see the log above)"))
         });
         let players = [Player::new(servers[0].address()), Player::new(servers[1].address())];
         Self { servers, players, mapping: Mapping::default(), said }
     }
 
-    /// Says one step to both and gives what the first answered.
+    /// Runs one step on both servers and returns the first server's outcome.
     fn play(&mut self, step: Step) -> Result<Outcome, Box<Divergence>> {
         let answers = [self.players[0].play(&step), self.players[1].play(&step)];
         let any_order = step.requests().iter().any(|request| request.op == Op::CloseSession);
@@ -116,7 +116,7 @@ impl Pair {
         if let Err((problem, answers)) = compare_trees(&mut self.players, &mut self.mapping) {
             return Err(self.divergence(format!("at the end: {problem}"), answers));
         }
-        // The original overwrites a quota's usage in place and leaves its gauge as it was.
+        // ZooKeeper overwrites a quota's usage node in place without updating its data size gauge.
         let quota = self.said.steps.iter().flat_map(Step::requests).any(|request| names_usage(&request.op));
         compare_gauges(&self.servers, if quota { &GAUGES[1..] } else { &GAUGES })
             .map_err(|problem| self.divergence(problem, [Vec::new(), Vec::new()]))
@@ -208,7 +208,7 @@ fn compare_gauges(servers: &[Server; 2], names: &[&str]) -> Result<(), String> {
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(format!("at the end: mntr: {left:?} against {right:?}"));
+            return Err(format!("at the end: mntr differs: {left:?} vs {right:?}"));
         }
         thread::sleep(Duration::from_millis(50));
     }
@@ -225,12 +225,12 @@ fn gauges(server: &Server, names: &[&str]) -> Vec<String> {
     found
 }
 
-/// A divergence for a reader: every step that is left, and both answers to the last.
+/// Formats a divergence: every remaining step, and both servers' responses to the last one.
 pub fn describe(divergence: &Divergence, names: [&str; 2]) -> String {
     let mut text = String::new();
     let plan = &divergence.plan;
     let _ = writeln!(text, "seed {} ({:?}): {}", plan.seed, plan.profile, divergence.problem);
-    let _ = writeln!(text, "--- the shortest sequence that shows it");
+    let _ = writeln!(text, "--- shortest sequence that reproduces it");
     for (index, step) in plan.steps.iter().enumerate() {
         let _ = writeln!(text, "{index}: {}", step_text(step));
     }
@@ -270,7 +270,7 @@ fn frame_text(frame: &Frame) -> String {
     readable(&format!("{frame:?}"))
 }
 
-/// Turns the lists of numbers that `Debug` makes of bytes into text, and shortens long ones.
+/// Replaces the number lists that `Debug` prints for bytes with text, and truncates long ones.
 fn readable(debug: &str) -> String {
     let mut text = String::new();
     let mut rest = debug;

@@ -1,8 +1,8 @@
-//! One request as a value: printable, shrinkable, and encoded only when it is sent.
+//! A request as a value that can be printed and shrunk. It is encoded only when it is sent.
 
 use crate::wire::{Writer, length, opcode};
 
-/// A path as bytes: null, empty, not UTF-8, anything.
+/// A path as raw bytes. It may be null, empty or invalid UTF-8.
 pub type Path = Option<Vec<u8>>;
 /// A value, or null.
 pub type Data = Option<Vec<u8>>;
@@ -10,7 +10,7 @@ pub type Data = Option<Vec<u8>>;
 /// One entry of an ACL list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acl {
-    /// Bits; also ones without meaning.
+    /// The permission bits, possibly including undefined ones.
     pub perms: i32,
     /// The scheme, or null.
     pub scheme: Option<String>,
@@ -21,18 +21,18 @@ pub struct Acl {
 /// A list, or null.
 pub type AclList = Option<Vec<Acl>>;
 
-/// Where a setWatches says that the client was.
+/// The `relativeZxid` of a setWatches request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relative {
-    /// The last zxid this session has seen, less so many.
+    /// The last zxid that this session has seen, minus this amount.
     Seen(i64),
-    /// This number.
+    /// This exact zxid.
     Exactly(i64),
 }
 
-/// What is asked.
+/// The operation of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields are the records' of the protocol")]
+#[expect(missing_docs, reason = "the fields are those of the protocol's records")]
 pub enum Op {
     /// create, create2 or createContainer, by opcode.
     Create {
@@ -132,44 +132,44 @@ pub enum Op {
         members: Option<String>,
         config: i64,
     },
-    /// An opcode that is none, with some body.
+    /// An undefined opcode with an arbitrary body.
     Unknown {
         opcode: i32,
         body: Vec<u8>,
     },
 }
 
-/// How the body is spoilt on its way.
+/// How a request body is corrupted before it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spoil {
-    /// Not at all.
+    /// The body is unchanged.
     No,
-    /// So many bytes are missing at the end.
+    /// This many bytes are removed from the end.
     Truncate(usize),
-    /// More bytes follow.
+    /// These bytes are appended.
     Append(Vec<u8>),
-    /// The byte at this place (modulo the length) is replaced.
+    /// The byte at this offset (modulo the length) is replaced.
     Replace(usize, u8),
 }
 
 /// A request with its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Any but -1, which would make the reply look like a notification.
+    /// Any value except -1, which would make the reply look like a notification.
     pub xid: i32,
-    /// What is asked.
+    /// The operation.
     pub op: Op,
-    /// How it is spoilt.
+    /// How the body is corrupted.
     pub spoil: Spoil,
 }
 
 impl Request {
-    /// The frame's content. `last_zxid` is what `Relative::Seen` counts from.
+    /// Encodes the header and body. `last_zxid` is the base for `RelativeZxid::Seen`.
     pub fn encode(&self, last_zxid: i64) -> Vec<u8> {
         Writer::new().int(self.xid).int(self.op.opcode()).raw(&self.body(last_zxid)).done()
     }
 
-    /// The record behind the header, spoilt.
+    /// Encodes the body and applies the corruption.
     pub fn body(&self, last_zxid: i64) -> Vec<u8> {
         let mut body = self.op.encode(last_zxid);
         match &self.spoil {
@@ -188,7 +188,7 @@ impl Request {
 }
 
 impl Op {
-    /// Its number.
+    /// Returns the opcode.
     pub fn opcode(&self) -> i32 {
         match self {
             Self::Create { opcode, .. }
@@ -222,7 +222,7 @@ impl Op {
         }
     }
 
-    /// Its path, if it has one.
+    /// Returns the path, if the operation has one.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Create { path, .. }
@@ -245,7 +245,7 @@ impl Op {
         }
     }
 
-    /// Whether it goes through the log. Undecodable ones count too.
+    /// Returns whether the operation goes through the log. This holds even if the request cannot be decoded.
     pub fn is_write(&self) -> bool {
         matches!(
             self,
@@ -260,7 +260,8 @@ impl Op {
         )
     }
 
-    /// Whether a server may close the connection behind the answer, or answer ahead of others.
+    /// Returns whether the request must be sent alone, because a server may close the connection after the reply, or
+    /// reply out of order.
     pub fn stands_alone(&self) -> bool {
         matches!(
             self,

@@ -1,6 +1,6 @@
-//! Drops steps and requests from a diverging plan as long as it still diverges.
+//! Shrinks a diverging plan by removing steps and requests for as long as it still diverges.
 //!
-//! Invariant  the result diverges, though perhaps elsewhere than the original.
+//! Invariant: the result diverges, although possibly at a different point than the original plan.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,14 @@ use super::report::{Divergence, replay};
 use super::step::{Plan, Step};
 use crate::server::Kind;
 
-/// How long one divergence is shrunk. Each try starts two servers.
+/// The time limit for shrinking one divergence. Each attempt starts two servers.
 const LIMIT: Duration = Duration::from_secs(240);
 
-/// The smallest plan that was found in the time there is.
+/// Returns the smallest diverging plan found within the time limit.
 pub fn shrink(found: Box<Divergence>, kinds: [&Kind; 2]) -> Box<Divergence> {
     let deadline = Instant::now() + LIMIT;
     let mut best = found;
-    // Halves first, then ever smaller chunks; the last step is the one that showed it.
+    // Remove halves first, then smaller and smaller chunks. The last step is the one that diverged.
     let mut chunk = best.plan.steps.len() / 2;
     while chunk > 0 {
         let mut start = 0;

@@ -1,71 +1,71 @@
-//! One step of a plan: what one connection does at once.
+//! Plans and their steps. A step is what one connection sends at a time.
 
 use super::request::Request;
 
-/// A plan: what the servers are configured with, and what is said to them.
+/// The servers' configuration and the steps to send to them.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Where it came from.
+    /// The seed that generated the plan.
     pub seed: u64,
     /// The configuration of both servers.
     pub profile: Profile,
-    /// In this order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
 }
 
-/// What differs in the servers' configuration from plan to plan.
+/// The server settings that vary between plans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Profile {
     /// TTL nodes are allowed.
     pub extended_types: bool,
-    /// Hard quotas refuse.
+    /// Hard quotas are enforced.
     pub enforce_quota: bool,
     /// No ACL is checked.
     pub skip_acl: bool,
 }
 
-/// One step. A slot is a client: it keeps its session from step to step.
+/// One step of a plan. A slot is a client that keeps its session between steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Requests on one connection, in one write.
     Requests {
-        /// Whose.
+        /// The client that sends the step.
         slot: usize,
-        /// At least one.
+        /// At least one request.
         requests: Vec<Request>,
     },
-    /// A connection for a slot, with requests behind the handshake in the same write.
+    /// Opens a connection and sends the handshake and the requests in one write.
     Connect {
-        /// Whose.
+        /// The client that sends the step.
         slot: usize,
-        /// How.
+        /// The handshake.
         hello: Hello,
-        /// Pipelined behind it.
+        /// The requests pipelined after the handshake.
         requests: Vec<Request>,
     },
-    /// Bytes that are no request, then the connection is given up.
+    /// Sends bytes that are not a valid request, after which the connection is closed.
     Raw {
-        /// Whose.
+        /// The client that sends the step.
         slot: usize,
-        /// As they are.
+        /// The bytes, sent without framing.
         bytes: Vec<u8>,
-        /// The server must close by itself; else we close.
+        /// Whether the server must close the connection. Otherwise the client closes it.
         server_closes: bool,
     },
 }
 
-/// A handshake, with what depends on the server by name.
+/// A handshake in which the server-dependent values are symbolic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Which session.
+    /// The session to request.
     pub session: Which,
     /// The password that is sent.
     pub password: Password,
-    /// The timeout that is asked for.
+    /// The requested session timeout.
     pub timeout_ms: i32,
-    /// What the client says to have seen.
+    /// The last zxid that the client claims to have seen.
     pub last_zxid: LastZxid,
-    /// Sent, or missing as in old clients.
+    /// The read-only flag. `None` omits it, as old clients do.
     pub read_only: Option<bool>,
     /// Ignored by servers.
     pub protocol_version: i32,
@@ -73,23 +73,23 @@ pub struct Hello {
     pub leave_old_open: bool,
 }
 
-/// Which session a handshake names.
+/// The session that a handshake requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
-    /// A new one.
+    /// A new session.
     New,
-    /// The slot's own.
+    /// The slot's current session.
     Own,
-    /// One that the server has never heard of: the slot's with this added.
+    /// A session that the server does not know: the slot's session id plus this offset.
     Unknown(i64),
 }
 
 /// Which password a handshake carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Password {
-    /// The session's, or zeros for a new one.
+    /// The correct password, or zeros for a new session.
     Right,
-    /// One bit is wrong.
+    /// The password with one bit flipped in each byte.
     Wrong,
     /// Shorter than 16 bytes.
     Short,
@@ -97,26 +97,26 @@ pub enum Password {
     Null,
 }
 
-/// What a handshake says to have seen.
+/// The last seen zxid that a handshake reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastZxid {
-    /// Nothing.
+    /// Zero.
     Zero,
-    /// What this slot has seen.
+    /// The highest zxid that this slot has seen.
     Seen,
-    /// More than the server has.
+    /// A zxid higher than the server's.
     TooHigh,
 }
 
 impl Step {
-    /// Whose step it is.
+    /// Returns the slot that sends this step.
     pub fn slot(&self) -> usize {
         match self {
             Self::Requests { slot, .. } | Self::Connect { slot, .. } | Self::Raw { slot, .. } => *slot,
         }
     }
 
-    /// The requests in it.
+    /// Returns the requests in this step.
     pub fn requests(&self) -> &[Request] {
         match self {
             Self::Requests { requests, .. } | Self::Connect { requests, .. } => requests,
@@ -124,7 +124,7 @@ impl Step {
         }
     }
 
-    /// The same, to drop some.
+    /// Returns the requests mutably, so that shrinking can remove some.
     pub fn requests_mut(&mut self) -> Option<&mut Vec<Request>> {
         match self {
             Self::Requests { requests, .. } | Self::Connect { requests, .. } => Some(requests),

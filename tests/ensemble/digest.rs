@@ -1,36 +1,39 @@
-//! What Java members say of their tree's digest: theirs against the one that came with each txn from the leader.
+//! Detects digest mismatches that Java members report between their own tree and the digest in each transaction.
 //!
-//! Flow       the log tells where a row of mismatches began; the counter of `mntr` tells whether one goes on.
-//! Invariant  while a Java member builds its tree from a snapshot that was taken while txns went on, its own at its start or
-//!            the leader's until NEWLEADER, it is none that anybody ever had, and it reports mismatches: these rows are
-//!            legal, if they end.
+//! The log shows where a run of mismatches began. The `mntr` counter shows whether it continues.
+//!
+//! A Java member legitimately reports mismatches while it builds its tree from a fuzzy snapshot: its own at startup, or
+//! the leader's until NEWLEADER. The tree is then in a state that never existed on any member. Such runs are accepted
+//! if they end.
 
 use super::Ensemble;
 use crate::four_letter;
 
-/// How a row of mismatches begins: the same message behind it has no `Value:`, or `Last value:`.
+/// The log message that starts a run of mismatches. Repetitions have no `Value:`, or have `Last value:`.
 const BEGINS: &str = "Digests are not matching. Value is Zxid. Value:";
-/// The thread that loads the disk at the start.
+/// The thread that loads the data from disk at startup.
 const LOADER: &str = "[main]";
-/// From here on a learner's tree may be ahead of the txns that it is given: from the leader, or from its own disk again.
+/// Log messages after which a learner's tree may be ahead of the transactions it receives, because it is reloaded from
+/// the leader or from disk.
 const REBUILDS: [&str; 2] = ["Getting a snapshot from leader", "Truncating log to get in sync with the leader"];
-/// From here on it may not.
+/// The log message after which the tree must match again.
 const COMPLETE: &str = "Learner received NEWLEADER message";
-/// A new term begins.
+/// The log message that marks a new term.
 const ELECTED: &str = "LEADER ELECTION TOOK";
-/// How `mntr` calls the counter.
+/// The name of the counter in `mntr`.
 const COUNTER: &str = "zk_digest_mismatches_count";
 
 impl Ensemble {
-    /// Lines of a Java member's log, since its first start, in which its tree ceases to be its leader's, for no reason.
+    /// Returns the lines of a Java member's log, since its first start, that report an unexpected digest mismatch.
     pub fn digest_mismatches(&self, index: usize) -> Vec<String> {
         mismatches(&self.member(index).log())
     }
 
-    /// How many mismatches each Java member has counted since its start; 0 for others. Who does not serve is asked again.
+    /// Returns the number of mismatches that each Java member has counted since it started, and 0 for other members.
+    /// Retries while a member is not serving.
     ///
     /// # Panics
-    /// If a Java member that runs does not tell within a generous limit.
+    /// If a running Java member does not report the counter in time.
     pub fn digest_mismatch_counts(&self) -> Vec<u64> {
         let count = |index: usize| {
             if !self.member(index).kind().is_java() || !self.runs(index) {
@@ -45,10 +48,10 @@ impl Ensemble {
         (0..self.size()).map(count).collect()
     }
 
-    /// Panics if any Java member's tree was not its leader's where it had to be.
+    /// Checks that no Java member has logged an unexpected digest mismatch.
     ///
     /// # Panics
-    /// As said.
+    /// If one has.
     pub fn check_digests(&self) {
         for index in 0..self.size() {
             let found = self.digest_mismatches(index);

@@ -1,9 +1,11 @@
-//! Everything that a member holds, as its clients see it, and how two members differ.
+//! Reads a member's complete state as clients see it, and compares members.
 //!
-//! Flow       `Dump::of` walks the tree through a session made for it; `difference` names what is not the same;
-//!            `Ensemble::check_equal` compares all members at rest.
-//! Invariant  every path, its data, its ACL, every field of its Stat, and the member's own list of ephemeral nodes.
-//! Absent     the time at which `/zookeeper/config` was written: each Java member writes that node itself when it starts.
+//! `Dump::of` walks the tree through a dedicated session, and `difference` describes how two dumps differ.
+//! `Ensemble::check_equal` compares all members of an idle ensemble.
+//!
+//! The comparison covers every path, its data, its ACL, every field of its Stat, and the member's index of ephemeral
+//! znodes. The timestamps of `/zookeeper/config` are ignored, because each Java member writes that znode itself at
+//! startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -13,17 +15,17 @@ use crate::client::{Received, Session};
 use crate::four_letter;
 use crate::wire::{Reader, Stat, Writer, opcode};
 
-/// Lines of a difference that are worth reading.
+/// The maximum number of lines in a reported difference.
 const LINES_MAX: usize = 40;
 /// Each member writes this node from its own configuration.
 const CONFIG: &str = "/zookeeper/config";
 
-/// One node.
+/// One znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// `None` is null.
+    /// The data, or `None` for null.
     pub data: Option<Vec<u8>>,
-    /// Permissions, scheme, id, in their order.
+    /// The ACL entries in order, as permissions, scheme and id.
     pub acl: Vec<(i32, String, String)>,
     /// All eleven fields.
     pub stat: Stat,
@@ -32,21 +34,21 @@ pub struct Node {
 /// A whole tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dump {
-    /// Path to node.
+    /// The znodes by path.
     pub nodes: BTreeMap<String, Node>,
-    /// Session to the paths of its ephemeral nodes, as the member's own index says.
+    /// The paths of each session's ephemeral znodes, according to the member's own index.
     pub ephemerals: BTreeMap<i64, BTreeSet<String>>,
 }
 
 impl Dump {
-    /// Reads everything through this session, whose user may read everything. It sees what was acknowledged before the
-    /// session was made, which is a txn itself.
+    /// Reads the whole tree through `session`, which must have read access to everything. The dump includes all writes
+    /// acknowledged before the session was created, because creating a session is itself a transaction.
     ///
     /// # Errors
-    /// The end of the connection, or silence.
+    /// If the connection closes or a read times out.
     ///
     /// # Panics
-    /// If nodes come and go meanwhile.
+    /// If znodes are deleted during the walk.
     pub fn of(session: &mut Session) -> Result<Self, Received> {
         let mut dump = Self::default();
         let mut left = vec!["/".to_owned()];
@@ -74,11 +76,11 @@ impl Dump {
         Ok(dump)
     }
 
-    /// Ephemeral nodes by their owner, as the Stats say. Owners of containers and of nodes with a time to live are none.
+    /// Returns the ephemeral znodes grouped by the owner in their Stat. Containers and TTL znodes are excluded.
     pub fn owned(&self) -> BTreeMap<i64, BTreeSet<String>> {
         let mut owned = BTreeMap::<i64, BTreeSet<String>>::new();
         for (path, node) in &self.nodes {
-            // Containers and times to live have the highest byte full or the sign alone.
+            // A TTL znode's owner has 0xff as its top byte, and a container's has only the sign bit set.
             let owner = node.stat.ephemeral_owner;
             if owner != 0 && owner != i64::MIN && (owner >> 56) != -1 {
                 owned.entry(owner).or_default().insert(path.clone());
@@ -87,7 +89,7 @@ impl Dump {
         owned
     }
 
-    /// What `self` has otherwise than `other`, in lines; nothing if they are the same.
+    /// Describes how `self` differs from `other`, one line per difference. Returns `None` if they are equal.
     pub fn difference(&self, other: &Self) -> Option<String> {
         let mut lines = Vec::new();
         let paths: BTreeSet<&String> = self.nodes.keys().chain(other.nodes.keys()).collect();
@@ -111,7 +113,7 @@ impl Dump {
         let count = lines.len();
         if count > LINES_MAX {
             lines.truncate(LINES_MAX);
-            lines.push(format!("... {count} lines in all"));
+            lines.push(format!("... {count} lines in total"));
         }
         (count > 0).then(|| lines.join("\n"))
     }
@@ -123,7 +125,7 @@ impl Node {
         let empty = line.len();
         let mut note = |what: &str, left: String, right: String| {
             if left != right {
-                write!(line, " {what} {left} / {right};").expect("a String takes everything");
+                write!(line, " {what} {left} / {right};").expect("writing to a String cannot fail");
             }
         };
         let (a, b) = (self.stat, other.stat);
@@ -153,7 +155,7 @@ impl Node {
     }
 }
 
-/// Session to paths, from what `dump` prints: `0x<session>:` and below it, indented, the paths.
+/// Parses each session's ephemeral paths from the output of `dump`: a `0x<session>:` line followed by indented paths.
 fn ephemerals(dump: &str) -> BTreeMap<i64, BTreeSet<String>> {
     let mut found = BTreeMap::<i64, BTreeSet<String>>::new();
     let mut session = None;
@@ -169,10 +171,10 @@ fn ephemerals(dump: &str) -> BTreeMap<i64, BTreeSet<String>> {
 }
 
 impl Ensemble {
-    /// All that a member holds. A leader's change, which may end the connection, begins it anew.
+    /// Reads a member's complete state. Starts over if the connection closes, as it may when the leader changes.
     ///
     /// # Panics
-    /// If the member does not let it be read within a generous limit.
+    /// On timeout.
     pub fn dump(&self, index: usize) -> Dump {
         self.wait_for("dump", |ensemble| {
             let mut session = ensemble.session(index);
@@ -183,14 +185,14 @@ impl Ensemble {
         })
     }
 
-    /// Compares all members, which serve and are at rest, and gives what they hold.
+    /// Checks that all members have the same state, and returns it. All members must be serving and idle.
     ///
     /// # Panics
-    /// If two differ, if a member's index of ephemerals is not what its Stats say, or if a Java member has complained
-    /// about digests.
+    /// If two members differ, if a member's ephemeral index disagrees with its Stats, or if a Java member has logged a
+    /// digest mismatch.
     pub fn check_equal(&self) -> Dump {
         let first = self.dump(0);
-        assert_eq!(first.ephemerals, first.owned(), "member 0: its index and its nodes");
+        assert_eq!(first.ephemerals, first.owned(), "member 0: the ephemeral index disagrees with the znodes");
         for index in 1..self.size() {
             let kinds = [0, index].map(|index| self.member(index).kind().to_string());
             if let Some(lines) = first.difference(&self.dump(index)) {

@@ -1,19 +1,26 @@
-//! Makes a chosen member the leader, by the rule that who has logged most wins.
+//! Makes a chosen member the leader, using the rule that the member with the highest zxid wins an election.
 //!
-//! Flow       a quorum that holds the chosen one and the present leader runs alone and logs something; all of it but the
-//!            chosen one is killed, and the others start: among them only the chosen one has the last txn.
-//! Invariant  no clock decides: the chosen one's zxid is the highest of a quorum, so it leads or nobody does.
+//! First a bare quorum that includes the chosen member and the current leader commits some transactions. Then all of
+//! that quorum except the chosen member are killed, and the other members are started. Among those, only the chosen
+//! member has the last transaction.
+//!
+//! This does not depend on timing: the chosen member has the highest zxid in the only possible quorum, so no other
+//! member can win.
 
 use super::Ensemble;
 
 impl Ensemble {
-    /// Makes a voter lead, with everybody running before and behind it.
+    /// Makes the voter `chosen` the leader. All members must be running, and all are running again on return.
     ///
     /// # Panics
-    /// If the number of voters is even (a quorum and the rest then do not meet in the chosen one alone), or another leads.
+    /// If the number of voters is even (the two quorums would then not overlap in the chosen member alone), or if
+    /// another member is elected.
     pub fn make_leader(&mut self, chosen: usize) {
         let (voters, leader) = (self.voters(), self.wait_for_leader());
-        assert!(voters % 2 == 1 && chosen < voters, "an odd number of voters, and the chosen one among them");
+        assert!(
+            voters % 2 == 1 && chosen < voters,
+            "the number of voters must be odd, and the chosen member must be a voter"
+        );
         if leader == chosen {
             return;
         }
@@ -22,15 +29,15 @@ impl Ensemble {
         inside.extend((0..voters).filter(|index| *index != chosen && *index != leader));
         let outside = inside.split_off(quorum);
         outside.iter().for_each(|index| self.kill(*index));
-        // Each of the quorum has to log these for them to be committed. Sessions may be local, and then cost nothing.
+        // Every running voter must log these writes to commit them. A new session is not enough, as it may be local.
         let mut session = self.session(chosen);
-        session.create("/lead", b"", 0).expect("nobody else makes it");
-        session.delete("/lead", -1).expect("nobody else does");
+        session.create("/lead", b"", 0).expect("no other client creates this znode");
+        session.delete("/lead", -1).expect("no other client deletes this znode");
         session.close();
         inside.iter().filter(|index| **index != chosen).for_each(|index| self.kill(*index));
         outside.iter().for_each(|index| self.spawn(*index));
         self.wait_until_serving(chosen);
-        assert_eq!(self.wait_for_leader(), chosen, "it has logged more than all others\n{}", self.logs());
+        assert_eq!(self.wait_for_leader(), chosen, "the member with the highest zxid must be elected\n{}", self.logs());
         inside.iter().filter(|index| **index != chosen).for_each(|index| self.spawn(*index));
         self.wait_until_all_serve();
     }

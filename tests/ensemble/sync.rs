@@ -1,22 +1,25 @@
-//! How a learner caught up after its start, as the Java side of it says in its log.
+//! Determines from a Java member's log how a learner synchronised after it started.
 //!
-//! Flow       the learner's own log if it is a Java member, else its leader's; nothing if neither is.
-//! Absent     what comes behind the first time: 3.8.0 sometimes gives its leader up at once, and then lacks less.
+//! The learner's own log is used if it is a Java member, and otherwise its leader's log. If neither is a Java member,
+//! the method is unknown.
+//!
+//! Only the first synchronisation is examined. ZooKeeper 3.8.0 sometimes drops its leader immediately, and then has
+//! less to catch up on.
 
 use super::Ensemble;
 
 /// How a leader brings a learner up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
-    /// The txns that it lacks.
+    /// The leader sends the missing transactions.
     Diff,
-    /// It forgets what nobody else has.
+    /// The learner truncates transactions that the leader does not have.
     Trunc,
-    /// The whole tree.
+    /// The leader sends a full snapshot.
     Snap,
 }
 
-/// What `Learner` and `LearnerHandler` write.
+/// The messages that Java's `Learner` and `LearnerHandler` log for each method.
 const LINES: [(&str, Sync); 6] = [
     ("Getting a diff from the leader", Sync::Diff),
     ("Truncating log to get in sync with the leader", Sync::Trunc),
@@ -27,8 +30,8 @@ const LINES: [(&str, Sync); 6] = [
 ];
 
 impl Ensemble {
-    /// How a learner caught up first since it was started, if a Java member was part of it. Where only the leader is one,
-    /// no other learner may have caught up meanwhile.
+    /// Returns how a learner first synchronised after its last start, if it or its leader is a Java member. If only the
+    /// leader is, no other learner may have synchronised in the meantime.
     pub fn first_sync(&self, learner: usize) -> Option<Sync> {
         let is_java = |index: &usize| self.member(*index).kind().is_java();
         let teller = [Some(learner), self.leader()].into_iter().flatten().find(is_java)?;
@@ -37,16 +40,20 @@ impl Ensemble {
         since.lines().find_map(|line| LINES.iter().find(|(text, _)| line.contains(text)).map(|(_, sync)| *sync))
     }
 
-    /// Panics if it is known how a learner caught up first since it was started, and it is none of these.
+    /// Checks that a learner first synchronised by one of the `expected` methods. Passes if the method is unknown.
     ///
     /// # Panics
-    /// As said.
+    /// If it used another method.
     pub fn check_first_sync(&self, learner: usize, expected: &[Sync]) {
         let found = self.first_sync(learner);
-        let told = found.map_or_else(|| "nobody tells how".to_owned(), |found| format!("{found:?}"));
+        let told = found.map_or_else(|| "method unknown".to_owned(), |found| format!("{found:?}"));
         println!("  member {learner} caught up: {told}");
         if let Some(found) = found {
-            assert!(expected.contains(&found), "{found:?} where {expected:?} was due\n{}", self.logs());
+            assert!(
+                expected.contains(&found),
+                "synchronised by {found:?}, expected one of {expected:?}\n{}",
+                self.logs()
+            );
         }
     }
 }

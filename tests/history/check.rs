@@ -1,9 +1,11 @@
-//! Judges a history: did the ensemble keep its promises, and is the end explained by what was asked?
+//! Checks a history for consistency violations, and checks that its requests explain the final state.
 //!
-//! Flow       `Case` sorts the evidence once; each rule lists what breaks it; `judge` puts the lists together.
-//! Invariant  a rule says "broken" only of what no correct ensemble can do, whatever was killed and however slow it was.
-//!            An answer that was lost may mean either, and it may have been carried out later.
-//! Absent     a search for an order: zxids are the order, so each rule is a walk over sorted lists.
+//! `HistoryIndex` indexes the history once. Each rule lists its violations, and `violations` concatenates the lists.
+//!
+//! Invariant: a rule reports only behaviour that no correct ensemble can show, whatever was killed and however slow it
+//! was. A request without a reply may or may not have taken effect, possibly much later.
+//!
+//! There is no search for a linearization. Zxids define the order, so each rule is a pass over sorted lists.
 
 mod nodes;
 mod order;
@@ -17,19 +19,20 @@ use std::time::Duration;
 use super::{Answer, Call, History, Request};
 use crate::ensemble::dump::Dump;
 
-/// Broken promises that a message shows.
+/// The maximum number of violations in a failure message.
 const SHOWN_MAX: usize = 30;
 
-/// What an ensemble has promised under the faults that it had.
+/// The optional guarantees that an ensemble must provide under the faults of a scenario.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Promises {
-    /// A read behind a sync sees every write acknowledged before the sync. ZooKeeper does not promise it: a leader that
-    /// was stopped answers without asking a quorum, and any leader takes its own clients' sync as a read, which can
-    /// overtake a commit that a follower has applied already.
+    /// A read after a sync sees every write acknowledged before the sync. ZooKeeper does not guarantee this. A leader
+    /// resumed after SIGSTOP answers without consulting a quorum. Also, any leader handles its own clients' sync as a
+    /// read, which can overtake a commit that a follower has already applied.
     pub sync_is_strict: bool,
 }
 
-/// Everything that is broken, in words. `end` is what every member holds, read while the load's sessions were open.
+/// Returns a description of each violation. `end` is the members' final state, read while the load's sessions were
+/// open.
 pub fn judge(history: &History, end: &Dump, promises: Promises) -> Vec<String> {
     let case = Case::new(history, end);
     let mut broken = Vec::new();
@@ -45,45 +48,45 @@ pub fn judge(history: &History, end: &Dump, promises: Promises) -> Vec<String> {
     if promises.sync_is_strict {
         broken.extend(sessions::syncs_catch_up(&case));
     }
-    // An answer and the end may show the same.
+    // A reply and the final state may reveal the same violation.
     broken.dedup();
     broken
 }
 
-/// Panics with everything that is broken.
+/// Asserts that the history has no violations.
 ///
 /// # Panics
-/// If something is.
+/// If it has any. The message lists them.
 pub fn assert_kept(history: &History, end: &Dump, promises: Promises) {
     let broken = judge(history, end, promises);
     let shown: Vec<_> = broken.iter().take(SHOWN_MAX).map(String::as_str).collect();
     assert!(
         broken.is_empty(),
-        "{} promises broken of {} calls:\n{}",
+        "{} consistency violations in {} calls:\n{}",
         broken.len(),
         history.calls.len(),
         shown.join("\n")
     );
 }
 
-/// The evidence, sorted.
+/// A history and the final state, with the writes indexed by path.
 struct Case<'a> {
     history: &'a History,
     end: &'a Dump,
-    /// By path, the txns of acknowledged writes that leave the node there, rising.
+    /// For each path, the acknowledged creates and sets, in zxid order.
     puts: BTreeMap<&'a str, Vec<(i64, &'a Call)>>,
-    /// By path, removals that were not refused.
+    /// For each path, the deletes that were not rejected.
     removals: BTreeMap<&'a str, Vec<Removal>>,
-    /// By path, how many creates and sets were lost.
+    /// For each path, the number of creates and sets that got no reply.
     lost: BTreeMap<&'a str, usize>,
 }
 
-/// A removal that took place, or may have.
+/// A delete that took effect, or may have.
 #[derive(Clone, Copy, Debug)]
 struct Removal {
-    /// Its txn lies above this if it was acknowledged: somebody had seen this zxid before it was asked for.
+    /// For an acknowledged delete, an exclusive lower bound on its zxid: the highest zxid seen before it was sent.
     above: Option<i64>,
-    /// And not above this; of a lost one, nobody knows.
+    /// An inclusive upper bound on its zxid, or `i64::MAX` if there was no reply.
     upto: i64,
 }
 
@@ -117,25 +120,26 @@ impl<'a> Case<'a> {
         case
     }
 
-    /// The last acknowledged write of a path whose txn is not above `upto`.
+    /// Returns the zxid of the last acknowledged write to `path` that is at most `upto`.
     fn last_put(&self, path: &str, upto: i64) -> Option<i64> {
         let puts = self.puts.get(path)?;
         puts[..puts.partition_point(|(txn, _)| *txn <= upto)].last().map(|(txn, _)| *txn)
     }
 
-    /// Whether a removal of this path may have come behind this txn.
+    /// Returns whether `path` may have been deleted after the transaction `txn`.
     fn may_be_removed_after(&self, path: &str, txn: i64) -> bool {
         self.removals.get(path).is_some_and(|removals| removals.iter().any(|removal| removal.upto > txn))
     }
 
-    /// What was certainly created before this removal is gone: the highest such zxid among removals done by `upto`.
+    /// Returns the highest lower bound among the deletes of `path` that had completed by `upto`. A znode created at or
+    /// before that zxid no longer exists.
     fn removed_upto(&self, path: &str, upto: i64) -> Option<i64> {
         let removals = self.removals.get(path)?;
         removals.iter().filter(|removal| removal.upto <= upto).filter_map(|removal| removal.above).max()
     }
 }
 
-/// What had been seen by when: the highest zxid in any answer, at each moment.
+/// The highest zxid that any client had seen in a reply, over time.
 struct Seen(Vec<(Duration, i64)>);
 
 impl Seen {
@@ -151,7 +155,7 @@ impl Seen {
         Self(replies)
     }
 
-    /// The highest zxid in answers that had come before this moment.
+    /// Returns the highest zxid in the replies that arrived before `moment`.
     fn before(&self, moment: Duration) -> i64 {
         match self.0.partition_point(|(returned, _)| *returned < moment) {
             0 => 0,
@@ -160,7 +164,7 @@ impl Seen {
     }
 }
 
-/// The paths that a request writes data to. Of a sequential node the prefix, which is no node's path.
+/// Returns the paths that a request writes data to. For a sequential create this is the prefix, which is not a znode.
 fn written(request: &Request) -> Vec<&str> {
     match request {
         Request::Create { path, .. } | Request::Set { path, .. } => vec![path],
@@ -169,7 +173,7 @@ fn written(request: &Request) -> Vec<&str> {
     }
 }
 
-/// The data that a request writes.
+/// Returns the data that a request writes.
 fn data_of(request: &Request) -> Option<&str> {
     match request {
         Request::Create { data, .. } | Request::Set { data, .. } | Request::Both { data, .. } => Some(data),

@@ -1,9 +1,10 @@
-//! Clients that change and read a few nodes through all members, and move on with their sessions when one is lost.
+//! Clients that read and write a few znodes through all members, and move their sessions when a member fails.
 //!
-//! Flow       `Load::start` opens the clients, each on a thread; they go on whatever happens to the members; `finish`
-//!            ends them and gives the history, with the sessions still open.
-//! Invariant  a client asks one thing at a time, and writes down what it asked before it knows more.
-//! Absent     watches.
+//! `Load::start` runs each client on its own thread. The clients keep going whatever happens to the members. `finish`
+//! stops them and returns the history, leaving the sessions open.
+//!
+//! Invariant: a client has one request in flight at a time, and records every request, answered or not. Watches are not
+//! used.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,18 +17,19 @@ use crate::client::{Handshake, Received, Session};
 use crate::random::Random;
 use crate::wire::{Reader, Stat, Writer, code, opcode};
 
-/// Nodes that all clients fight for.
+/// The number of znodes that all clients contend for.
 const KEYS: usize = 8;
-/// How long an answer may take before the client gives the member up. Both outcomes are legal, so it decides nothing.
+/// How long a client waits for a reply before it tries another member. A timeout is a legal outcome, so the value does
+/// not affect correctness.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 /// Long enough for any election and restart on a loaded machine.
 const SESSION_TIMEOUT_MS: i32 = 90_000;
-/// How long a client looks for a member that takes it. Only a hang gets near.
+/// How long a client keeps looking for a member that accepts it. Only a hang reaches this.
 const SEARCH_LIMIT: Duration = Duration::from_secs(120);
-/// A client breathes so long between requests, or it would take the CPU from JVMs that start.
+/// The delay between a client's requests. Without it, clients would take CPU time from starting JVMs.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Running clients.
+/// A set of running clients.
 #[derive(Debug)]
 pub struct Load {
     root: String,
@@ -36,17 +38,17 @@ pub struct Load {
     clients: Vec<JoinHandle<Client>>,
 }
 
-/// The sessions of a load that has ended, still open.
+/// The still open sessions of a finished load.
 #[derive(Debug)]
 pub struct Sessions(Vec<Session>);
 
 impl Load {
-    /// Makes the nodes and starts so many clients, spread over the members.
+    /// Creates the parent znodes and starts `clients` clients, spread over the members.
     ///
     /// # Panics
     /// If no member serves.
     pub fn start(addresses: &[SocketAddr], clients: usize, seed: u64) -> Self {
-        // Each load has nodes of its own, as its judge knows nothing of another's writes.
+        // Each load has its own znodes, because its history does not include the writes of other loads.
         static LOADS: AtomicUsize = AtomicUsize::new(0);
         let root = format!("/load{}", LOADS.fetch_add(1, Ordering::Relaxed));
         let (mut first, _) = search(addresses, 0, None);
@@ -70,24 +72,24 @@ impl Load {
         Self { root, ending, answered, clients }
     }
 
-    /// Waits until so many more writes were acknowledged, by whichever client.
+    /// Waits until `count` more writes have been acknowledged, across all clients.
     ///
     /// # Panics
-    /// If a client has ended, or no progress is made within a generous limit.
+    /// If a client thread has exited, or on timeout.
     pub fn wait_for_writes(&self, count: usize) {
         let goal = self.answered.load(Ordering::Relaxed) + count;
         let deadline = Instant::now() + SEARCH_LIMIT;
         while self.answered.load(Ordering::Relaxed) < goal {
-            assert!(!self.clients.iter().any(JoinHandle::is_finished), "a client has ended");
+            assert!(!self.clients.iter().any(JoinHandle::is_finished), "a client thread has exited");
             assert!(Instant::now() < deadline, "the load makes no progress");
             thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Ends the clients; every session that lives is open and was seen to live.
+    /// Stops the clients and returns the history and their sessions. Each session is confirmed to be open.
     ///
     /// # Panics
-    /// If a client did.
+    /// If a client panicked.
     pub fn finish(self) -> (History, Sessions) {
         self.ending.store(true, Ordering::Relaxed);
         let mut history = History { root: self.root, ..History::default() };
@@ -106,7 +108,7 @@ impl Load {
 #[derive(Debug)]
 struct Client {
     index: usize,
-    /// Where its load's nodes are.
+    /// The parent of this load's znodes.
     root: String,
     addresses: Vec<SocketAddr>,
     random: Random,
@@ -115,7 +117,7 @@ struct Client {
     session: Session,
     member: usize,
     next: u64,
-    /// Own ephemeral nodes that were acknowledged and not removed.
+    /// This client's ephemeral znodes that were acknowledged and have not been deleted.
     ephemerals: Vec<String>,
     calls: Vec<Call>,
     expired: Vec<i64>,
@@ -144,16 +146,16 @@ impl Client {
             if self.call(request) && is_write {
                 answered.fetch_add(1, Ordering::Relaxed);
             }
-            // A client goes to another member now and then, as if its connection broke.
+            // Occasionally move to another member, as if the connection had failed.
             if self.random.below(500) == 0 {
                 self.reconnect();
             }
             thread::sleep(PAUSE);
         }
-        // The session must be seen to live by those who judge its ephemeral nodes.
+        // Confirm that the session is still open, which the check of its ephemeral znodes relies on.
         let deadline = Instant::now() + SEARCH_LIMIT;
         while !self.call(Request::Get { path: format!("{}/key", self.root), is_synced: true }) {
-            assert!(Instant::now() < deadline, "no read in the end: {:?}", self.calls.last());
+            assert!(Instant::now() < deadline, "the final read did not succeed: {:?}", self.calls.last());
         }
     }
 
@@ -181,7 +183,7 @@ impl Client {
         }
     }
 
-    /// Makes one, removes one, or ends the session that holds them.
+    /// Chooses between creating an ephemeral znode, deleting one, and closing the session that owns them.
     fn choose_ephemeral(&mut self, data: String) -> Request {
         match self.random.below(4) {
             0 if !self.ephemerals.is_empty() => {
@@ -196,7 +198,7 @@ impl Client {
         }
     }
 
-    /// The version that this session has seen last, which is often still true.
+    /// Returns the version of `path` that this client saw last, which is often still current.
     fn version_of(&self, path: &str) -> i32 {
         let seen = |call: &Call| match &call.answer {
             Answer::Done { nodes, .. } => nodes.iter().find(|(name, _)| name == path).map(|(_, stat)| stat.version),
@@ -205,7 +207,7 @@ impl Client {
         self.calls.iter().rev().take(200).find_map(seen).unwrap_or(0)
     }
 
-    /// Asks, writes down, and finds another member if no answer comes. Whether one came that was no refusal.
+    /// Sends and records a request, and reconnects if no reply arrives. Returns whether the request succeeded.
     fn call(&mut self, request: Request) -> bool {
         let (session, member, invoked) = (self.session.id(), self.member, self.origin.elapsed());
         let answer = ask(&mut self.session, &request).unwrap_or(Answer::Lost);
@@ -233,7 +235,7 @@ impl Client {
         let next = (self.member + 1) % self.addresses.len();
         let (session, member) = search(&self.addresses, next, Some(&self.session));
         if session.id() == 0 {
-            // Or it was closed by a request whose answer was lost: the judge knows.
+            // The session may instead have been closed by a request whose reply was lost. The checker handles that.
             self.expired.push(self.session.id());
             self.begin_session();
         } else {
@@ -242,7 +244,8 @@ impl Client {
     }
 }
 
-/// A session at the first member from `first` on that takes it; of an old one, the id is 0 if it is gone.
+/// Tries the members in turn, starting at `first`, until one accepts the handshake. When resuming `old`, the returned
+/// session has id 0 if it has expired.
 fn search(addresses: &[SocketAddr], first: usize, old: Option<&Session>) -> (Session, usize) {
     let fresh = || Handshake { timeout_ms: SESSION_TIMEOUT_MS, ..Handshake::default() };
     let (handshake, deadline) = (old.map_or_else(fresh, Session::again), Instant::now() + SEARCH_LIMIT);
@@ -250,14 +253,14 @@ fn search(addresses: &[SocketAddr], first: usize, old: Option<&Session>) -> (Ses
         let member = (first + attempt) % addresses.len();
         match Session::handshake_within(addresses[member], &handshake, PATIENCE) {
             Ok(session) if old.is_some() || session.id() != 0 => return (session, member),
-            _ => assert!(Instant::now() < deadline, "no member has taken a client for {SEARCH_LIMIT:?}"),
+            _ => assert!(Instant::now() < deadline, "no member accepted the client within {SEARCH_LIMIT:?}"),
         }
         thread::sleep(Duration::from_millis(10));
     }
-    unreachable!("the search ends by finding or by its deadline")
+    unreachable!("the loop ends on success or at the deadline")
 }
 
-/// Sends a request and reads the answer. `Err` if none comes.
+/// Sends a request and reads the reply. Returns `Err` if no reply arrives.
 fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
     let (op, body) = match request {
         Request::Create { path, data, is_ephemeral, is_sequential } => {
@@ -290,7 +293,8 @@ fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
     if reply.err != 0 {
         return Ok(Answer::Refused { zxid, code: reply.err });
     }
-    let (nodes, data) = understand(request, &reply.body).unwrap_or_else(|| panic!("the reply to {request:?}"));
+    let (nodes, data) =
+        understand(request, &reply.body).unwrap_or_else(|| panic!("cannot decode the reply to {request:?}"));
     Ok(match nodes {
         Outcome::Nodes(nodes) => Answer::Done { zxid, nodes, data },
         Outcome::Refused(code) => Answer::Refused { zxid, code },
@@ -299,7 +303,7 @@ fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
 
 enum Outcome {
     Nodes(Vec<(String, Stat)>),
-    /// A multi tells its failure in its body.
+    /// A multi reports its failure in the reply body.
     Refused(i32),
 }
 
@@ -325,7 +329,7 @@ fn both(paths: &[String; 2], reader: &mut Reader<'_>) -> Option<Outcome> {
         let (op, _done, _code) = (reader.int()?, reader.byte()?, reader.int()?);
         if op == -1 {
             let code = reader.int()?;
-            // The half that failed has its own code, the other says that it was rolled back or not tried.
+            // The failed operation has the real error code. The other is reported as rolled back or not attempted.
             if code != code::OK && code != code::RUNTIME_INCONSISTENCY {
                 refused = Some(code);
             }
@@ -341,15 +345,15 @@ fn set_data(path: &str, data: &str, version: i32) -> Vec<u8> {
 }
 
 impl Sessions {
-    /// Moves every session to the member at this address and ends it there.
+    /// Moves every session to the member at `address` and closes it there.
     ///
     /// # Panics
-    /// If one is gone, or the member does not serve.
+    /// If a session has expired, or the member does not serve.
     pub fn close(self, address: SocketAddr) {
         for session in self.0 {
             let (mut moved, _) = search(&[address], 0, Some(&session));
-            assert_eq!(moved.id(), session.id(), "a session that lived a moment ago");
-            // A leader's change may end the connection first. Without the answer the session is gone, or asked again.
+            assert_eq!(moved.id(), session.id(), "the session expired before it could be closed");
+            // A leader change may close the connection first. Then retry, unless the session turns out to be closed.
             while moved.id() != 0 && moved.try_call(opcode::CLOSE_SESSION, &[]).is_err() {
                 (moved, _) = search(&[address], 0, Some(&session));
             }

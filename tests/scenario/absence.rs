@@ -1,8 +1,9 @@
-//! Members that were away: killed for a moment, wiped, killed for long, stopped. Each member leads in turn.
+//! Scenarios in which a member is absent: killed briefly, wiped, killed for a long time, or stopped. Each voter is the
+//! leader in turn.
 //!
-//! Flow       `short` and `long` differ in what the leader still has when the member comes back: the missing txns in
-//!            memory, or not.
-//! Invariant  however a member catches up, it ends with what all the others hold.
+//! In `short`, the leader still has the missing transactions in memory when the member returns. In `long`, it does not.
+//!
+//! Invariant: however a member catches up, it ends with the same state as the others.
 
 use std::thread;
 use std::time::Duration;
@@ -13,19 +14,19 @@ use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 use crate::history::load::Load;
 
-/// Writes while a member is away for a moment.
+/// The number of writes during a short absence.
 const SHORT: usize = 50;
-/// Writes while it is away for long: more than a leader with the least memory keeps, and several snapshots.
+/// The number of writes during a long absence. It exceeds the smallest in-memory history and spans several snapshots.
 const LONG: usize = 1_200;
-/// Longer than the silence that members bear (`syncLimit` ticks), with room.
+/// Comfortably longer than the failure detection timeout (`syncLimit` ticks).
 const STOPPED_FOR: Duration = Duration::from_secs(5);
 
-/// A follower is killed for a moment, and then wiped.
+/// Kills a follower briefly, and then wipes it.
 pub fn short(run: &Run) {
-    // A leader that remembers everything has what a killed follower lacks.
+    // Make the leader keep every transaction in memory, so that it has all that a killed follower lacks.
     let mut ensemble = run.start(Settings::new().line("commitLogCount", 1_000_000));
     each_leads(&mut ensemble, run, Promises { sync_is_strict: true }, |ensemble, load, follower| {
-        let step = Step::begin("a moment away");
+        let step = Step::begin("short absence");
         ensemble.kill(follower);
         load.wait_for_writes(SHORT);
         ensemble.restart(follower);
@@ -37,7 +38,7 @@ pub fn short(run: &Run) {
         ensemble.wipe(follower);
         load.wait_for_writes(SHORT);
         ensemble.restart(follower);
-        // A Java leader sends everything; ours sends its log, as long as that is the shorter way.
+        // A Java leader sends a snapshot. Ringkeeper sends its log instead if that is smaller.
         let leader_is_java = ensemble.member(ensemble.wait_for_leader()).kind().is_java();
         let ways: &[Sync] = if leader_is_java { &[Sync::Snap] } else { &[Sync::Snap, Sync::Diff] };
         ensemble.check_first_sync(follower, ways);
@@ -45,22 +46,22 @@ pub fn short(run: &Run) {
     });
 }
 
-/// A follower is away for longer than the leader remembers, which meanwhile writes snapshots.
+/// Kills a follower for longer than the leader's in-memory history covers. The leader takes snapshots meanwhile.
 pub fn long(run: &Run) {
     let settings = Settings::new().line("snapCount", 300).line("commitLogCount", 500);
     let mut ensemble = run.start(settings);
     each_leads(&mut ensemble, run, Promises { sync_is_strict: true }, |ensemble, load, follower| {
-        let _step = Step::begin("long away");
+        let _step = Step::begin("long absence");
         ensemble.kill(follower);
         load.wait_for_writes(LONG);
         ensemble.restart(follower);
-        // Which of the two is the leader's choice: it may read its own log.
+        // Either method is valid, because the leader may read the transactions from its log on disk.
         ensemble.check_first_sync(follower, &[Sync::Diff, Sync::Snap]);
         load.wait_for_writes(SHORT);
     });
 }
 
-/// A follower is stopped until everybody has given it up, and goes on; then the leader.
+/// Stops a follower until the others consider it failed, and resumes it. Then does the same to the leader.
 pub fn stopped(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     each_leads(&mut ensemble, run, Promises::default(), |ensemble, load, follower| {
@@ -75,7 +76,7 @@ pub fn stopped(run: &Run) {
 
 fn stop_for_long(ensemble: &mut Ensemble, load: &Load, index: usize) {
     ensemble.stop(index);
-    // The pause makes the case likely that is meant; the outcome must be the same without.
+    // The sleep only makes the intended case likely. The test must also pass without it.
     thread::sleep(STOPPED_FOR);
     load.wait_for_writes(SHORT);
     ensemble.cont(index);
@@ -83,11 +84,12 @@ fn stop_for_long(ensemble: &mut Ensemble, load: &Load, index: usize) {
     ensemble.wait_until_all_serve();
 }
 
-/// Under a load of its own for each: a voter leads, and the member behind it, as a follower or observer, gets `away`.
+/// Makes each voter the leader in turn, starts a new load, and calls `away` on the next member (a follower or
+/// observer).
 fn each_leads(ensemble: &mut Ensemble, run: &Run, promises: Promises, away: impl Fn(&mut Ensemble, &Load, usize)) {
     for leader in 0..ensemble.voters() {
         println!("  member {leader} leads");
-        let step = Step::begin("make it lead");
+        let step = Step::begin("elect the chosen leader");
         ensemble.make_leader(leader);
         drop(step);
         let load = load(ensemble, run);

@@ -1,7 +1,10 @@
-//! A disk that stands still, and one that is slow, under one member of an ensemble: the others go on without it.
+//! Scenarios in which one member's disk is stalled or slow, and the other members must continue without it.
 //!
-//! Flow       the disk of a follower stands still, then the leader's; then the leader's moves for a moment now and then.
-//! Invariant  a member whose disk stands still holds nobody up, and a leader of ours gives up its place for it.
+//! First a follower's disk stalls, then the leader's. Finally the leader's disk is slow: it is frozen most of the time
+//! and thawed briefly.
+//!
+//! Invariant: a member with a stalled disk does not block the others, and a Ringkeeper leader with a stalled disk steps
+//! down.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,12 +15,12 @@ use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 use crate::history::load::Load;
 
-/// Writes under each fault, and behind it.
+/// The number of writes during each fault, and after it.
 const WRITES: usize = 100;
-/// For how long a slow disk stands still at a time, and moves in between: a sync takes one or two of the former.
+/// How long a slow disk is frozen, and how long it is thawed in between. A sync takes one or two frozen periods.
 const SLOW: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(10));
 
-/// Runs it.
+/// Runs the scenario.
 pub fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new().disks_that_stall());
     let load = load(&ensemble, run);
@@ -30,17 +33,17 @@ pub fn run(run: &Run) {
 
 fn stand_still(ensemble: &Ensemble, load: &Load, index: usize) {
     let leads = ensemble.wait_for_agreement() == index;
-    let step = Step::begin(if leads { "the leader's disk stands still" } else { "a follower's disk stands still" });
+    let step = Step::begin(if leads { "the leader's disk is stalled" } else { "a follower's disk is stalled" });
     let stall = ensemble.stall_disk(index);
     load.wait_for_writes(WRITES);
     if leads && !ensemble.member(index).kind().is_java() {
-        let next = ensemble.wait_for("leader with a disk", |ensemble| ensemble.leader().filter(|next| *next != index));
-        println!("  member {index} led, member {next} leads");
+        let next = ensemble.wait_for("new leader", |ensemble| ensemble.leader().filter(|next| *next != index));
+        println!("  leader before: member {index}, after: member {next}");
         load.wait_for_writes(WRITES);
     }
     drop(stall);
     drop(step);
-    let _step = Step::begin("it moves again");
+    let _step = Step::begin("the disk resumes");
     ensemble.wait_for_agreement();
     load.wait_for_writes(WRITES);
 }

@@ -1,16 +1,17 @@
-//! Quorums of groups and weights: the members before the last two are one group, in which the first outweighs all others;
-//! each of the last two is a group of its own. Two groups of the three decide.
+//! Hierarchical quorums. All voters except the last two form one group, in which the first outweighs the rest. Each of
+//! the last two is a group by itself. Two of the three groups form a quorum.
 //!
-//! Invariant  numbers decide nothing: the last two serve without all the others, and the others do not serve without them.
+//! Invariant: the number of members does not matter. The last two can serve without all the others, and the others
+//! cannot serve without them.
 
 use super::{Run, Step, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 
-/// Writes with each quorum.
+/// The number of writes with each quorum.
 const WRITES: usize = 50;
 
-/// Runs it.
+/// Runs the scenario.
 pub fn run(run: &Run) {
     let voters = run.kinds.len() - run.observers;
     assert!(voters >= 3, "three groups need three voters");
@@ -30,14 +31,14 @@ pub fn run(run: &Run) {
         load.wait_for_writes(WRITES);
     });
     drop(step);
-    let step = Step::begin("one group is none");
+    let step = Step::begin("one group is not a quorum");
     without(&mut ensemble, &last, |ensemble| {
         ensemble.wait_for("end of service", |ensemble| {
             (0..ensemble.size()).all(|index| ensemble.mode(index).is_none()).then_some(())
         });
     });
     drop(step);
-    let step = Step::begin("the first stands for its group");
+    let step = Step::begin("the first member alone carries its group");
     let light: Vec<usize> = (1..voters - 1).collect();
     without(&mut ensemble, &light, |ensemble| {
         ensemble.wait_for_leader();
@@ -47,7 +48,7 @@ pub fn run(run: &Run) {
     conclude(&mut ensemble, load, Promises { sync_is_strict: true });
 }
 
-/// Lets some members be dead for as long as `then` takes.
+/// Kills `members`, runs `then`, and restarts them.
 fn without(ensemble: &mut Ensemble, members: &[usize], then: impl FnOnce(&mut Ensemble)) {
     members.iter().for_each(|index| ensemble.kill(*index));
     then(ensemble);

@@ -1,8 +1,9 @@
-//! Links that are cut between members, in one direction or in both. Clients reach every member all the time.
+//! Network partitions between members, in one direction or both. Clients can always reach every member.
 //!
-//! Flow       each cut in its turn, in an order that the seed chooses: clients write on under it; behind it the members
-//!            agree again.
-//! Invariant  whichever links are cut here, a quorum of members can still talk in both directions.
+//! The cuts are applied one at a time, in an order chosen by the seed. Clients keep writing during each cut, and the
+//! members must agree on a leader again after it is healed.
+//!
+//! Invariant: under every cut, a quorum of members can still communicate in both directions.
 
 use super::{Run, Step, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
@@ -11,60 +12,64 @@ use crate::history::load::Load;
 use crate::network::{self, Network};
 use crate::random::Random;
 
-/// Writes under each cut, and behind it.
+/// The number of writes during each cut, and after it.
 const WRITES: usize = 100;
 
-/// Senders and receivers, each of the former cut off from each of the latter.
+/// Senders and receivers. Packets from each sender to each receiver are dropped.
 type Links = (Vec<usize>, Vec<usize>);
 
 #[derive(Clone, Copy)]
 struct Cut {
     what: &'static str,
-    /// What is cut, given the leader and all others.
+    /// Returns the links to cut, given the leader and the other members.
     links: fn(usize, &[usize]) -> Vec<Links>,
-    /// Who cannot serve under it, given the leader and the first of the others.
+    /// Returns the member that cannot serve during the cut, given the leader and the first other member.
     loser: fn(usize, usize) -> Option<usize>,
 }
 
 const CUTS: [Cut; 7] = [
     Cut {
-        what: "the leader is alone",
+        what: "the leader is isolated",
         links: |leader, others| both(&[leader], others),
         loser: |leader, _| Some(leader),
     },
     Cut {
-        what: "nobody hears the leader",
+        what: "all packets from the leader are dropped",
         links: |leader, others| vec![(vec![leader], others.to_vec())],
         loser: |leader, _| Some(leader),
     },
     Cut {
-        what: "the leader hears nobody",
+        what: "all packets to the leader are dropped",
         links: |leader, others| vec![(others.to_vec(), vec![leader])],
         loser: |leader, _| Some(leader),
     },
     Cut {
-        what: "the leader and one other are apart",
+        what: "the leader and one follower are partitioned",
         links: |leader, others| both(&[leader], &others[..1]),
         loser: |_, other| Some(other),
     },
     Cut {
-        what: "one does not hear the leader",
+        what: "packets from the leader to one follower are dropped",
         links: |leader, others| vec![(vec![leader], vec![others[0]])],
         loser: |_, other| Some(other),
     },
     Cut {
-        what: "the leader does not hear one",
+        what: "packets from one follower to the leader are dropped",
         links: |leader, others| vec![(vec![others[0]], vec![leader])],
         loser: |_, other| Some(other),
     },
-    Cut { what: "two followers are apart", links: |_, others| both(&others[..1], &others[1..2]), loser: |_, _| None },
+    Cut {
+        what: "two followers are partitioned",
+        links: |_, others| both(&others[..1], &others[1..2]),
+        loser: |_, _| None,
+    },
 ];
 
 fn both(ones: &[usize], others: &[usize]) -> Vec<Links> {
     vec![(ones.to_vec(), others.to_vec()), (others.to_vec(), ones.to_vec())]
 }
 
-/// Runs it, with three members or more.
+/// Runs the scenario. It needs at least three members.
 pub fn run(run: &Run) {
     network::within(run.kinds.len(), |network| {
         let mut ensemble = run.start(Settings::new().on(network));
@@ -87,8 +92,9 @@ fn go_through(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
         }
     }
     if let Some(loser) = (cut.loser)(leader, others[0]) {
-        ensemble
-            .wait_for("member that sees that it is cut off", |ensemble| ensemble.mode(loser).is_none().then_some(()));
+        ensemble.wait_for("end of service on the partitioned member", |ensemble| {
+            ensemble.mode(loser).is_none().then_some(())
+        });
     }
     load.wait_for_writes(WRITES);
     drop(step);
@@ -96,5 +102,5 @@ fn go_through(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
     let _step = Step::begin("agreement");
     let next = ensemble.wait_for_agreement();
     load.wait_for_writes(WRITES);
-    println!("  member {leader} led, member {next} leads");
+    println!("  leader before: member {leader}, after: member {next}");
 }

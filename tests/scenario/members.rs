@@ -1,18 +1,19 @@
-//! Members are changed while clients go on: each is removed, stopped, and joins again from nothing; the leader comes last.
+//! Reconfiguration under load. Each voter is removed, killed and wiped, and then rejoins without data. The leader goes
+//! last.
 //!
-//! Invariant  nobody else's session is lost. Whoever is asked shows the members that were asked for.
+//! Invariant: no client loses its session, and every member reports the requested membership.
 
 use super::{Run, Step, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 use crate::wire::{Reader, Writer, opcode};
 
-/// Writes between two changes.
+/// The number of writes between two reconfigurations.
 const WRITES: usize = 50;
-/// Answers of a leader that cannot do it yet: no quorum of the new members is in step, or another change is under way.
+/// Retryable errors: no quorum of the new members is in sync yet, or another reconfiguration is in progress.
 const NOT_YET: [i32; 2] = [-13, -14];
 
-/// Runs it.
+/// Runs the scenario.
 pub fn run(run: &Run) {
     let settings = Settings::new().line("reconfigEnabled", true).line("skipACL", "yes");
     let mut ensemble = run.start(settings);
@@ -26,10 +27,12 @@ pub fn run(run: &Run) {
         let step = Step::begin(if index == leader { "the first leader leaves" } else { "a member leaves" });
         let left = change(&ensemble, helper, None, Some(&sid));
         assert!(!left.contains(&format!("server.{sid}=")), "{left}");
-        ensemble.wait_for("leader among those who stay", |ensemble| ensemble.leader().filter(|leads| *leads != index));
+        ensemble.wait_for("leader among the remaining members", |ensemble| {
+            ensemble.leader().filter(|leads| *leads != index)
+        });
         load.wait_for_writes(WRITES);
         drop(step);
-        let _step = Step::begin("it joins from nothing");
+        let _step = Step::begin("the member rejoins without data");
         ensemble.kill(index);
         ensemble.wipe(index);
         ensemble.restart(index);
@@ -37,7 +40,7 @@ pub fn run(run: &Run) {
         assert!(joined.contains(&format!("server.{sid}=")), "{joined}");
         load.wait_for_writes(WRITES);
         for member in 0..ensemble.size() {
-            ensemble.wait_for("same members everywhere", |ensemble| {
+            ensemble.wait_for("matching membership on every member", |ensemble| {
                 let (shown, _) = ensemble.session(member).get("/zookeeper/config", false).ok()?;
                 (shown? == joined.as_bytes()).then_some(())
             });
@@ -46,20 +49,20 @@ pub fn run(run: &Run) {
     conclude(&mut ensemble, load, Promises { sync_is_strict: true });
 }
 
-/// Asks for other members until it can be done, and gives what they are then.
+/// Retries a reconfiguration until it succeeds, and returns the new configuration.
 fn change(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: Option<&str>) -> String {
     let text = |text: Option<&str>| text.map(str::as_bytes).map(<[u8]>::to_vec);
     let (joining, leaving) = (text(joining), text(leaving));
     let body = Writer::new().buffer(joining.as_deref()).buffer(leaving.as_deref()).buffer(None).long(-1).done();
-    ensemble.wait_for("change of members", |ensemble| {
+    ensemble.wait_for("successful reconfiguration", |ensemble| {
         let mut session = ensemble.session(through);
-        // A leader that leaves may take its answer with it; asking again changes nothing more.
+        // The reply can be lost if the leader removes itself. Repeating the request is harmless.
         let reply = session.try_call(opcode::RECONFIG, &body).ok()?;
         if reply.err != 0 {
-            assert!(NOT_YET.contains(&reply.err), "refused with {}\n{}", reply.err, ensemble.logs());
+            assert!(NOT_YET.contains(&reply.err), "reconfig failed with error {}\n{}", reply.err, ensemble.logs());
             return None;
         }
-        // Not closed: a leader that leaves closes the connection itself.
+        // The session is not closed, because a leader that removes itself closes the connection.
         Reader::new(&reply.body).string()
     })
 }

@@ -1,6 +1,7 @@
-//! Leaders that go by plan: stopped by an operator, or at the end of their epoch's numbers. Nobody has to find out.
+//! Planned leader changes, which need no failure detection: the leader is shut down, or its zxid counter runs out.
 //!
-//! Invariant  among our own kind, who is connected to another member keeps its connection; everywhere, its session.
+//! Invariant: clients of other members keep their sessions. If all members are Ringkeeper, they also keep their
+//! connections.
 
 use super::{Run, Step, conclude, load};
 use crate::client::Session;
@@ -9,18 +10,18 @@ use crate::four_letter;
 use crate::history::check::Promises;
 use crate::wire::{Writer, opcode};
 
-/// Writes between two changes.
+/// The number of writes between two leader changes.
 const WRITES: usize = 50;
-/// Leaders that go.
+/// The number of leader changes.
 const CHANGES: usize = 3;
-/// The first counter of an epoch, so that a leader of our kind comes to the end soon. It stops at 0xf0000000.
+/// An initial zxid counter that a Ringkeeper leader exhausts quickly. Ringkeeper hands over at 0xf0000000.
 const OUR_END: u64 = 0xefff_ff00;
-/// The same for Java, which stops at the very last one.
+/// The equivalent for a Java leader, which uses the counter's full range.
 const JAVA_END: u64 = 0xffff_ff00;
 
-/// One leader after another gets SIGTERM.
+/// Sends SIGTERM to successive leaders.
 pub fn stopped(run: &Run) {
-    // No stall of a busy machine may decide whether leadership is handed over.
+    // Use a long failure timeout, so that a stall on a busy machine cannot prevent the handover.
     let mut ensemble = run.start(Settings::new().line("ringkeeper.suspectAfterMs", 60_000));
     let load = load(&ensemble, run);
     for _ in 0..CHANGES {
@@ -35,24 +36,24 @@ pub fn stopped(run: &Run) {
         }
         drop(step);
         load.wait_for_writes(WRITES);
-        let _step = Step::begin("it comes back");
+        let _step = Step::begin("the old leader rejoins");
         ensemble.restart(leader);
     }
     conclude(&mut ensemble, load, Promises { sync_is_strict: true });
 }
 
-/// The session goes on; on the same connection, if all are ours.
+/// Checks that a session survived the leader change. If all members are Ringkeeper, its connection must survive too.
 fn outlives(ensemble: &Ensemble, mut session: Session) {
     if has_java(ensemble) {
         return ensemble.moved(&session, ensemble.wait_for_leader()).close();
     }
     let body = Writer::new().string("/outlived").buffer(None).int(-1).done();
     let answer = session.try_call(opcode::SET_DATA, &body);
-    assert!(answer.is_ok(), "a client of another member has lost its connection: {answer:?}\n{}", ensemble.logs());
+    assert!(answer.is_ok(), "a client of another member lost its connection: {answer:?}\n{}", ensemble.logs());
     session.close();
 }
 
-/// Epochs begin shortly before their end, so that one leader after another comes to it.
+/// Starts each epoch near the end of its counter range, so that successive leaders exhaust it.
 pub fn epoch_ends(run: &Run) {
     let ours = run.kinds.iter().position(|kind| !kind.is_java());
     let first = if ours.is_some() { OUR_END } else { JAVA_END };
@@ -64,9 +65,9 @@ pub fn epoch_ends(run: &Run) {
     }
     let load = load(&ensemble, run);
     let before = epoch(&ensemble);
-    // A leader of the other kind has a long way to go.
+    // In a mixed ensemble, the next leader may be a Java member, whose limit is much further away.
     let changes = if ours.is_some() && has_java(&ensemble) { 1 } else { CHANGES as i64 };
-    let step = Step::begin("epochs end");
+    let step = Step::begin("zxid counters run out");
     while epoch(&ensemble) < before + changes {
         load.wait_for_writes(WRITES);
     }
@@ -74,9 +75,10 @@ pub fn epoch_ends(run: &Run) {
     conclude(&mut ensemble, load, Promises { sync_is_strict: true });
 }
 
-/// The epoch of what the leader has applied last. No session is asked: the end of an epoch may end its connection.
+/// Returns the epoch of the leader's last applied transaction. Uses `srvr`, because a session's connection may close at
+/// the end of an epoch.
 fn epoch(ensemble: &Ensemble) -> i64 {
-    ensemble.wait_for("zxid of a leader", |ensemble| {
+    ensemble.wait_for("zxid from a leader", |ensemble| {
         let answer = four_letter::ask(ensemble.address(ensemble.leader()?), "srvr").ok()?;
         let zxid = answer.lines().find_map(|line| line.strip_prefix("Zxid: 0x"))?;
         Some(i64::from_str_radix(zxid, 16).expect("a zxid in hex") >> 32)

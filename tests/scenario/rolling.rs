@@ -1,20 +1,21 @@
-//! All members are replaced by another kind, one by one, and back, while clients work and one session lives through all.
+//! A rolling migration under load: each member is replaced by another kind, and then replaced back. One session stays
+//! open throughout.
 //!
-//! Invariant  a quorum always has everything: the next member is replaced when the one before serves again.
+//! Invariant: a quorum always has all the data, because a member is replaced only after the previous one serves again.
 
 use super::{Run, Step, Witness, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 use crate::server::Kind;
 
-/// Writes between two replacements.
+/// The number of writes between two replacements.
 const WRITES: usize = 50;
 
-/// Runs it.
+/// Runs the scenario.
 pub fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     let mut held = ensemble.session(0);
-    held.create("/held", b"", 1).expect("a fresh path");
+    held.create("/held", b"", 1).expect("the znode does not exist yet");
     let load = load(&ensemble, run);
     let witness = Witness::call(run, &ensemble);
     let forth: Vec<Kind> = vec![run.other.clone(); ensemble.size()];
@@ -29,13 +30,13 @@ pub fn run(run: &Run) {
     }
     witness.into_iter().for_each(Witness::end);
     let leader = ensemble.wait_for_leader();
-    println!("  member {leader} leads in the end");
-    held.delete("/held", -1).expect("it was held");
+    println!("  final leader: member {leader}");
+    held.delete("/held", -1).expect("the ephemeral znode still exists");
     held.close();
     conclude(&mut ensemble, load, Promises { sync_is_strict: true });
 }
 
-/// The held session goes to every member and finds its node there.
+/// Moves the held session to every member in turn, and checks that its ephemeral znode exists there.
 fn visit_all(ensemble: &Ensemble, mut held: crate::client::Session) -> crate::client::Session {
     for index in 0..ensemble.size() {
         held = ensemble.moved(&held, index);

@@ -1,4 +1,5 @@
-//! The first things that an ensemble must do: serve through every member, move sessions, and outlive its leader.
+//! Basic ensemble checks: every member serves, sessions can move between members, and the ensemble survives losing its
+//! leader.
 
 use super::{Run, Step, conclude, load};
 use crate::client::Session;
@@ -6,10 +7,10 @@ use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 use crate::wire::code;
 
-/// Writes between the breakages.
+/// The number of writes between faults.
 const WRITES: usize = 100;
 
-/// Runs it.
+/// Runs the scenario.
 pub fn run(run: &Run) {
     let step = Step::begin("start");
     let mut ensemble = run.start(Settings::new());
@@ -20,12 +21,12 @@ pub fn run(run: &Run) {
     load.wait_for_writes(WRITES);
     let leader = ensemble.wait_for_leader();
     ensemble.kill(leader);
-    let step = Step::begin("the others go on");
+    let step = Step::begin("the others elect a new leader");
     let next = ensemble.wait_for_leader();
-    assert_ne!(next, leader, "it is dead");
+    assert_ne!(next, leader, "the killed member cannot be the leader");
     load.wait_for_writes(WRITES);
     drop(step);
-    let step = Step::begin("the old leader comes back");
+    let step = Step::begin("the old leader rejoins");
     ensemble.restart(leader);
     load.wait_for_writes(WRITES);
     drop(step);
@@ -33,7 +34,7 @@ pub fn run(run: &Run) {
     conclude(&mut ensemble, load, Promises { sync_is_strict: true });
 }
 
-/// What is written through one is read through all, behind a sync.
+/// Checks that a write through any member can be read through every member after a sync.
 fn serve_through_all(ensemble: &Ensemble) {
     let mut sessions: Vec<_> = (0..ensemble.size()).map(|index| ensemble.session(index)).collect();
     for writer in 0..sessions.len() {
@@ -46,10 +47,10 @@ fn serve_through_all(ensemble: &Ensemble) {
             let (data, _) = session.get(&path, false).unwrap_or_else(|code| panic!("{path} at {reader}: {code}"));
             assert_eq!(data.as_deref(), Some(path.as_bytes()), "{path} at member {reader}");
         }
-        // A watch set at another member tells of it.
+        // A watch set on another member must fire.
         let watcher = (writer + 1) % sessions.len();
-        sessions[watcher].exists(&path, true).expect("it is there");
-        sessions[writer].delete(&path, 0).expect("nobody else does");
+        sessions[watcher].exists(&path, true).expect("the znode exists");
+        sessions[writer].delete(&path, 0).expect("no other client deletes this znode");
         let (zxid, watching) = (sessions[writer].last_zxid, &mut sessions[watcher]);
         catch_up(ensemble, watching, zxid);
         assert_eq!(watching.events.pop_front().map(|event| (event.kind, event.path)), Some((2, path)));
@@ -57,11 +58,11 @@ fn serve_through_all(ensemble: &Ensemble) {
     sessions.into_iter().for_each(Session::close);
 }
 
-/// Syncs until the session's member has applied this zxid. With Java members once may not do: a leader takes its own
-/// clients' sync as a read, and a follower may have applied a commit before it.
+/// Syncs until the session's member has applied `zxid`. With Java members, one sync may not be enough: a Java leader
+/// handles its own clients' sync as a read, and a follower may apply a commit before the leader does.
 fn catch_up(ensemble: &Ensemble, session: &mut Session, zxid: i64) {
     let has_java = (0..ensemble.size()).any(|index| ensemble.member(index).kind().is_java());
-    ensemble.wait_for("catching up", |_| {
+    ensemble.wait_for("catch-up", |_| {
         session.sync();
         let is_there = session.last_zxid >= zxid;
         assert!(is_there || has_java, "a sync left the member at {:#x}, behind {zxid:#x}", session.last_zxid);
@@ -69,19 +70,20 @@ fn catch_up(ensemble: &Ensemble, session: &mut Session, zxid: i64) {
     });
 }
 
-/// A session and its ephemeral node go from member to member; its end at the last one is its end at all.
+/// Moves a session with an ephemeral znode through all members. Closing it on the last one must delete the znode
+/// everywhere.
 fn move_a_session(ensemble: &Ensemble) {
     let mut session = ensemble.session(0);
-    session.create("/moving", b"", 1).expect("a fresh path");
+    session.create("/moving", b"", 1).expect("the znode does not exist yet");
     for index in (0..ensemble.size()).chain(0..ensemble.size()) {
         session = ensemble.moved(&session, index);
-        let stat = session.exists("/moving", false).expect("its session lives");
+        let stat = session.exists("/moving", false).expect("the ephemeral znode exists while its session is open");
         assert_eq!(stat.ephemeral_owner, session.id(), "at member {index}");
-        session.set("/moving", format!("{index}").as_bytes(), -1).expect("the session owns itself wherever it is");
+        session.set("/moving", format!("{index}").as_bytes(), -1).expect("the session can write through any member");
     }
     session.close();
     for index in 0..ensemble.size() {
-        // A session is made behind the end of the other, wherever it is.
+        // The new session is ordered after the close, so it sees the deletion on any member.
         let mut session = ensemble.session(index);
         assert_eq!(session.exists("/moving", false), Err(code::NO_NODE), "at member {index}");
         session.close();

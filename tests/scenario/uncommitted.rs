@@ -1,7 +1,10 @@
-//! A leader that has logged what nobody else has, and comes back when others have decided without it.
+//! A leader logs a transaction that no other member has, and rejoins after the others have elected a new leader.
 //!
-//! Flow       the followers are stopped, a write reaches the leader's log, the leader is killed; the others elect.
-//! Invariant  what only the lost leader had is gone everywhere. What a follower may have had is everywhere or nowhere.
+//! The followers are stopped, a write reaches the leader's log, and the leader is killed. The other members then hold
+//! an election.
+//!
+//! Invariant: a transaction that only the old leader had ends up on no member. One that a follower may have received
+//! ends up on all members or on none.
 
 use std::fs;
 use std::path::Path;
@@ -13,27 +16,27 @@ use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Promises;
 use crate::wire::{Writer, opcode};
 
-/// How long a client waits for an answer that cannot come.
+/// How long the client waits for a reply that cannot arrive.
 const NO_ANSWER: Duration = Duration::from_millis(200);
 
-/// The followers lose what their sockets held: nobody but the leader has the write. Each leads once and comes back to
-/// an ensemble that has written nothing since, and once to one that has.
+/// The followers are killed before they read the proposal, so only the leader has the write. Each voter is the leader
+/// twice: once it rejoins an ensemble that has had no writes since, and once an ensemble that has.
 pub fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     for leader in 0..ensemble.voters() {
         for writes_between in [false, true] {
             println!("  member {leader} leads, {} between", if writes_between { "writes" } else { "nothing" });
-            let step = Step::begin("make it lead");
+            let step = Step::begin("elect the chosen leader");
             ensemble.make_leader(leader);
             drop(step);
             let path = format!("/unseen-{leader}-{writes_between}");
             log_alone(&mut ensemble, leader, &path);
             let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
-            // Killed while stopped: the proposal in their sockets dies with them.
+            // They are killed while stopped, so the proposal in their socket buffers is lost.
             others.iter().for_each(|index| ensemble.kill(*index));
             others.iter().for_each(|index| ensemble.spawn(*index));
             others.iter().for_each(|index| ensemble.wait_until_serving(*index));
-            let _step = Step::begin("it comes back");
+            let _step = Step::begin("the old leader rejoins");
             if writes_between {
                 let load = load(&ensemble, run);
                 load.wait_for_writes(50);
@@ -45,12 +48,12 @@ pub fn run(run: &Run) {
                 ensemble.check_first_sync(leader, &[Sync::Trunc, Sync::Snap]);
             }
             let end = ensemble.check_equal();
-            assert!(!end.nodes.contains_key(&path), "{path} was not acknowledged, and all who elected had not seen it");
+            assert!(!end.nodes.contains_key(&path), "{path} exists, although only the old leader had logged it");
         }
     }
 }
 
-/// The followers go on and read what their sockets held: the write is everywhere or nowhere.
+/// The followers resume and may read the proposal from their sockets. The write must end up on all members or on none.
 pub fn undecided(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     for leader in 0..ensemble.voters() {
@@ -70,19 +73,19 @@ pub fn undecided(run: &Run) {
     }
 }
 
-/// Stops all others, has the leader log a create, and kills it. The others stay stopped.
+/// Stops all other members, makes the leader log a create, and kills it. The others remain stopped.
 fn log_alone(ensemble: &mut Ensemble, leader: usize, path: &str) {
     let mut client = ensemble.session(leader);
     client.connection().set_limit(NO_ANSWER);
     (0..ensemble.size()).filter(|index| *index != leader).for_each(|index| ensemble.stop(index));
     client.send(opcode::CREATE, &Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done());
-    assert!(client.receive_reply().is_err(), "one of {} can't commit", ensemble.voters());
+    assert!(client.receive_reply().is_err(), "one of {} voters committed a write alone", ensemble.voters());
     let data_dir = ensemble.member(leader).data_dir();
     ensemble.wait_for("record in the leader's log", |_| holds(&data_dir, path.as_bytes()).then_some(()));
     ensemble.kill(leader);
 }
 
-/// Whether any file below holds these bytes.
+/// Returns whether any file under `folder` contains `bytes`.
 fn holds(folder: &Path, bytes: &[u8]) -> bool {
     let entries = fs::read_dir(folder).expect("a member's directory is readable");
     entries.flatten().any(|entry| {
@@ -90,7 +93,7 @@ fn holds(folder: &Path, bytes: &[u8]) -> bool {
         if path.is_dir() {
             return holds(&path, bytes);
         }
-        // Files come and go while a member runs.
+        // A running member may delete the file at any time.
         fs::read(&path).is_ok_and(|content| content.windows(bytes.len()).any(|window| window == bytes))
     })
 }

@@ -1,17 +1,16 @@
-//! What must hold of a replicated tree, checked over what members did and clients saw. Pure: it is told, and objects.
+//! Consistency checks for a replicated tree, based on what members did and what clients observed. They perform no I/O.
 //!
-//! ```text
-//! leadership.rs  one leader per epoch; one is found soon enough
-//! history.rs     every member has the same history, with every acknowledged write, once
-//! sessions.rs    each session's order: replies, zxids, watches, reads
-//! state.rs       what the history adds up to: values, sessions and their ephemerals, at any zxid
-//! promises.rs    what members have told each other, after their crashes
-//! ```
+//! - [`leadership`]: each epoch has one leader, and a leader is elected in time.
+//! - [`history`]: all members have the same history, which contains each acknowledged write exactly once.
+//! - [`sessions`]: each session's replies, zxids, watches and reads are correctly ordered.
+//! - [`state`]: a reference model of the values, sessions and ephemerals at any zxid.
+//! - [`promises`]: members still honour their promises and acknowledgements after a crash.
 //!
-//! Flow       `see` takes what happened in the order of true time and objects at once where it can; `finish` knows the
-//!            whole history and checks what rests on it: acknowledged writes, reads, watches, ephemerals.
-//! Absent     the protocol. Whoever simulates clients names each write by its session and xid, and finds the name again
-//!            in the payload that members apply.
+//! `Checks::observe` takes events in true time order and reports a violation immediately where it can. `Checks::finish`
+//! runs the checks that need the complete history: acknowledged writes, reads, watches and ephemerals.
+//!
+//! The checks are independent of the protocol. The client simulation identifies each write by session and xid, and
+//! recovers that id from the payload that members apply.
 
 pub mod history;
 pub mod leadership;
@@ -29,175 +28,176 @@ use promises::{Memory, Promises};
 use sessions::Sessions;
 use state::State;
 
-/// Place of a transaction in the order.
+/// A transaction's position in the total order.
 pub type Zxid = u64;
-/// Number of a session.
+/// A session id.
 pub type Session = u64;
-/// Number of a request within its session; it rises.
+/// A request's number within its session. It increases with each request.
 pub type Xid = u32;
-/// A path, by a number of the harness.
+/// A znode path, represented by a number that the harness assigns.
 pub type Path = u32;
 
-/// A client's write, by which the history and its reply are matched.
+/// The id of a client's write, used to match a transaction with its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Write {
-    /// Whose.
+    /// The client's session.
     pub session: Session,
-    /// Which of its requests.
+    /// The request's xid.
     pub xid: Xid,
 }
 
-/// What a transaction does, as far as the checks look.
+/// The effect of a transaction, as far as the checks are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Change {
-    /// The node has a new value, and is made if it was not there.
+    /// Sets a znode's value, creating the znode if necessary.
     Set {
-        /// Which.
+        /// The znode.
         path: Path,
-        /// The session that an ephemeral node lives and dies with; `None` for any other node, and when one is changed.
+        /// The owning session if this creates an ephemeral znode. `None` for other creates and for all updates.
         owner: Option<Session>,
     },
-    /// Two nodes that are there have new values.
+    /// Sets the values of two existing znodes.
     SetBoth {
-        /// Which.
+        /// The two znodes.
         paths: [Path; 2],
     },
-    /// The node is gone.
+    /// Deletes a znode.
     Delete {
-        /// Which.
+        /// The znode.
         path: Path,
     },
-    /// A session begins.
+    /// Creates a session.
     SessionBegins(Session),
-    /// A session ends, and its ephemerals with it.
+    /// Closes a session and deletes its ephemerals.
     SessionEnds(Session),
-    /// There are other members.
+    /// Changes the ensemble's membership.
     Members,
-    /// Nothing that is checked: a refusal.
+    /// Has no effect that is checked, for example a rejected request.
     Nothing,
 }
 
 /// A transaction as a member applied it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Txn {
-    /// Its place.
+    /// The transaction's zxid.
     pub zxid: Zxid,
-    /// Digest of its bytes.
+    /// The digest of the encoded transaction.
     pub payload: u64,
-    /// Digest of the tree behind it.
+    /// The digest of the tree after the transaction.
     pub tree: u64,
-    /// The client's name for it, if it is one's.
+    /// The client write that caused it, if any.
     pub write: Option<Write>,
-    /// What it does.
+    /// The transaction's effect.
     pub change: Change,
 }
 
-/// What a client asks for.
+/// The kind of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Call {
     /// A write.
     Write,
-    /// Nothing but to be answered in turn.
+    /// A sync, which is only checked for reply order.
     Sync,
-    /// The value of a node, or what is known about it.
+    /// A read of a znode's value or metadata.
     Read {
-        /// Which.
+        /// The znode.
         path: Path,
-        /// Whether it wants to hear of the node's next change.
+        /// Whether the read sets a watch.
         watches: bool,
     },
 }
 
-/// What a client is answered.
+/// The content of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Answer {
-    /// The write is done.
+    /// The write succeeded.
     Written,
-    /// The write was refused, or a sync is through.
+    /// The write was rejected, or a sync completed.
     Refused,
-    /// The write that gave the node its value; `None` when there is no such node, which nobody watches then.
+    /// The write that set the znode's value. `None` if the znode does not exist, in which case no watch is set.
     Value(Option<Write>),
-    /// When the node was given its value; `None` when there is no such node, which can be watched all the same.
+    /// The zxid at which the znode's value was set. `None` if the znode does not exist; a watch is set even then.
     Since(Option<Zxid>),
 }
 
-/// Something that happened.
+/// An event that the checks observe.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Seen {
-    /// A member leads an epoch: a quorum has taken over its history.
+    /// A member became the leader of an epoch: a quorum has adopted its history.
     Leads {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// What.
+        /// The epoch.
         epoch: u64,
     },
     /// A member applied a committed transaction.
     Applied {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// What.
+        /// The transaction.
         txn: Txn,
     },
-    /// A member took over a whole state.
+    /// A member installed a complete state.
     Installed {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// The last transaction in it.
+        /// The last transaction in the state.
         zxid: Zxid,
         /// Digest of the tree.
         tree: u64,
     },
-    /// A member's memory is gone; it applies again what its disk holds.
+    /// A member lost its in-memory state and will replay what is on its disk.
     Restarted {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// Whether its disk is gone, too.
+        /// Whether its disk was wiped as well.
         is_wiped: bool,
     },
-    /// A member says to a leader that it hears none of an older epoch.
+    /// A member promised a leader to reject all older epochs (ACKEPOCH).
     Promised {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// What.
+        /// The promised epoch.
         epoch: u32,
     },
-    /// A member says to its leader that its disk holds everything up to there; with counter 0, what the epoch began with.
+    /// A member acknowledged that everything up to a zxid is on its disk. A zxid with counter 0 acknowledges the
+    /// epoch's initial history.
     Acknowledged {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// What.
+        /// The acknowledged zxid.
         zxid: Zxid,
     },
-    /// A member has what an epoch begins with, and tells its disk so.
+    /// A member has an epoch's initial history and has started to persist the epoch.
     Takes {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// What.
+        /// The epoch.
         epoch: u32,
-        /// The last transaction that it has.
+        /// The member's last transaction.
         zxid: Zxid,
-        /// Whether another's state takes the place of its own by that.
+        /// Whether this also replaces the member's state with a snapshot from the leader.
         is_state_new: bool,
     },
-    /// A member is told by its leader to forget what is behind there.
+    /// The leader told a member to truncate its log.
     Cut {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// The last that stays.
+        /// The last transaction that is kept.
         zxid: Zxid,
     },
-    /// What a member's disk holds when it starts.
+    /// A member recovered from its disk at startup.
     Remembers {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// What.
+        /// What it found on disk.
         memory: Memory,
     },
-    /// All the sessions and ephemerals that a member has.
+    /// All sessions and ephemerals in a member's tree.
     Inventory {
-        /// Who.
+        /// The member.
         member: NodeId,
-        /// The last transaction in it.
+        /// The last transaction applied to the tree.
         zxid: Zxid,
         /// Sessions, sorted.
         sessions: Vec<Session>,
@@ -206,34 +206,34 @@ pub enum Seen {
     },
     /// A client sends a request.
     Invoked {
-        /// Its session.
+        /// The client's session.
         session: Session,
-        /// The request's number.
+        /// The request's xid.
         xid: Xid,
-        /// What.
+        /// The kind of request.
         call: Call,
     },
     /// A client receives a reply.
     Replied {
-        /// Its session.
+        /// The client's session.
         session: Session,
-        /// To which request.
+        /// The xid of the request.
         xid: Xid,
-        /// The last transaction that the reply reflects; of a write, its own.
+        /// The last transaction that the reply reflects. For a write, this is the write's own zxid.
         zxid: Zxid,
-        /// What.
+        /// The content of the reply.
         answer: Answer,
     },
-    /// A client is told that a node it watches has changed.
+    /// A client receives a watch notification.
     Notified {
-        /// Its session.
+        /// The client's session.
         session: Session,
-        /// Which node.
+        /// The znode that changed.
         path: Path,
     },
-    /// A client's connection is over. What it asked and was not answered may be done or not.
+    /// A client's connection closed. Its unanswered requests may or may not take effect.
     Disconnected {
-        /// Its session.
+        /// The client's session.
         session: Session,
     },
 }
@@ -245,19 +245,19 @@ pub struct Checks {
     pub leadership: Leadership,
     /// The order of transactions.
     pub history: History,
-    /// What each session saw.
+    /// What each session observed.
     pub sessions: Sessions,
-    /// What each member has said.
+    /// What each member has promised and acknowledged.
     pub promises: Promises,
-    /// What members have, to be held against the history.
+    /// The `Inventory` events, which `finish` compares with the history.
     inventories: Vec<Seen>,
 }
 
 impl Checks {
-    /// Takes what happened at `at`.
+    /// Processes an event that happened at time `at`.
     ///
     /// # Errors
-    /// It must not have.
+    /// If the event violates a guarantee.
     pub fn see(&mut self, at: Micros, seen: Seen) -> Result<(), String> {
         match seen {
             Seen::Leads { member, epoch } => self.leadership.leads(at, member, epoch),
@@ -292,17 +292,17 @@ impl Checks {
         }
     }
 
-    /// The run is over, and the history is all there will be.
+    /// Runs the checks that need the complete history. Call it when the run is over.
     ///
     /// # Errors
-    /// Something was seen that does not fit it.
+    /// If an observed event is inconsistent with the history.
     pub fn finish(&self) -> Result<(), String> {
         let state = State::of(&self.history)?;
         self.history.finish(self.sessions.acknowledged())?;
         self.sessions.finish(&state)?;
         for seen in &self.inventories {
             let Seen::Inventory { member, zxid, sessions, ephemerals } = seen else {
-                unreachable!("nothing else is kept there")
+                unreachable!("only inventory events are stored here")
             };
             state.check_inventory(*member, *zxid, sessions, ephemerals)?;
         }

@@ -1,10 +1,14 @@
-//! The simulated disk: storage's disk in memory behind a queue, so that every operation takes time and can be the last.
+//! The simulated disk: the in-memory disk of `storage` with a request queue, so that every operation takes time and can
+//! be interrupted by a crash.
 //!
-//! Flow       an operation waits for its turn -> its write is applied, unsynced -> the world lets time pass -> `finish`
-//!            -> the future goes on; a sync counts from then on. One operation is served at a time, in the order asked.
-//! Invariant  a crash while an operation is served finds its write unsynced: whole, lost or torn, as the seed says.
-//!            What waits in the queue never reached the disk.
-//! Absent     damage to what was durable; a test that wants it has `MemDisk::corrupt`.
+//! Operations are served one at a time, in order. When an operation reaches the head of the queue, its write is applied
+//! but not synced. The world then advances time and calls `finish`, and the future resumes. A sync takes effect only at
+//! that point.
+//!
+//! Invariant: a crash during an operation leaves its write unsynced, so the write is complete, lost or torn, depending
+//! on the seed. Operations still in the queue never reach the disk.
+//!
+//! Durable data is never corrupted. A test that needs that can use `MemDisk::corrupt`.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -23,15 +27,15 @@ use support::random::Random;
 
 use crate::schedule::Micros;
 
-/// What an operation that makes something durable takes on a good day, in microseconds: least and spread.
+/// The normal latency of an operation that makes data durable, in microseconds: the minimum and the random spread.
 const SYNC_US: (Micros, Micros) = (60, 240);
-/// The same for any other operation.
+/// The normal latency of any other operation: the minimum and the random spread.
 const TOUCH_US: (Micros, Micros) = (4, 16);
 
-/// What any operation takes at most: disks that hang for longer are given up by their kernels.
+/// The maximum latency of any operation. A kernel gives up on a disk that hangs for longer.
 const STUCK_US: Micros = 3_000_000;
 
-/// A node's disk. Clones are the same disk.
+/// A node's disk. Clones refer to the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
     mem: MemDisk,
@@ -40,12 +44,12 @@ pub struct SimDisk {
 
 struct Queue {
     random: Random,
-    /// How many times slower than on a good day.
+    /// The factor by which the normal latency is multiplied.
     slowness: u64,
     next_ticket: u64,
     waiting: VecDeque<(u64, Waker)>,
     served: Option<Served>,
-    /// The ticket of the operation whose service has begun, and how long it takes; for the world to take.
+    /// The ticket and latency of the operation that has just started, until the world collects it.
     begun: Option<(u64, Micros)>,
     operations: u64,
 }
@@ -56,14 +60,14 @@ struct Served {
     waker: Option<Waker>,
 }
 
-/// A place in the queue, then at the disk; dropping it gives it back.
+/// An operation's position in the queue, and then its exclusive use of the disk. Dropping it releases both.
 struct Turn {
     queue: Rc<RefCell<Queue>>,
     ticket: u64,
 }
 
 impl SimDisk {
-    /// A disk with these files.
+    /// Creates a disk with the files in `mem`.
     pub fn new(mem: MemDisk, random: Random) -> Self {
         let queue = Queue {
             random,
@@ -77,35 +81,35 @@ impl SimDisk {
         Self { mem, queue: Rc::new(RefCell::new(queue)) }
     }
 
-    /// The files, and the faults that can be planned there.
+    /// Returns the underlying in-memory disk, for inspecting files and injecting faults.
     pub fn mem(&self) -> &MemDisk {
         &self.mem
     }
 
-    /// Operations from now on take so many times longer.
+    /// Multiplies the latency of future operations by `times`.
     pub fn set_slowness(&self, times: u64) {
         self.queue.borrow_mut().slowness = times;
     }
 
-    /// How many times longer operations take than on a good day.
+    /// Returns the current latency factor.
     pub fn slowness(&self) -> u64 {
         self.queue.borrow().slowness
     }
 
-    /// Operations whose service has begun so far.
+    /// Returns the number of operations that have started.
     pub fn operations(&self) -> u64 {
         self.queue.borrow().operations
     }
 
-    /// For the world: the ticket of the operation whose service has begun since the last call, and the time it takes.
+    /// Returns the ticket and latency of the operation that started since the last call. Called by the world.
     pub(crate) fn take_begun(&self) -> Option<(u64, Micros)> {
         self.queue.borrow_mut().begun.take()
     }
 
-    /// For the world: that operation's time is over.
+    /// Completes the operation with this ticket. Called by the world when its latency has elapsed.
     pub(crate) fn finish(&self, ticket: u64) {
         let queue = &mut *self.queue.borrow_mut();
-        // Whoever asked may have gone meanwhile.
+        // The caller may have dropped its future in the meantime.
         if let Some(served) = queue.served.as_mut().filter(|served| served.ticket == ticket) {
             served.is_done = true;
             if let Some(waker) = served.waker.take() {
@@ -142,20 +146,21 @@ impl Queue {
 }
 
 impl Turn {
-    /// Lets the time of the operation pass.
+    /// Waits for the operation's latency to elapse.
     async fn served(&self, (least, spread): (Micros, Micros)) {
         {
             let queue = &mut *self.queue.borrow_mut();
             queue.operations += 1;
             let time = least + queue.random.bits() % spread;
-            // One in a hundred meets the disk's housekeeping.
+            // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
             let hiccup = if queue.random.chance(1) { 50 } else { 1 };
-            // Nothing that begins while a disk is slow takes much longer than that.
+            // Cap the latency, so that an operation does not outlast a slow-disk fault by much.
             queue.begun = Some((self.ticket, (time * queue.slowness * hiccup).min(STUCK_US)));
         }
         poll_fn(|context| {
             let served = &mut self.queue.borrow_mut().served;
-            let served = served.as_mut().filter(|served| served.ticket == self.ticket).expect("it is our turn");
+            let served =
+                served.as_mut().filter(|served| served.ticket == self.ticket).expect("this operation is being served");
             if served.is_done {
                 return Poll::Ready(());
             }
@@ -181,11 +186,11 @@ impl Drop for Turn {
     }
 }
 
-/// What the disk in memory says, which never waits.
+/// Returns the result of an in-memory disk operation, which is always ready immediately.
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
-        Poll::Pending => unreachable!("nobody holds the syncs of a simulated disk"),
+        Poll::Pending => unreachable!("the in-memory disk of a simulated disk never blocks"),
     }
 }
 
@@ -240,7 +245,7 @@ impl Disk for SimDisk {
         at_once(self.mem.sync_dir(dir))
     }
 
-    /// Others have it anyway.
+    /// Returns immediately. Other operations get their turn in the queue without this pause.
     async fn rest(&self, _time: Duration) {}
 
     fn map(&self, path: &Path) -> io::Result<Self::Map> {

@@ -1,9 +1,11 @@
-//! What goes wrong in a run, and when: drawn from the seed before the run begins.
+//! The fault plan of a run, which is derived from the profile and the seed before the run starts.
 //!
-//! Flow       profile + seed -> `Plan` -> the world begins and ends each fault at its time.
-//! Invariant  every fault is over by `quiet_from`: whatever is still wrong later is a bug of the code under test. The
-//!            plan does not depend on the run, so one fault can be left out and the others stay (`without`).
-//! Absent     changes of members, which clients ask for like anything else.
+//! The world begins and ends each fault at its planned time.
+//!
+//! Invariant: every fault has ended by `quiet_from`, so any later failure is a bug in the code under test. The plan
+//! does not depend on the run, so one fault can be removed without changing the others (`Plan::without`).
+//!
+//! Membership changes are not faults. Clients request them like any other operation.
 
 mod draw;
 mod relay;
@@ -16,26 +18,26 @@ use crate::schedule::{MILLI, Micros};
 
 pub use draw::Shape;
 
-/// How rough a run is.
+/// The mix of faults in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// Nothing goes wrong.
+    /// No faults.
     Calm,
-    /// Processes are killed and machines go off.
+    /// Processes are killed and machines lose power.
     Crashes,
-    /// Wires are cut in every shape.
+    /// Network partitions of every shape.
     Partitions,
-    /// Disks are slow, full, failing, or gone.
+    /// Disks are slow, full, failing or wiped.
     Disks,
     /// Clocks drift and jump, processes pause.
     Clocks,
-    /// One term follows the other, and members die in the midst of taking it over.
+    /// Frequent elections, with members crashing while they adopt a new epoch.
     Elections,
-    /// Members come and go, and die and are cut off meanwhile.
+    /// Membership changes, combined with crashes and partitions.
     Members,
-    /// The disks of a majority are gone at once.
+    /// The disks of a majority are wiped at the same time.
     Wipes,
-    /// All of it, among the same members.
+    /// All kinds of faults, with static membership.
     Chaos,
 }
 
@@ -74,127 +76,126 @@ impl Profile {
     }
 }
 
-/// What a crash leaves.
+/// The kind of a crash, which determines what survives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Crash {
-    /// kill -9: the kernel closes the connections and still writes what it took.
+    /// kill -9: the kernel closes the connections and still writes buffered data to disk.
     Process,
-    /// The machine goes off: peers hear nothing, and what was not synced is lost, torn or there.
+    /// A power failure: peers are not notified, and unsynced data may be lost, torn or intact.
     Power,
-    /// The machine goes off and comes back with an empty disk.
+    /// A power failure, after which the machine restarts with an empty disk.
     Wiped,
 }
 
-/// When exactly a planned crash strikes.
+/// The exact point at which a planned crash happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum When {
-    /// At the fault's begin.
+    /// As soon as the fault begins.
     Now,
-    /// When so many more disk operations have begun, while the last of them is served.
+    /// During the nth disk operation from the beginning of the fault.
     AtOperation(u64),
-    /// In the next turn that has something to say, after so many of its words.
+    /// In the node's next turn that has outputs, after this many of them have taken effect.
     MidTurn(usize),
-    /// When the node says next that something delicate begins, while the disk operation is served that is so many behind the
-    /// present one.
+    /// This many disk operations after the node next reports the start of a critical disk update.
     Aimed(u64),
 }
 
-/// One thing that goes wrong.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// A node ends, and starts again at the fault's end.
+    /// A node crashes, and restarts when the fault ends.
     Crash {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// What it leaves.
+        /// The kind of crash.
         how: Crash,
-        /// When.
+        /// The exact point of the crash.
         when: When,
     },
-    /// A process stands still while its connections stay open (SIGSTOP).
+    /// A process is paused while its connections stay open (SIGSTOP).
     Pause {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Nothing gets from one set to the other.
+    /// All packets from one set of nodes to another are dropped.
     OneWay {
-        /// From these.
+        /// The senders.
         from: NodeSet,
-        /// To these.
+        /// The receivers.
         to: NodeSet,
     },
-    /// Nothing gets from one set to the other or back. Nodes in neither set see both.
+    /// All packets between two sets of nodes are dropped. Nodes in neither set can reach both.
     Partition {
-        /// These.
+        /// One side.
         one: NodeSet,
-        /// And these.
+        /// The other side.
         other: NodeSet,
     },
-    /// So many more datagrams are lost, in a hundred.
+    /// Datagram loss increases.
     Loss {
-        /// How many.
+        /// The additional loss, in percent.
         percent: usize,
     },
-    /// One direction is slow.
+    /// One direction of a link is slow.
     SlowLink {
-        /// From here.
+        /// The sender.
         from: NodeId,
-        /// To there.
+        /// The receiver.
         to: NodeId,
-        /// What a packet takes longer.
+        /// The additional latency.
         extra_us: Micros,
     },
-    /// All connections of two nodes are broken, in mid-frame.
+    /// All connections between two nodes are reset, usually in the middle of a frame.
     Break {
-        /// One.
+        /// One node.
         one: NodeId,
-        /// The other.
+        /// The other node.
         other: NodeId,
     },
-    /// Every disk operation takes so many times longer.
+    /// A node's disk is slow.
     SlowDisk {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// How many times.
+        /// The factor by which every operation's latency is multiplied.
         times: u64,
     },
-    /// After so many more syncs one fails, and what it should have made durable is lost.
+    /// One sync fails, and the data that it should have made durable is lost.
     FailingSync {
-        /// Whose disk.
+        /// The node.
         node: NodeId,
-        /// Syncs that still work.
+        /// The number of syncs that succeed first.
         skip: usize,
     },
-    /// After so many more writes one fails.
+    /// One write fails.
     FailingWrite {
-        /// Whose disk.
+        /// The node.
         node: NodeId,
-        /// Writes that still work.
+        /// The number of writes that succeed first.
         skip: usize,
     },
-    /// There is no room.
+    /// A node's disk is full.
     FullDisk {
-        /// Whose disk.
+        /// The node.
         node: NodeId,
     },
-    /// Somebody sets the calendar, and back at the end.
+    /// The wall clock jumps, and jumps back when the fault ends.
     WallJump {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// By how much.
+        /// The size of the jump.
         by_ms: i64,
     },
-    /// The steady clock runs fast or slow.
+    /// The monotonic clock runs fast or slow.
     Drift {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// By so many millionths.
+        /// The drift in parts per million.
         ppm: i64,
     },
 }
 
 impl Fault {
-    /// Whether all is said at its begin, and its end means nothing.
+    /// Returns whether the fault is instantaneous, so that its end time is irrelevant.
     pub fn is_instant(&self) -> bool {
         matches!(self, Self::Break { .. })
     }
@@ -218,42 +219,42 @@ impl fmt::Display for Fault {
             Self::Crash { node, how, when } => {
                 let how = match how {
                     Crash::Process => "kill -9",
-                    Crash::Power => "power off",
-                    Crash::Wiped => "power off and an empty disk",
+                    Crash::Power => "power failure",
+                    Crash::Wiped => "power failure and disk wipe",
                 };
                 match when {
                     When::Now => write!(f, "n{node}: {how}"),
                     When::AtOperation(count) => write!(f, "n{node}: {how} {count} disk operations from now"),
-                    When::MidTurn(count) => write!(f, "n{node}: {how} in mid-turn, after {count} words"),
+                    When::MidTurn(count) => write!(f, "n{node}: {how} in the middle of a turn, after {count} outputs"),
                     When::Aimed(count) => {
-                        write!(f, "n{node}: {how} {count} disk operations into the next delicate moment")
+                        write!(f, "n{node}: {how} {count} disk operations into the next critical disk update")
                     }
                 }
             }
-            Self::Pause { node } => write!(f, "n{node}: stands still"),
+            Self::Pause { node } => write!(f, "n{node}: paused"),
             Self::OneWay { from, to } => write!(f, "cut {} -> {}", Nodes(*from), Nodes(*to)),
             Self::Partition { one, other } => write!(f, "cut {} <-> {}", Nodes(*one), Nodes(*other)),
             Self::Loss { percent } => write!(f, "{percent} % of datagrams lost"),
-            Self::SlowLink { from, to, extra_us } => write!(f, "n{from} -> n{to} takes {} ms more", extra_us / MILLI),
-            Self::Break { one, other } => write!(f, "connections n{one} - n{other} broken"),
+            Self::SlowLink { from, to, extra_us } => write!(f, "n{from} -> n{to} is {} ms slower", extra_us / MILLI),
+            Self::Break { one, other } => write!(f, "connections between n{one} and n{other} are reset"),
             Self::SlowDisk { node, times } => write!(f, "n{node}: disk {times} times slower"),
-            Self::FailingSync { node, skip } => write!(f, "n{node}: a sync fails after {skip}"),
-            Self::FailingWrite { node, skip } => write!(f, "n{node}: a write fails after {skip}"),
+            Self::FailingSync { node, skip } => write!(f, "n{node}: a sync fails after {skip} successful ones"),
+            Self::FailingWrite { node, skip } => write!(f, "n{node}: a write fails after {skip} successful ones"),
             Self::FullDisk { node } => write!(f, "n{node}: disk full"),
-            Self::WallJump { node, by_ms } => write!(f, "n{node}: calendar jumps by {by_ms} ms"),
+            Self::WallJump { node, by_ms } => write!(f, "n{node}: wall clock jumps by {by_ms} ms"),
             Self::Drift { node, ppm } => write!(f, "n{node}: clock drifts by {ppm} ppm"),
         }
     }
 }
 
-/// A fault with its time.
+/// A fault with its start and end time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// When it begins.
+    /// The start time.
     pub begin: Micros,
-    /// When it is over.
+    /// The end time.
     pub end: Micros,
-    /// What it is.
+    /// The fault.
     pub fault: Fault,
 }
 
@@ -264,17 +265,17 @@ impl fmt::Display for Planned {
     }
 }
 
-/// Everything that goes wrong in a run.
+/// All faults of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The faults, by their begin.
+    /// The faults, ordered by start time.
     pub faults: Vec<Planned>,
-    /// From here on all is well.
+    /// The time by which all faults have ended.
     pub quiet_from: Micros,
 }
 
 impl Plan {
-    /// The same without one fault; the world is quiet from the same instant.
+    /// Returns a copy of the plan without the fault at `index`. `quiet_from` is unchanged.
     #[must_use]
     pub fn without(&self, index: usize) -> Self {
         let mut plan = self.clone();

@@ -1,13 +1,15 @@
-//! Whole ensembles in one thread, from a seed: what happens in a run depends on the seed and the code, on nothing else.
+//! A deterministic simulator that runs whole ensembles in one thread. A run depends only on its seed and the code.
 //!
-//! ```text
-//! schedule.rs  virtual time           network.rs  wires, cuts, datagrams     stream.rs  connections over them
-//! time.rs      drift, set calendars   disk.rs     a disk that takes time     tasks.rs   futures that await it
-//! faults.rs    what goes wrong, when  world.rs    nodes, and all of this     story.rs   the timeline, the fingerprint
-//! run.rs       many seeds, shrinking  check.rs    what clients must never see
-//! paxos.rs     single-decree Paxos, the first protocol that lives here
-//! ensemble/    the real servers, under simulated clients
-//! ```
+//! - [`world`] runs the nodes from one event queue, in the virtual time of [`schedule`].
+//! - [`network`] models links, partitions and datagrams, and [`stream`] models TCP connections over them.
+//! - [`time`] models clock drift and wall clock jumps.
+//! - [`disk`] models a disk with latency, and [`tasks`] runs the futures that await it.
+//! - [`faults`] plans which faults occur, and when.
+//! - [`trace`] records a run's timeline and fingerprint.
+//! - [`run`] runs many seeds and shrinks failures.
+//! - [`check`] checks the consistency guarantees.
+//! - [`ensemble`] runs the real servers with simulated clients.
+//! - [`paxos`] is single-decree Paxos, a small protocol that also runs in the simulator.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 

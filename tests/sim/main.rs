@@ -1,14 +1,19 @@
-//! Plays seeds in the simulator: `sim [--protocol zab|recipes|paxos] [--seed N] [--seeds N] [--profile NAME] [--jobs N] [--story
-//! WHAT]`. `zab`, the default, is an ensemble of the real server; with `recipes` its clients use locks, queues and their like,
-//! all kinds in turn or those of `--recipe NAME` (`Lock`).
+//! Runs seeds in the deterministic simulator.
 //!
-//! `--seed N` alone tells the story of that seed as a timeline; `--story messages` with every message, `--story none`
-//! without any line. `--seeds N` plays so many from there and stops at the first that fails, which it makes small and
-//! tells. A run is named by protocol, profile, seed and the commit of the code: the same four give the same
-//! fingerprint.
+//! ```text
+//! sim [--protocol zab|recipes|paxos] [--seed N] [--seeds N] [--profile NAME] [--jobs N] [--story none|notes|messages]
+//! ```
 //!
-//! `--bug NAME` puts a mistake in, to see what finding it looks like: one of Paxos (`ForgetPromise`), or of who uses recipes
-//! (`NoFencing`, `RepeatsBlindly`, `WatchesTheParent`).
+//! `zab`, the default, simulates an ensemble of the real server. With `recipes`, its clients use locks, queues and the
+//! other recipes: each kind in turn, or only the one named by `--recipe NAME` (for example `Lock`).
+//!
+//! `--seed N` alone prints the trace of that seed as a timeline. `--story messages` includes every message, and
+//! `--story none` omits the trace. `--seeds N` runs N consecutive seeds and stops at the first failure, which it
+//! shrinks and prints. A run is identified by its protocol, profile, seed and source commit: the same four always give
+//! the same fingerprint.
+//!
+//! `--bug NAME` injects a bug, to demonstrate how it is detected. The bug is either in Paxos (`ForgetPromise`) or in
+//! the clients that use recipes (`NoFencing`, `RepeatsBlindly`, `WatchesTheParent`).
 //!
 //! Profiles: calm, crashes, partitions, disks, clocks, elections, members, wipes, chaos (the default).
 
@@ -28,25 +33,25 @@ use sim::paxos::trial::PaxosTrial;
 use sim::run::{Failure, Range, Trial, hunt};
 use sim::story::Detail;
 
-/// Lines of a failing seed's story that are printed: its end is where it fails.
+/// The number of trace lines printed for a failing seed. The failure is at the end of the trace.
 const TAIL_LINES: usize = 120;
 
-/// What was asked for.
+/// The command-line options.
 struct Wish {
     range: Range,
     profile: Profile,
-    /// How much of one seed's story is told; of many, only the failing one's.
+    /// The trace detail for a single seed. With many seeds, only the failing seed's trace is printed.
     detail: Detail,
     is_one: bool,
     protocol: &'static str,
-    /// A mistake of Paxos's members that was put in, or one of those who use recipes.
+    /// The injected bug: `bug` for Paxos members, `mistake` for recipe clients.
     bug: Option<Bug>,
     mistake: Option<Mistake>,
-    /// The only one that is used.
+    /// If set, only this recipe is used.
     recipe: Option<Recipe>,
 }
 
-/// Mistakes of those who use recipes, by name.
+/// The bugs that can be injected into recipe clients, by name.
 const MISTAKES: [(&str, Mistake); 3] = [
     ("NoFencing", Mistake::NoFencing),
     ("RepeatsBlindly", Mistake::Session(Flaw::RepeatsBlindly)),
@@ -92,7 +97,7 @@ fn main() -> ExitCode {
                 wish.bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
             }
             _ => {
-                eprintln!("unknown: {name} {value}; see the head of tests/bin/sim.rs");
+                eprintln!("invalid option: {name} {value}; the options are documented in tests/bin/sim.rs");
                 return ExitCode::from(2);
             }
         }
@@ -108,7 +113,7 @@ fn play(trial: &impl Trial, wish: &Wish) -> ExitCode {
     if wish.is_one { tell(trial, wish) } else { search(trial, wish) }
 }
 
-/// One seed, and its story.
+/// Runs one seed and prints its trace.
 fn tell(trial: &impl Trial, wish: &Wish) -> ExitCode {
     let seed = wish.range.first;
     let plan = trial.plan(seed);
@@ -121,7 +126,7 @@ fn tell(trial: &impl Trial, wish: &Wish) -> ExitCode {
     if outcome.verdict.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Many seeds.
+/// Runs a range of seeds and reports the first failure.
 fn search(trial: &impl Trial, wish: &Wish) -> ExitCode {
     let begun = Instant::now();
     let summary = hunt(trial, &wish.range);
@@ -140,12 +145,14 @@ fn report(failure: &Failure, wish: &Wish) {
         story.tail(TAIL_LINES).for_each(|line| println!("{line}"));
     }
     println!("\nFAILED: {message}");
-    println!("with {} faults ({dropped} more are not needed):\n{plan}", plan.faults.len());
+    println!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
     let mistake =
         MISTAKES.iter().find(|(_, mistake)| Some(*mistake) == wish.mistake).map(|(name, _)| (*name).to_owned());
     let bug =
         wish.bug.map(|bug| format!("{bug:?}")).or(mistake).map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let bug = bug + &wish.recipe.map_or_else(String::new, |recipe| format!(" --recipe {recipe:?}"));
     let (protocol, profile) = (wish.protocol, wish.profile.name());
-    println!("all of it: sim --protocol {protocol} --profile {profile}{bug} --seed {seed} --story messages");
+    println!(
+        "for the full trace, run: sim --protocol {protocol} --profile {profile}{bug} --seed {seed} --story messages"
+    );
 }

@@ -1,43 +1,45 @@
-//! The wires between machines: who can reach whom, how long it takes, and what becomes of a datagram.
+//! The simulated network: reachability between machines, latency, and the loss and duplication of datagrams.
 //!
-//! Flow       faults cut and heal directions; whoever sends asks `is_cut`, `latency` and `fates`.
-//! Invariant  a direction is open when nobody cuts it: cuts are counted, since partitions overlap.
-//! Absent     connections, which `stream.rs` lays over these wires.
+//! Faults cut and heal individual directions. Senders consult `is_cut`, `latency` and `datagram_delays`. Connections
+//! are built on top of this in `stream`.
+//!
+//! Invariant: a direction is open only if no fault cuts it. Cuts are counted, because partitions can overlap.
 
 use support::random::Random;
 
 use crate::schedule::{MILLI, Micros};
 
-/// Number of a node: its place in the world.
+/// The index of a node in the world.
 pub type NodeId = usize;
 
-/// A set of nodes, a bit for each.
+/// A set of nodes, as a bit mask.
 pub type NodeSet = u64;
 
-/// Whether a set has a node.
+/// Returns whether `set` contains `node`.
 pub fn contains(set: NodeSet, node: NodeId) -> bool {
     set & (1 << node) != 0
 }
 
-/// How good the network is when nothing is cut.
+/// The behaviour of the network in the absence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quality {
-    /// The least time that a packet takes.
+    /// The minimum latency of a packet.
     pub latency_min_us: Micros,
-    /// What comes on top at most, on most days.
+    /// The maximum random latency that is normally added.
     pub jitter_us: Micros,
-    /// Packets that are held up, in a hundred.
+    /// The percentage of packets that have a latency spike.
     pub spike_percent: usize,
-    /// Their jitter is doubled up to so many times, each number as likely: latencies of every size meet.
+    /// The maximum number of times that a spike doubles the jitter. The count is uniform, so latencies of all
+    /// magnitudes mix.
     pub spike_doublings: usize,
-    /// Datagrams lost, in a hundred.
+    /// The percentage of datagrams that are lost.
     pub loss_percent: usize,
-    /// Datagrams that arrive twice, in a hundred.
+    /// The percentage of datagrams that are duplicated.
     pub twice_percent: usize,
 }
 
 impl Quality {
-    /// A room full of good switches.
+    /// A reliable local network.
     pub const LOCAL: Self = Self {
         latency_min_us: 40,
         jitter_us: 200,
@@ -46,7 +48,7 @@ impl Quality {
         loss_percent: 0,
         twice_percent: 0,
     };
-    /// A network that loses, repeats and reorders.
+    /// A network that loses, duplicates and reorders datagrams.
     pub const ROUGH: Self = Self {
         latency_min_us: 100,
         jitter_us: 5 * MILLI,
@@ -55,7 +57,7 @@ impl Quality {
         loss_percent: 5,
         twice_percent: 5,
     };
-    /// The same at its worst, as a protocol of single messages must bear it.
+    /// An extremely unreliable network, which a datagram-based protocol must still tolerate.
     pub const WILD: Self = Self {
         latency_min_us: 50,
         jitter_us: 2 * MILLI,
@@ -66,29 +68,29 @@ impl Quality {
     };
 }
 
-/// The wires.
+/// The state of all links between nodes.
 #[derive(Debug)]
 pub struct Network {
     nodes: usize,
     quality: Quality,
-    /// How many faults cut each direction, by `from * nodes + to`.
+    /// The number of active faults that cut each direction, indexed by `from * nodes + to`.
     cuts: Vec<u16>,
-    /// What each direction takes longer, in the same order.
+    /// The additional latency of each direction, with the same index.
     extra_us: Vec<Micros>,
-    /// More datagrams lost, in a hundred, while a fault says so.
+    /// The additional percentage of datagrams lost because of a fault.
     extra_loss_percent: usize,
     random: Random,
 }
 
 impl Network {
-    /// All can reach all.
+    /// Creates a fully connected network.
     pub fn new(nodes: usize, quality: Quality, random: Random) -> Self {
         let pairs = nodes * nodes;
         Self { nodes, quality, cuts: vec![0; pairs], extra_us: vec![0; pairs], extra_loss_percent: 0, random }
     }
 
     fn pair(&self, from: NodeId, to: NodeId) -> usize {
-        assert!(from < self.nodes && to < self.nodes, "no wire from {from} to {to}");
+        assert!(from < self.nodes && to < self.nodes, "no link from {from} to {to}");
         from * self.nodes + to
     }
 
@@ -98,7 +100,7 @@ impl Network {
         sources.flat_map(move |source| (0..nodes).filter(move |&node| contains(to, node)).map(move |to| (source, to)))
     }
 
-    /// Cuts every direction from one of `from` to one of `to`. A node always reaches itself.
+    /// Cuts every direction from a node in `from` to a node in `to`. A node can always reach itself.
     pub fn cut(&mut self, from: NodeSet, to: NodeSet) {
         for (from, to) in self.pairs(from, to).filter(|(from, to)| from != to) {
             let pair = self.pair(from, to);
@@ -106,31 +108,31 @@ impl Network {
         }
     }
 
-    /// Takes one such cut back.
+    /// Reverts one earlier `cut` with the same arguments.
     pub fn heal(&mut self, from: NodeSet, to: NodeSet) {
         for (from, to) in self.pairs(from, to).filter(|(from, to)| from != to) {
             let pair = self.pair(from, to);
-            self.cuts[pair] = self.cuts[pair].checked_sub(1).expect("healed what was cut");
+            self.cuts[pair] = self.cuts[pair].checked_sub(1).expect("the direction was cut before");
         }
     }
 
-    /// Whether nothing gets from one to the other now.
+    /// Returns whether packets from `from` to `to` are currently dropped.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.cuts[self.pair(from, to)] > 0
     }
 
-    /// What this direction takes longer from now on.
+    /// Sets the additional latency of one direction.
     pub fn set_extra(&mut self, from: NodeId, to: NodeId, extra_us: Micros) {
         let pair = self.pair(from, to);
         self.extra_us[pair] = extra_us;
     }
 
-    /// How many more datagrams are lost from now on, in a hundred.
+    /// Sets the additional percentage of datagrams that are lost.
     pub fn set_extra_loss(&mut self, percent: usize) {
         self.extra_loss_percent = percent;
     }
 
-    /// What a packet takes that leaves now.
+    /// Draws the latency of a packet that is sent now.
     pub fn latency(&mut self, from: NodeId, to: NodeId) -> Micros {
         if from == to {
             return 1 + self.random.bits() % 10;
@@ -144,7 +146,7 @@ impl Network {
         self.quality.latency_min_us + jitter * spike + self.extra_us[self.pair(from, to)]
     }
 
-    /// When the copies of a datagram that leaves now arrive: none, one or two.
+    /// Draws the delay of each copy of a datagram that is sent now. Zero, one or two copies arrive.
     pub fn fates(&mut self, from: NodeId, to: NodeId) -> [Option<Micros>; 2] {
         if self.is_cut(from, to) {
             return [None, None];
@@ -180,7 +182,7 @@ mod tests {
         let mut network = Network::new(2, Quality::ROUGH, Random::new(7));
         let arrived: Vec<usize> = (0..2000).map(|_| network.fates(0, 1).iter().flatten().count()).collect();
         for count in 0..3 {
-            assert!(arrived.contains(&count), "never {count} copies");
+            assert!(arrived.contains(&count), "no datagram arrived {count} times");
         }
         network.cut(1, 2);
         assert_eq!(network.fates(0, 1), [None, None]);

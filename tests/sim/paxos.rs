@@ -1,21 +1,21 @@
-//! Paxos for one decision: members agree on one of the proposed values, whatever is lost, late, or forgotten but
-//! durable.
+//! Single-decree Paxos. Members agree on one proposed value, despite lost or delayed messages and crashes that lose
+//! everything not on disk.
 //!
-//! ```text
-//! proposer   Prepare(ballot) ──> acceptors     a quorum promises: the value accepted under the highest ballot, or ours
-//!            Accept(ballot, value) ──>         accepted by a quorum: decided
-//!            Learn(value) ──> all
-//! acceptor   Prepare above all it promised ──> Promise, with what it accepted;   else Refuse
-//!            Accept not below its promise  ──> Accepted;                          else Refuse
-//! ```
+//! 1. A proposer sends `Prepare(ballot)` to the acceptors.
+//! 2. An acceptor replies with `Promise` and its accepted value, or with `Refuse` if it has promised a higher ballot.
+//! 3. With a quorum of promises, the proposer sends `Accept(ballot, value)`. The value is the one accepted under the
+//!    highest ballot, or else its own.
+//! 4. An acceptor replies with `Accepted`, or with `Refuse` if it has promised a higher ballot.
+//! 5. Once a quorum has accepted, the value is decided, and the proposer sends `Learn(value)` to all members.
 //!
-//! Flow       events go in, `Action`s come out. The shell writes each `Persist` and says `on_durable`.
-//! Invariant  nothing is said before the disk holds what it rests on: a promise, an acceptance, and the proposer's own
-//!            round, or a ballot could be used twice, for two values. Any two quorums have a member in common.
-//! Absent     time: the shell calls `propose` again when it is tired of waiting, and each time the ballot rises.
+//! The state machine takes events and returns `Action`s. The driver writes each `Persist` and then calls `on_durable`.
+//! There are no timers: the driver calls `propose` again after a timeout, and the ballot increases each time.
 //!
-//! In Zab's words: prepare and promise are discovery by epoch, accept and accepted a proposal and its ACK, learn
-//! COMMIT.
+//! Invariant: no message is sent before the state it depends on is durable. That includes promises, acceptances and the
+//! proposer's own round, without which one ballot could be used for two values. Any two quorums intersect.
+//!
+//! In Zab terms, prepare and promise correspond to epoch discovery, accept and accepted to PROPOSAL and ACK, and learn
+//! to COMMIT.
 
 pub mod member;
 pub mod quorum;
@@ -27,17 +27,17 @@ pub mod trial;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
-/// Number of a member.
+/// A member's id.
 pub type Member = u64;
-/// What is decided on.
+/// The value to agree on.
 pub type Value = u64;
 
-/// A try to decide. No two proposers share one, and no proposer uses one twice.
+/// Identifies one attempt to decide. A ballot belongs to one proposer and is never reused.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ballot {
-    /// Rises with every try; zero is below all.
+    /// Increases with every attempt. Zero is lower than any real round.
     pub round: u64,
-    /// Whose try it is.
+    /// The proposer.
     pub member: Member,
 }
 
@@ -47,57 +47,57 @@ impl fmt::Debug for Ballot {
     }
 }
 
-/// What members say.
+/// A message between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// Will you follow this ballot and none below?
+    /// Asks for a promise to reject lower ballots.
     Prepare(Ballot),
-    /// We will; this we have accepted under the highest ballot so far.
+    /// Grants the promise, and reports the value accepted under the highest ballot so far.
     Promise(Ballot, Option<(Ballot, Value)>),
-    /// Then accept this value.
+    /// Asks the acceptor to accept a value.
     Accept(Ballot, Value),
-    /// We have.
+    /// Confirms that the value was accepted.
     Accepted(Ballot),
-    /// We have promised a higher one.
+    /// Rejects a ballot because a higher one was promised.
     Refuse {
-        /// What was asked for.
+        /// The rejected ballot.
         ballot: Ballot,
-        /// What we promised.
+        /// The promised ballot.
         promised: Ballot,
     },
-    /// This is decided.
+    /// Announces the decided value.
     Learn(Value),
 }
 
-/// What a member must not forget.
+/// A member's durable state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Record {
-    /// The highest round of its own ballots.
+    /// The highest round that the member has used as a proposer.
     pub round: u64,
-    /// The highest ballot that it promised to follow.
+    /// The highest ballot that it has promised.
     pub promised: Ballot,
-    /// What it accepted, under the highest ballot.
+    /// The value that it accepted under the highest ballot.
     pub accepted: Option<(Ballot, Value)>,
 }
 
-/// What the shell shall do.
+/// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Send this, to ourselves perhaps.
+    /// Send a message, possibly to this member itself.
     Send(Member, Message),
-    /// Make the record durable, and say `on_durable` with its version. A newer one may be written in its place.
+    /// Make the record durable, then call `on_durable` with its version. A newer record may be written instead.
     Persist(u64, Record),
-    /// The value is decided, and stays it.
+    /// The value is decided. The decision is final.
     Decide(Value),
 }
 
-/// A fault of ours, put in to see that it is found.
+/// A deliberately injected bug, which the simulator must detect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Bug {
-    /// None.
+    /// No bug.
     #[default]
     None,
-    /// The acceptor answers before its disk has.
+    /// The acceptor replies before its state is durable.
     AckBeforeDisk,
     /// A restart forgets the promise.
     ForgetPromise,
@@ -115,9 +115,9 @@ pub enum Bug {
     PromiseBelow,
     /// The proposer counts acceptances of its earlier ballots.
     CountAnyBallot,
-    /// A proposer tries again, for another value, under the same ballot, as long as it knows of none above.
+    /// A proposer retries with another value under the same ballot, as long as it knows of no higher one.
     ReuseBallot,
-    /// A restart forgets the own round.
+    /// A restart forgets the proposer's own round.
     ForgetRound,
 }
 
@@ -145,33 +145,33 @@ pub struct Paxos<Q> {
     is_quorum: Q,
     bug: Bug,
     record: Record,
-    /// Version of `record`, and the last that is durable.
+    /// The version of `record`, and the last version that is durable.
     version: u64,
     durable: u64,
-    /// What may be said when a version is durable, in order.
+    /// The queued messages in order, each with the version that must be durable before it is sent.
     waiting: VecDeque<(u64, Member, Message)>,
-    /// The highest round heard of.
+    /// The highest round seen in any message.
     round_seen: u64,
     attempt: Option<Attempt>,
     decided: Option<Value>,
 }
 
-/// Our own ballot.
+/// The state of this member's current proposal.
 #[derive(Debug)]
 struct Attempt {
     ballot: Ballot,
-    /// What we would like.
+    /// The value that this member prefers.
     wish: Value,
-    /// Who has promised, or accepted when there is a value.
+    /// The members that have promised or, once `value` is set, accepted.
     votes: BTreeSet<Member>,
-    /// What was accepted under the highest ballot that a promise told of.
+    /// The value with the highest ballot among the promises received.
     accepted: Option<(Ballot, Value)>,
-    /// What we asked to accept.
+    /// The value sent in `Accept`.
     value: Option<Value>,
 }
 
 impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
-    /// A member that starts on what its disk holds.
+    /// Creates a member from the record that it recovered from disk.
     pub fn new(member: Member, members: Vec<Member>, is_quorum: Q, mut record: Record, bug: Bug) -> Self {
         match bug {
             Bug::ForgetPromise => record.promised = Ballot::default(),
@@ -194,12 +194,12 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         }
     }
 
-    /// What was decided, as far as this member has learned since its start.
+    /// Returns the decided value, if this member has learned it since it started.
     pub fn decided(&self) -> Option<Value> {
         self.decided
     }
 
-    /// Tries to have a value decided, under a ballot above all that were heard of. An earlier try is given up.
+    /// Proposes a value under a ballot higher than any seen so far. Abandons any earlier attempt.
     pub fn propose(&mut self, wish: Value, out: &mut Vec<Action>) {
         let has_ballot = self.record.round > 0 && self.round_seen <= self.record.round;
         let keeps = self.bug == Bug::ReuseBallot && has_ballot;
@@ -214,7 +214,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         }
     }
 
-    /// Takes one message.
+    /// Handles one message.
     pub fn on_message(&mut self, from: Member, message: Message, out: &mut Vec<Action>) {
         match message {
             Message::Prepare(ballot) => self.on_prepare(from, ballot, out),
@@ -222,7 +222,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             Message::Accept(ballot, value) => self.on_accept(from, ballot, value, out),
             Message::Accepted(ballot) => self.on_accepted(from, ballot, out),
             Message::Refuse { promised, .. } => {
-                // The bug is to keep a ballot, not to stay below a rival of the same round.
+                // The injected bug reuses a ballot. It must still outbid a rival in the same round.
                 let above = u64::from(self.bug == Bug::ReuseBallot);
                 self.round_seen = self.round_seen.max(promised.round + above);
             }
@@ -231,9 +231,9 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         self.check();
     }
 
-    /// The disk's word that this version of the record, or a later one, survives a crash.
+    /// Called when this version of the record, or a later one, is durable.
     pub fn on_durable(&mut self, version: u64, out: &mut Vec<Action>) {
-        assert!(version <= self.version, "the disk confirms {version}, the last is {}", self.version);
+        assert!(version <= self.version, "the disk confirmed version {version}, but the latest is {}", self.version);
         self.durable = self.durable.max(version);
         while let Some(&(needs, to, message)) = self.waiting.front()
             && needs <= self.durable
@@ -261,7 +261,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             return self.say(from, Message::Refuse { ballot, promised: self.record.promised }, out);
         }
         if self.record.accepted != Some((ballot, value)) {
-            // Accepting is a promise too, for who missed the Prepare.
+            // Accepting implies a promise, which matters if this acceptor missed the Prepare.
             self.record.promised = self.record.promised.max(ballot);
             self.record.accepted = Some((ballot, value));
             self.persist(out);
@@ -272,7 +272,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     fn on_promise(&mut self, from: Member, ballot: Ballot, told: Option<(Ballot, Value)>, out: &mut Vec<Action>) {
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot) else { return };
         if attempt.value.is_some() {
-            return; // A quorum has promised already, and we have asked for a value.
+            return; // A quorum has already promised, and Accept was sent.
         }
         attempt.votes.insert(from);
         attempt.accepted = match self.bug {
@@ -306,7 +306,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     }
 
     fn decide(&mut self, value: Value, out: &mut Vec<Action>) {
-        // Told again, for whoever listens to judge: no assertion here, or nobody would hear of two values.
+        // Report every decision without asserting, so that the checker can detect conflicting values.
         self.decided = Some(value);
         out.push(Action::Decide(value));
     }
@@ -316,7 +316,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         out.push(Action::Persist(self.version, self.record));
     }
 
-    /// Says it when all that is recorded now is durable.
+    /// Sends a message once the current record is durable.
     fn say(&mut self, to: Member, message: Message, out: &mut Vec<Action>) {
         let is_answer = matches!(message, Message::Promise(..) | Message::Accepted(_));
         if self.version <= self.durable || (is_answer && self.bug == Bug::AckBeforeDisk) {
@@ -327,10 +327,14 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     }
 
     fn check(&self) {
-        assert!(self.durable <= self.version, "durable {} before it was recorded", self.durable);
+        assert!(self.durable <= self.version, "version {} is durable but was never recorded", self.durable);
         if self.bug == Bug::None {
             let accepted = self.record.accepted.map(|(ballot, _)| ballot);
-            assert!(accepted.is_none_or(|ballot| ballot <= self.record.promised), "accepted above {:?}", self.record);
+            assert!(
+                accepted.is_none_or(|ballot| ballot <= self.record.promised),
+                "the accepted ballot is higher than the promised one: {:?}",
+                self.record
+            );
         }
     }
 }

@@ -1,8 +1,10 @@
-//! Plays many seeds, stops at the first that fails, and makes its plan as small as it gets.
+//! Runs many seeds, stops at the first failure, and shrinks its fault plan.
 //!
-//! Flow       seeds -> `Trial::play`, several at once -> the lowest seed that fails -> faults left out one by one ->
-//!            played once more for its story.
-//! Invariant  what is found does not depend on how many play at once. A panic in a node is a failure like any other.
+//! Seeds run in parallel through `Trial::play`. For the lowest failing seed, faults are removed one by one while it
+//! still fails. The seed is then run once more to record its trace.
+//!
+//! Invariant: the result does not depend on the number of parallel jobs. A panic in a node is treated like any other
+//! failure.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,65 +13,65 @@ use std::thread;
 use crate::faults::Plan;
 use crate::story::{Detail, Story};
 
-/// Plays while a plan is made smaller, at most.
+/// The maximum number of runs spent on shrinking a plan.
 const SHRINK_PLAYS_MAX: usize = 200;
 
-/// What is played: a protocol with its nodes and its judge.
+/// A simulation to run: a protocol with its nodes and its checker.
 pub trait Trial: Sync {
-    /// What goes wrong in the run of a seed.
+    /// Returns the fault plan of a seed.
     fn plan(&self, seed: u64) -> Plan;
 
-    /// One run.
+    /// Runs one seed with the given plan.
     fn play(&self, seed: u64, plan: Plan, detail: Detail) -> Outcome;
 }
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What must not be, if it was.
+    /// The violation that the checker found, if any.
     pub verdict: Result<(), String>,
-    /// What happened.
+    /// The trace of the run.
     pub story: Story,
 }
 
-/// Which seeds are played.
+/// The seeds to run.
 #[derive(Clone, Copy, Debug)]
 pub struct Range {
-    /// The first; the others follow it.
+    /// The first seed. The others are consecutive.
     pub first: u64,
-    /// How many.
+    /// The number of seeds.
     pub seeds: u64,
-    /// Played at once.
+    /// The number of seeds that run in parallel.
     pub jobs: usize,
 }
 
 /// A seed that failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// Which.
+    /// The seed.
     pub seed: u64,
-    /// What must not be.
+    /// A description of the violation.
     pub message: String,
-    /// The faults that it takes.
+    /// The shrunk plan that still reproduces the failure.
     pub plan: Plan,
-    /// Faults that were left out.
+    /// The number of faults that shrinking removed.
     pub dropped: usize,
-    /// The run with these faults, in full.
+    /// The full trace of the run with the shrunk plan, or `None` if the run panicked.
     pub story: Option<Story>,
 }
 
-/// What came of it.
+/// The result of running a range of seeds.
 #[derive(Debug)]
 pub struct Summary {
-    /// Seeds up to the failure, or all.
+    /// The number of seeds up to and including the first failure, or all seeds if none failed.
     pub played: u64,
-    /// Events in all runs that were played.
+    /// The total number of events in all runs.
     pub events: u64,
     /// The first failure.
     pub failure: Option<Failure>,
 }
 
-/// Plays seeds until one fails.
+/// Runs seeds until one fails or the range is exhausted.
 pub fn hunt(trial: &impl Trial, range: &Range) -> Summary {
     let next = AtomicU64::new(range.first);
     let lowest = AtomicU64::new(u64::MAX);
@@ -100,7 +102,7 @@ pub fn hunt(trial: &impl Trial, range: &Range) -> Summary {
     }
 }
 
-/// A run whose panics are verdicts. The story of a run that panicked is lost.
+/// Runs one seed and converts a panic into an error. The trace of a run that panicked is lost.
 fn play(trial: &impl Trial, seed: u64, plan: Plan, detail: Detail) -> (Result<(), String>, Option<Story>) {
     match catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))) {
         Ok(outcome) => (outcome.verdict, Some(outcome.story)),
@@ -112,7 +114,7 @@ fn play(trial: &impl Trial, seed: u64, plan: Plan, detail: Detail) -> (Result<()
     }
 }
 
-/// Leaves out what faults it can, as long as the seed still fails, be it differently.
+/// Removes as many faults as possible while the seed still fails, even if the failure changes.
 fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     let mut plan = trial.plan(seed);
     let planned = plan.faults.len();
@@ -124,11 +126,11 @@ fn shrink(trial: &impl Trial, seed: u64) -> Failure {
         let smaller = plan.without(index);
         if play(trial, seed, smaller.clone(), Detail::Nothing).0.is_err() {
             plan = smaller;
-            // What was needed beside it may not be any more.
+            // Faults that were needed before may be removable now, so start over.
             index = plan.faults.len();
         }
     }
     let (verdict, story) = play(trial, seed, plan.clone(), Detail::Messages);
-    let message = verdict.expect_err("what fails, fails again: a run depends on its seed only");
+    let message = verdict.expect_err("a run is deterministic, so it fails again");
     Failure { seed, message, dropped: planned - plan.faults.len(), plan, story }
 }

@@ -1,9 +1,11 @@
-//! Virtual time: what will happen, in the order in which it does.
+//! Virtual time and the queue of future events.
 //!
-//! Flow       `after` puts an event in; `pop` moves the clock to the next one and hands it over.
-//! Invariant  time never goes back. Events of one instant come in an order that the seed chooses, because code must not
-//!            lean on one; events of one instant and one draw come as they were put in.
-//! Absent     cancelling. Who no longer wants an event ignores it when it comes.
+//! `after` schedules an event. `pop` advances the clock to the next event and returns it.
+//!
+//! Invariant: time never goes backwards. Simultaneous events are ordered by a random number drawn from the seed,
+//! because code must not depend on their order. Remaining ties are in insertion order.
+//!
+//! Events cannot be cancelled. A receiver ignores an event that it no longer needs.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -29,7 +31,7 @@ pub struct Schedule<E> {
 
 #[derive(Debug)]
 struct Entry<E> {
-    /// When, then the seed's draw, then the order of arrival.
+    /// The sort key: time, random tie-breaker, insertion order.
     key: (Micros, u16, u64),
     event: E,
 }
@@ -55,17 +57,17 @@ impl<E> Ord for Entry<E> {
 }
 
 impl<E> Schedule<E> {
-    /// An empty one at time zero.
+    /// Creates an empty schedule at time zero.
     pub fn new(random: Random) -> Self {
         Self { now: 0, queue: BinaryHeap::new(), random, serial: 0 }
     }
 
-    /// The instant of the event that was handed out last.
+    /// Returns the current virtual time.
     pub fn now(&self) -> Micros {
         self.now
     }
 
-    /// Lets `event` happen so much later.
+    /// Schedules `event` to happen after `delay`.
     pub fn after(&mut self, delay: Micros, event: E) {
         self.serial += 1;
         let draw = (self.random.bits() >> 48) as u16;
@@ -73,14 +75,15 @@ impl<E> Schedule<E> {
         self.queue.push(Reverse(Entry { key: (at, draw, self.serial), event }));
     }
 
-    /// The next event that is due by `until`, and the clock with it. Without one the clock goes to `until`.
+    /// Returns the next event that is due by `until`, and advances the clock to it. If there is none, advances the
+    /// clock to `until`.
     pub fn pop(&mut self, until: Micros) -> Option<E> {
         if self.queue.peek().is_none_or(|Reverse(entry)| entry.key.0 > until) {
             self.now = self.now.max(until);
             return None;
         }
-        let Reverse(entry) = self.queue.pop().expect("it was peeked at");
-        assert!(entry.key.0 >= self.now, "time goes back from {} to {}", self.now, entry.key.0);
+        let Reverse(entry) = self.queue.pop().expect("the queue is not empty");
+        assert!(entry.key.0 >= self.now, "time went backwards from {} to {}", self.now, entry.key.0);
         self.now = entry.key.0;
         Some(entry.event)
     }
@@ -102,7 +105,7 @@ mod tests {
             seen.push(event);
         }
         assert_eq!(seen, [1, 3, 5]);
-        assert_eq!(schedule.now(), 6, "the clock goes on without events");
+        assert_eq!(schedule.now(), 6, "the clock advances even without events");
     }
 
     #[test]

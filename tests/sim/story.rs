@@ -1,8 +1,10 @@
-//! What happened in a run: one readable line per event that matters, and a fingerprint of all of them.
+//! The trace of a run: one readable line per significant event, and a fingerprint of all events.
 //!
-//! Flow       the world marks every event (fingerprint) and notes some (a line, made only when somebody wants to read).
-//! Invariant  two runs with one fingerprint went through the same events at the same instants.
-//! Absent     any influence on the run: a story that is told changes nothing in it.
+//! The world hashes every event into the fingerprint (`mark`). Lines (`note`) are formatted only if the requested
+//! detail includes them.
+//!
+//! Invariant: two runs with the same fingerprint had the same events at the same times. Recording a trace never affects
+//! the run.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,21 +12,21 @@ use std::hash::{Hash, Hasher};
 
 use crate::schedule::{MILLI, Micros};
 
-/// How much of a story is kept.
+/// How much of a trace is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Detail {
-    /// The fingerprint only: the fast way, for runs by the thousand.
+    /// Only the fingerprint. This is the fastest, for running thousands of seeds.
     Nothing,
-    /// Faults, and what nodes say matters.
+    /// Faults, and the nodes' reports and notes.
     Notes,
-    /// Every message too.
+    /// Every message as well.
     Messages,
 }
 
-/// Lines that are kept of a long story: its last ones.
+/// The maximum number of lines in a trace. The oldest lines are dropped.
 const LINES_MAX: usize = 100_000;
 
-/// The story of one run.
+/// The trace of one run.
 #[derive(Debug)]
 pub struct Story {
     detail: Detail,
@@ -34,19 +36,19 @@ pub struct Story {
 }
 
 impl Story {
-    /// An empty one.
+    /// Creates an empty trace.
     pub fn new(detail: Detail) -> Self {
         Self { detail, lines: VecDeque::new(), fingerprint: Fingerprint(0), events: 0 }
     }
 
-    /// Takes an event into the fingerprint.
+    /// Hashes an event into the fingerprint.
     pub fn mark(&mut self, at: Micros, event: &impl Hash) {
         self.events += 1;
         at.hash(&mut self.fingerprint);
         event.hash(&mut self.fingerprint);
     }
 
-    /// Writes a line, if that much detail is wanted. `node` is `None` for the world itself.
+    /// Adds a line if the trace records this level of detail. `node` is `None` for events of the world itself.
     pub fn note(&mut self, detail: Detail, at: Micros, node: Option<usize>, line: impl FnOnce() -> String) {
         if self.detail < detail {
             return;
@@ -58,22 +60,22 @@ impl Story {
         self.lines.push_back(format!("{:>7}.{:03} {who}  {}", at / MILLI, at % MILLI, line()));
     }
 
-    /// Whether lines of such detail are kept.
+    /// Returns whether lines of this level of detail are recorded.
     pub fn wants(&self, detail: Detail) -> bool {
         self.detail >= detail
     }
 
-    /// What was marked, in one number.
+    /// Returns the hash of all marked events.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint.finish()
     }
 
-    /// Events marked.
+    /// Returns the number of marked events.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// The last `count` lines.
+    /// Returns the last `count` lines.
     pub fn tail(&self, count: usize) -> impl Iterator<Item = &str> {
         self.lines.iter().skip(self.lines.len().saturating_sub(count)).map(String::as_str)
     }
@@ -85,7 +87,8 @@ impl fmt::Display for Story {
     }
 }
 
-/// A hasher that is the same everywhere and fast: a multiply and a rotate per word, mixed well at the end.
+/// A fast hasher whose output is the same on every platform: a rotate and a multiply per word, with a final mixing
+/// step.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Fingerprint(u64);
 
@@ -111,7 +114,7 @@ impl Hasher for Fingerprint {
     }
 
     fn write_u64(&mut self, value: u64) {
-        // An odd number with bits everywhere: 2^64 divided by the golden ratio.
+        // An odd constant with well-distributed bits: 2^64 divided by the golden ratio.
         self.0 = (self.0.rotate_left(23) ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 
@@ -139,7 +142,7 @@ mod tests {
     #[test]
     fn lines_are_made_for_readers_only() {
         let mut story = Story::new(Detail::Notes);
-        story.note(Detail::Messages, 1, None, || unreachable!("nobody asked"));
+        story.note(Detail::Messages, 1, None, || unreachable!("this level of detail is not recorded"));
         story.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
         assert_eq!(story.to_string(), "     12.345  n3  votes\n");
     }

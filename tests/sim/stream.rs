@@ -1,15 +1,16 @@
-//! Connections: ordered bytes over wires that may be cut, ended in every way that TCP knows.
+//! Simulated TCP connections: ordered byte streams over links that may be cut, with all the ways in which TCP can fail.
 //!
-//! ```text
-//! dial ──> Syn ──> (listening?) ──> Accepted at the target, SynAck ──> Opened at the dialer;  else Refused, or silence
-//! send ──> the flow's queue ──> Pump per piece ──> Bytes, cut anywhere;  an end: Closed at the other side, or silence
-//! ```
+//! `dial` sends a `Syn`. If the target listens, it gets `Accepted`, and the dialer gets `Opened` when the `SynAck`
+//! arrives. Otherwise the connection is refused or times out. `send` queues bytes, and each `Pump` event delivers one
+//! piece, split at an arbitrary point. When one side closes, the other side gets `Closed`, unless the link is cut.
 //!
-//! Flow       `on_event` and the calls of nodes change the connections; `outcome` collects what shall happen later and
-//!            what nodes are told now, which the world takes.
-//! Invariant  what arrives is a prefix of what was sent, in order. A side is told of an end once, and nothing after it.
-//!            A cut wire stalls a flow and loses none of it; what is lost is lost with the connection.
-//! Absent     windows that adapt and packets as such: a piece is whatever arrives at once.
+//! `on_event` and the nodes' calls update the connections. The resulting future events and immediate notices accumulate
+//! in `outcome`, where the world collects them.
+//!
+//! Invariant: the bytes received are a prefix of the bytes sent. A side is notified of the end once, and receives
+//! nothing afterwards. A cut link stalls a flow without losing data; data is lost only together with the connection.
+//!
+//! Adaptive windows and individual packets are not modelled. A piece is whatever arrives at one time.
 
 mod flow;
 #[cfg(test)]
@@ -23,63 +24,64 @@ use crate::network::{Network, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND};
 use flow::Flow;
 
-/// Number of a connection; both sides use it, and it is never used again.
+/// A connection's id. Both sides use the same id, and it is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
 /// Why a connection ended, as one side sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Close {
-    /// The other side said all and closed.
+    /// The peer closed the connection after sending all its data.
     Eof,
-    /// The other side, or something between, broke it.
+    /// The peer or a middlebox reset the connection.
     Reset,
     /// Bytes went unacknowledged for too long.
     TimedOut,
-    /// Nobody listens there.
+    /// No process listens on the port.
     Refused,
 }
 
-/// Bytes that a receiver takes while it does not read, and that go unacknowledged at most. Little, as values are small here, too:
-/// a history that is sent from disk takes several of them, and is acknowledged while it is being sent.
+/// The window size: the most bytes that a receiver buffers without reading, and the most that can be unacknowledged. It
+/// is small to match the small values here, so that a history sent from disk needs several windows and is acknowledged
+/// while it is still being sent.
 pub const WINDOW: usize = 4 * 1024;
-/// Bytes in a microsecond that a wire takes: ten gigabits.
+/// The bandwidth of a link in bytes per microsecond (10 Gbit/s).
 const BANDWIDTH: u64 = 1250;
-/// A lost packet is sent again after so long, and up to three times that.
+/// The minimum retransmission delay. The maximum is three times this.
 const RESEND: Micros = 200 * MILLI;
 
-/// What a connection waits for.
+/// A scheduled event of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamEvent {
-    /// The first packet arrives.
+    /// The SYN arrives.
     Syn(StreamId),
-    /// Its answer arrives.
+    /// The SYN-ACK arrives.
     SynAck(StreamId),
-    /// The dialer waits no longer.
+    /// The connect timeout expires.
     DialTimeout(StreamId),
-    /// A piece arrives.
+    /// The next piece of data from this side arrives.
     Pump(StreamId, Side),
-    /// This side's kernel gives up on unacknowledged bytes, if it is still the same stall.
+    /// This side's kernel gives up on unacknowledged bytes, if the stall with this number is still ongoing.
     GiveUp(StreamId, Side, u32),
-    /// Word of an end arrives at this side, over the wire or, as a lie, out of the blue.
+    /// This side learns that the connection has ended, either from the peer or from a middlebox.
     End(StreamId, Side, Close, Via),
 }
 
-/// How word of an end travels.
+/// The source of a notice that a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
-    /// From the other side; lost when the wire is cut.
+    /// The peer. The notice is lost if the link is cut.
     Wire,
-    /// From something between that breaks connections.
+    /// A middlebox that resets connections. The notice always arrives.
     Nowhere,
 }
 
 /// One side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
-    /// It dialed.
+    /// The side that connected.
     Dialer,
-    /// It accepted.
+    /// The side that accepted.
     Acceptor,
 }
 
@@ -92,36 +94,36 @@ impl Side {
     }
 }
 
-/// What a node is told of a connection.
+/// A notice to a node about one of its connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// Somebody dialed us.
+    /// An incoming connection was accepted.
     Accepted {
-        /// Who.
+        /// The node that connected.
         from: NodeId,
-        /// Where we listen.
+        /// The local port.
         port: u16,
     },
-    /// We dialed, and they took it.
+    /// An outgoing connection was established.
     Opened,
-    /// The next bytes.
+    /// Data arrived.
     Bytes(Vec<u8>),
-    /// All we sent has arrived, after more than a window of it waited.
+    /// All sent data has arrived, after the backlog had filled the window.
     Drained,
-    /// It is over, and nothing follows.
+    /// The connection has ended. No further notices follow.
     Closed(Close),
 }
 
-/// A machine, as its peers' packets find it.
+/// The state of a machine, as it affects incoming packets.
 #[derive(Clone, Debug, Default)]
 pub struct Host {
-    /// The process there, by number, while one runs.
+    /// The number of the running process, if there is one.
     pub process: Option<u32>,
-    /// Whether the machine is off, and silent.
+    /// Whether the machine is powered off and does not respond.
     pub is_off: bool,
-    /// Where the process listens.
+    /// The ports on which the process listens.
     pub ports: BTreeSet<u16>,
-    /// Bytes that wait for a process that does not read.
+    /// The number of bytes buffered for a process that is not reading.
     pub held_len: usize,
 }
 
@@ -129,30 +131,30 @@ pub struct Host {
 #[derive(Debug)]
 pub struct Streams {
     conns: Vec<Conn>,
-    /// Those with a side that is open.
+    /// The connections that have an open side or data in flight.
     live: BTreeSet<StreamId>,
     hosts: Vec<Host>,
     random: Random,
     outcome: Outcome,
 }
 
-/// What follows.
+/// The effects of stream operations, for the world to apply.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// Events for the schedule, with their delays.
+    /// The events to schedule, with their delays.
     pub later: Vec<(Micros, StreamEvent)>,
-    /// What processes are told now, in order.
+    /// The notices to deliver now, in order.
     pub told: Vec<(NodeId, StreamId, Told)>,
 }
 
 #[derive(Debug)]
 struct Conn {
     ends: [End; 2],
-    /// From the dialer, from the acceptor.
+    /// The flow from the dialer and the flow from the acceptor.
     flows: [Flow; 2],
     port: u16,
     is_dialing: bool,
-    /// Something between broke it: what is sent goes nowhere.
+    /// A middlebox has broken the connection, so further data is discarded.
     is_broken: bool,
 }
 
@@ -164,41 +166,42 @@ struct End {
 }
 
 impl Streams {
-    /// No connections among `nodes` machines.
+    /// Creates the state for `nodes` machines, without any connections.
     pub fn new(nodes: usize, random: Random) -> Self {
         let hosts = vec![Host::default(); nodes];
         Self { conns: Vec::new(), live: BTreeSet::new(), hosts, random, outcome: Outcome::default() }
     }
 
-    /// A machine.
+    /// Returns the state of a machine.
     pub fn host_mut(&mut self, node: NodeId) -> &mut Host {
         &mut self.hosts[node]
     }
 
-    /// What has come of the calls since the last time.
+    /// Returns the effects that have accumulated since they were last taken.
     pub fn outcome(&mut self) -> &mut Outcome {
         &mut self.outcome
     }
 
-    /// The number that the next dialed connection gets.
+    /// Returns the id that the next connection will get.
     pub fn next_conn(&self) -> StreamId {
         StreamId(self.conns.len() as u64)
     }
 
-    /// Bytes that `node` has sent and that have not arrived. Zero for a connection that is over.
+    /// Returns the number of bytes that `node` has sent and that have not arrived. This is zero once the connection has
+    /// ended.
     pub fn unsent_len(&self, node: NodeId, conn: StreamId) -> usize {
         let Some(entry) = self.conns.get(conn.0 as usize) else { return 0 };
         entry.side_of(node).map_or(0, |side| entry.flows[side as usize].unsent_len())
     }
 
-    /// Starts a connection, which is `Opened` or `Closed` later, after `timeout` at the latest.
+    /// Starts to connect. The dialer gets `Opened` or `Closed` within `timeout`.
     pub fn dial(&mut self, network: &mut Network, from: NodeId, to: NodeId, port: u16, timeout: Micros) -> StreamId {
-        assert_ne!(from, to, "a node speaks to itself without a wire");
+        assert_ne!(from, to, "a node cannot connect to itself");
         let conn = self.next_conn();
-        let process = self.hosts[from].process.expect("who dials runs");
+        let process = self.hosts[from].process.expect("the dialing node is running");
         let ends = [
             End { node: from, process, is_open: true },
-            // Whose process it will be is seen when the first packet arrives.
+            // The accepting process is determined when the SYN arrives.
             End { node: to, process: 0, is_open: false },
         ];
         let flows = [Flow::default(), Flow::default()];
@@ -210,7 +213,7 @@ impl Streams {
         conn
     }
 
-    /// Sends bytes. On a connection that is over they go nowhere.
+    /// Sends bytes. They are discarded if the connection has ended.
     pub fn send(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId, bytes: Vec<u8>) {
         let entry = &mut self.conns[conn.0 as usize];
         let Some(side) = entry.open_side_of(node) else { return };
@@ -224,7 +227,7 @@ impl Streams {
         }
     }
 
-    /// Ends our side behind what we sent. What arrives later is not read.
+    /// Closes this side after the data already sent. Data that arrives later is not read.
     pub fn close(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
         let entry = &mut self.conns[conn.0 as usize];
         let Some(side) = entry.open_side_of(node) else { return };
@@ -237,7 +240,7 @@ impl Streams {
         self.tidy(conn);
     }
 
-    /// Breaks the connection: what has not arrived is lost, and the other side is told if the wire lets it.
+    /// Resets the connection. Data in flight is lost, and the peer is notified unless the link is cut.
     pub fn abort(&mut self, network: &mut Network, node: NodeId, conn: StreamId) {
         let entry = &mut self.conns[conn.0 as usize];
         let Some(side) = entry.open_side_of(node) else { return };
@@ -248,8 +251,8 @@ impl Streams {
         self.tidy(conn);
     }
 
-    /// The process of `node` ends. A machine that goes off with it tells nobody, and a part of what was under way is
-    /// lost.
+    /// Closes the connections of a process that has ended. If the machine loses power (`goes_off`), peers are not
+    /// notified and part of the data in flight is lost.
     pub fn process_ends(&mut self, network: &mut Network, now: Micros, node: NodeId, goes_off: bool) {
         let host = &mut self.hosts[node];
         host.process = None;
@@ -272,8 +275,8 @@ impl Streams {
         }
     }
 
-    /// Something between breaks all connections of two nodes, in mid-frame: each side is told at a time of its own, and
-    /// one of them perhaps much later.
+    /// Breaks all connections between two nodes in the middle of a frame, as a middlebox would. Each side is notified
+    /// independently, sometimes much later.
     pub fn break_between(&mut self, one: NodeId, other: NodeId) {
         for conn in self.live.clone() {
             let entry = &mut self.conns[conn.0 as usize];
@@ -292,7 +295,7 @@ impl Streams {
         }
     }
 
-    /// Wires were healed, or a process reads again: stalled flows go on when their last packet is sent again.
+    /// Resumes stalled flows after a retransmission delay. Called when links are healed or a process reads again.
     pub fn resume(&mut self) {
         for &conn in &self.live {
             for side in [Side::Dialer, Side::Acceptor] {
@@ -304,7 +307,7 @@ impl Streams {
         }
     }
 
-    /// Time for a connection to go on.
+    /// Handles a scheduled event.
     pub fn on_event(&mut self, network: &mut Network, now: Micros, event: StreamEvent) {
         match event {
             StreamEvent::Syn(conn) => self.on_syn(network, conn),
@@ -329,7 +332,7 @@ impl Streams {
         }
     }
 
-    /// The nodes of a connection, the one at `side` first.
+    /// Returns the nodes of a connection, starting with the one at `side`.
     fn nodes_from(&self, conn: StreamId, side: Side) -> [NodeId; 2] {
         let ends = &self.conns[conn.0 as usize].ends;
         [ends[side as usize].node, ends[side.other() as usize].node]
@@ -373,7 +376,7 @@ impl Streams {
         if std::mem::take(&mut entry.is_dialing) {
             self.outcome.told.push((from, conn, Told::Opened));
         } else if !entry.ends[0].is_open && !self.hosts[from].is_off {
-            // The dialer has gone meanwhile, and its kernel says so.
+            // The dialer has closed its side in the meantime, so its kernel sends a reset.
             self.reset_other(network, conn, Side::Dialer);
         }
     }
@@ -388,14 +391,14 @@ impl Streams {
         let flow = &mut entry.flows[side as usize];
         flow.pumped();
         if is_early {
-            // The acceptor's first bytes have overtaken its answer.
-            let at = flow.schedule(now + MILLI).expect("there is what is pumped");
+            // The acceptor's first bytes have overtaken its SYN-ACK.
+            let at = flow.schedule(now + MILLI).expect("the flow has data to deliver");
             self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
             return;
         }
         let reads = host.held_len < WINDOW;
         if network.is_cut(from, to) || host.is_off || !reads || (is_back_cut && flow.is_window_full()) {
-            // The kernel's patience: mostly longer than a run, sometimes a few seconds.
+            // The kernel's retransmission timeout is usually longer than a run, but sometimes only a few seconds.
             let patience = self.random.chance(40).then(|| 3 * SECOND + self.random.bits() % (17 * SECOND));
             let stall = flow.stall();
             if let Some(patience) = patience.filter(|_| !flow.is_empty()) {
@@ -425,14 +428,14 @@ impl Streams {
         }
     }
 
-    /// Tells the side across from `side` that the connection is broken.
+    /// Sends a reset from `side` to its peer.
     fn reset_other(&mut self, network: &mut Network, conn: StreamId, side: Side) {
         let [from, to] = self.nodes_from(conn, side);
         let latency = network.latency(from, to);
         self.outcome.later.push((latency, StreamEvent::End(conn, side.other(), Close::Reset, Via::Wire)));
     }
 
-    /// A side learns that it is over. What it still had to send is lost: nobody reads it any more.
+    /// Notifies a side that the connection has ended. Its undelivered data is discarded.
     fn end(&mut self, conn: StreamId, side: Side, why: Close) {
         let entry = &mut self.conns[conn.0 as usize];
         let end = &mut entry.ends[side as usize];

@@ -1,14 +1,15 @@
-//! A node's own futures, polled in a fixed order: what lets code that awaits a disk run in the simulator.
+//! A deterministic executor for a node's futures. It lets code that awaits the disk run in the simulator.
 //!
-//! Flow       `spawn`; then, when the world says that something is done, `run` polls whoever was woken until nobody is.
-//! Invariant  the order of polls depends only on the order of spawns and wakes.
+//! `spawn` adds a future. After the world delivers an event, `run` polls the woken futures until none is woken.
+//!
+//! Invariant: the order of polls depends only on the order of spawns and wakes.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Futures with a result of one type.
+/// A set of futures that have the same output type.
 pub struct Tasks<T> {
     tasks: Vec<Task<T>>,
 }
@@ -34,14 +35,14 @@ impl<T> Default for Tasks<T> {
 }
 
 impl<T> Tasks<T> {
-    /// Takes a future, which is polled first with the next [`run`](Tasks::run).
+    /// Adds a future. It is first polled by the next [`run`](Tasks::run).
     pub fn spawn(&mut self, future: impl Future<Output = T> + 'static) {
         let woken = Arc::new(Flag(AtomicBool::new(true)));
         let waker = Waker::from(Arc::clone(&woken));
         self.tasks.push(Task { future: Box::pin(future), woken, waker });
     }
 
-    /// Polls until nobody can go on, and gives the results of those that have ended.
+    /// Polls until no future can make progress, and returns the outputs of those that completed.
     pub fn run(&mut self) -> Vec<T> {
         let mut results = Vec::new();
         let mut went_on = true;
@@ -64,17 +65,17 @@ impl<T> Tasks<T> {
         results
     }
 
-    /// Whether somebody could go on.
+    /// Returns whether any future has been woken.
     pub fn is_woken(&self) -> bool {
         self.tasks.iter().any(|task| task.woken.0.load(Ordering::Relaxed))
     }
 
-    /// Futures that have not ended.
+    /// Returns the number of pending futures.
     pub fn len(&self) -> usize {
         self.tasks.len()
     }
 
-    /// Whether all have ended.
+    /// Returns whether all futures have completed.
     pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }

@@ -1,62 +1,62 @@
-//! A node's clocks: a steady one that runs a little fast or slow, and the calendar, which somebody may set.
+//! A node's clocks: a monotonic (steady) clock that drifts, and a wall clock that can also jump.
 //!
-//! Invariant  the steady clock never goes back and never jumps; it counts from the boot, so no value of it means
-//!            anything to another node or after a restart of the machine.
+//! Invariant: the monotonic clock never goes backwards or jumps. It counts from boot, so its values are meaningless on
+//! another node or after a reboot.
 
 use crate::schedule::Micros;
 
-/// The calendar at the start of every run, in milliseconds since 1970: a day in 2023, so that numbers have real
-/// lengths.
+/// The wall clock at the start of every run, in milliseconds since 1970. A date in 2023 gives values of realistic size.
 const CALENDAR_BEGIN_MS: i64 = 1_700_000_000_000;
-/// Parts in a million.
+/// The denominator of a drift in parts per million.
 const MILLION: i128 = 1_000_000;
 
 /// The clocks of one node.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    /// How much faster than true time this clock runs, in millionths; negative when slower.
+    /// How much faster than true time the clocks run, in parts per million. Negative if they are slower.
     drift_ppm: i64,
-    /// Where the clock stood (`.1`) at a true time (`.0`): at the boot, or when the drift changed.
+    /// A true time (`.0`) and the monotonic clock's value at that time (`.1`). It is set at boot and when the drift
+    /// changes.
     base: (Micros, Micros),
-    /// What was added to this node's calendar by whoever set it.
+    /// The sum of all wall clock jumps.
     wall_offset_ms: i64,
 }
 
 impl Clock {
-    /// Clocks of a machine that is switched on at `now`, which have run for `uptime` already.
+    /// Creates the clocks of a machine whose monotonic clock reads `uptime` at the true time `now`.
     pub fn new(now: Micros, uptime: Micros, drift_ppm: i64) -> Self {
         Self { drift_ppm, base: (now, uptime), wall_offset_ms: 0 }
     }
 
-    /// The steady clock, in its own microseconds.
+    /// Returns the monotonic clock in microseconds.
     pub fn steady(&self, now: Micros) -> Micros {
         self.base.1 + scale(now - self.base.0, MILLION + i128::from(self.drift_ppm), MILLION)
     }
 
-    /// The calendar, in milliseconds since 1970.
+    /// Returns the wall clock in milliseconds since 1970.
     pub fn wall_ms(&self, now: Micros) -> i64 {
         let passed = scale(now, MILLION + i128::from(self.drift_ppm), MILLION) / 1000;
         CALENDAR_BEGIN_MS + passed as i64 + self.wall_offset_ms
     }
 
-    /// How much true time passes while this clock counts `delay`: at least one microsecond, so that a timer that is set
-    /// again and again does not stop the world.
+    /// Converts a delay on this clock to true time. The result is at least one microsecond, so that time advances even
+    /// if a timer is set repeatedly.
     pub fn true_time(&self, delay: Micros) -> Micros {
         scale(delay, MILLION, MILLION + i128::from(self.drift_ppm)).max(1)
     }
 
-    /// Somebody sets the calendar.
+    /// Makes the wall clock jump.
     pub fn jump(&mut self, by_ms: i64) {
         self.wall_offset_ms += by_ms;
     }
 
-    /// The crystal gets warm, or cold.
+    /// Changes the drift, without a jump in the monotonic clock.
     pub fn set_drift(&mut self, now: Micros, ppm: i64) {
         self.base = (now, self.steady(now));
         self.drift_ppm = ppm;
     }
 
-    /// The machine boots again: the steady clock starts anew, the calendar is a battery's.
+    /// Reboots the machine. The monotonic clock restarts at `uptime`, and the wall clock is unaffected.
     pub fn reboot(&mut self, now: Micros, uptime: Micros) {
         self.base = (now, uptime);
     }

@@ -1,10 +1,12 @@
-//! The world: nodes, and everything between them, driven from one queue of events.
+//! The simulated world: the nodes and their environment, driven by one event queue.
 //!
-//! Flow       the next event -> the node it concerns -> its outbox, carried out -> what follows goes into the queue.
-//! Invariant  a node learns of time, chance, disk and peers from its `Context` only. What it says takes effect after
-//!            its turn, in order, up to the word in which it crashes. A crash drops the node's value: all that is left
-//!            of it is on its disk.
-//! Absent     any protocol, and any judgement: a `Judge` hears what nodes report.
+//! The world delivers the next event to its node, applies the node's outputs, and schedules the resulting events.
+//!
+//! Invariant: a node accesses time, randomness, its disk and its peers only through its `Context`. Its outputs take
+//! effect after its turn, in order, up to the point of a crash. A crash drops the node's value, so only its disk
+//! survives.
+//!
+//! The world knows no protocol and checks nothing itself. A `Checker` evaluates what the nodes report.
 
 mod context;
 #[cfg(test)]
@@ -29,110 +31,110 @@ use crate::time::Clock;
 pub use context::Context;
 use context::Output;
 
-/// A program that runs on a machine of the world: a server, a client, or one or the other.
+/// A program that runs on a simulated machine, such as a server or a client.
 pub trait Node: Sized {
-    /// What all nodes of a run are told at their start.
+    /// The configuration that all nodes of a run get at boot.
     type Setup;
-    /// What nodes send without a connection.
+    /// The type of connectionless messages.
     type Datagram: Clone + Debug + Hash;
-    /// What nodes tell the judge.
+    /// The type of reports to the checker.
     type Report: Debug + Hash;
 
-    /// The process starts, for the first time or on what a crash has left on its disk.
+    /// Starts the process, either for the first time or from what a crash left on its disk.
     fn boot(setup: &Self::Setup, context: &mut Context<'_, Self>) -> Self;
 
-    /// Something happened. The node may meet events of connections that it has closed itself a moment before.
+    /// Handles an event. A node may still receive events for a connection that it has just closed.
     fn on_event(&mut self, event: Event<Self::Datagram>, context: &mut Context<'_, Self>);
 }
 
-/// What happens to a node.
+/// An event that is delivered to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event<M> {
-    /// A timer of this boot rings.
+    /// A timer that was set since the last boot has fired.
     Timer {
-        /// As it was set.
+        /// The token that the timer was set with.
         token: u64,
     },
-    /// A message without a connection: perhaps late, twice, or out of order.
+    /// A datagram arrived. It may be late, duplicated or out of order.
     Datagram {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What.
+        /// The message.
         message: M,
     },
-    /// Somebody has connected to us.
+    /// An incoming connection was accepted.
     Accepted {
         /// The connection.
         conn: StreamId,
-        /// Who.
+        /// The node that connected.
         from: NodeId,
-        /// Where we listen.
+        /// The local port.
         port: u16,
     },
-    /// We have connected to somebody.
+    /// An outgoing connection was established.
     Opened {
         /// The connection.
         conn: StreamId,
     },
-    /// The next bytes of a connection.
+    /// Data arrived on a connection.
     Bytes {
         /// The connection.
         conn: StreamId,
-        /// Any number, cut anywhere.
+        /// The bytes, split at arbitrary points.
         bytes: Vec<u8>,
     },
-    /// All that we sent has arrived, after more than a window had been waiting.
+    /// All sent data has arrived, after the backlog had filled the window.
     Drained {
         /// The connection.
         conn: StreamId,
     },
-    /// A connection is over, or never came to be.
+    /// A connection has ended, or could not be established.
     Closed {
         /// The connection.
         conn: StreamId,
-        /// Why.
+        /// The cause.
         why: Close,
     },
-    /// A disk operation is done: run your tasks.
+    /// A disk operation has completed. The node should run its tasks.
     Disk,
 }
 
-/// Hears what nodes report, and says what must not be.
+/// Evaluates the nodes' reports and detects violations.
 pub trait Judge<N: Node> {
-    /// A node's word.
+    /// Handles a report from a node.
     ///
     /// # Errors
-    /// What must never happen has happened.
+    /// If the report reveals a violation.
     fn on_report(&mut self, at: Micros, node: NodeId, report: N::Report) -> Result<(), String>;
 
-    /// A node's memory is gone, and with it what `how` says.
+    /// Called when a node crashes. `how` determines what it loses besides its memory.
     fn on_crash(&mut self, _at: Micros, _node: NodeId, _how: Crash) {}
 
-    /// Whether all that a run is for has been seen. Asked only when all is quiet.
+    /// Returns whether the run has reached its goal. Called only after the last fault has ended.
     fn is_done(&self) -> bool;
 
-    /// What has not, for the message when it took too long.
+    /// Describes what is still missing, for the error when the run times out.
     fn missing(&self) -> String;
 }
 
-/// What a world is made of.
+/// The parameters of a world.
 #[derive(Debug)]
 pub struct Frame<S> {
-    /// Decides everything that is left to chance.
+    /// The seed for all randomness.
     pub seed: u64,
-    /// For the nodes.
+    /// The configuration for the nodes.
     pub setup: S,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: usize,
-    /// How good their network is.
+    /// The quality of the network.
     pub quality: Quality,
-    /// What goes wrong.
+    /// The faults to inject.
     pub plan: Plan,
-    /// How much of the story is kept.
+    /// How much of the trace is recorded.
     pub detail: Detail,
 }
 
-/// What happens next.
+/// An entry in the world's event queue.
 #[derive(Debug)]
 enum Happening<M> {
     Boot(NodeId),
@@ -144,30 +146,30 @@ enum Happening<M> {
     FaultEnds(usize),
 }
 
-/// A machine.
+/// A simulated machine.
 struct Slot<N: Node> {
-    /// The process, while one runs.
+    /// The running process, if there is one.
     node: Option<N>,
-    /// Its number.
+    /// The number of the process, which increases with each boot.
     process: u32,
-    /// Faults that keep it down.
+    /// The number of active faults that keep the machine down.
     down: u32,
-    /// Faults that make it stand still.
+    /// The number of active faults that pause the process.
     paused: u32,
-    /// Faults that keep its disk full.
+    /// The number of active faults that keep the disk full.
     full: u32,
-    /// What happened while it stood still.
+    /// The events that arrived while the process was paused.
     held: VecDeque<Event<N::Datagram>>,
     disk: SimDisk,
     clock: Clock,
     random: Random,
-    /// A crash that waits for its moment: the number of the fault, and the operation or word.
+    /// Pending crashes, each as the index of the fault and the disk operation or output count that triggers it.
     at_operation: Option<(usize, u64)>,
     mid_turn: Option<(usize, usize)>,
     aimed: Option<(usize, u64)>,
 }
 
-/// The world. See the module's head.
+/// A set of simulated machines with their network, disks, clocks and faults.
 pub struct World<N: Node> {
     setup: N::Setup,
     schedule: Schedule<Happening<N::Datagram>>,
@@ -175,7 +177,8 @@ pub struct World<N: Node> {
     streams: Streams,
     slots: Vec<Slot<N>>,
     plan: Plan,
-    /// Which faults of the plan keep a node down: crashes from their moment to their end.
+    /// For each fault in the plan, whether it currently keeps a node down. This is set from the crash until the fault
+    /// ends.
     felled: Vec<bool>,
     story: Story,
     random: Random,
@@ -183,14 +186,14 @@ pub struct World<N: Node> {
     reports: VecDeque<(NodeId, Word<N>)>,
 }
 
-/// What a judge is told.
+/// An input for the checker.
 enum Word<N: Node> {
     Report(N::Report),
     Crash(Crash),
 }
 
 impl<N: Node> World<N> {
-    /// A world in which nothing has happened: nodes boot within the first milliseconds.
+    /// Creates a world at time zero. The nodes boot within the first few milliseconds.
     pub fn new(frame: Frame<N::Setup>) -> Self {
         let mut root = Random::new(frame.seed);
         let mut split = || Random::new(root.bits());
@@ -239,10 +242,10 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Lets things happen until the judge has seen everything, after the plan's faults are over.
+    /// Runs the simulation until all faults have ended and the checker is done.
     ///
     /// # Errors
-    /// What the judge objects to, or what it has not seen `bound` after the last fault.
+    /// If the checker finds a violation, or is not done within `bound` after the last fault.
     pub fn run(&mut self, judge: &mut impl Judge<N>, bound: Micros) -> Result<(), String> {
         let quiet_from = self.plan.quiet_from;
         while let Some(happening) = self.schedule.pop(quiet_from + bound) {
@@ -261,22 +264,22 @@ impl<N: Node> World<N> {
         if judge.is_done() { Ok(()) } else { Err(judge.missing()) }
     }
 
-    /// The story so far.
+    /// Returns the trace so far.
     pub fn story(&self) -> &Story {
         &self.story
     }
 
-    /// The story, when the run is over.
+    /// Consumes the world and returns its trace.
     pub fn into_story(self) -> Story {
         self.story
     }
 
-    /// The process on a machine, while one runs.
+    /// Returns the process on a machine, if one is running.
     pub fn node(&self, node: NodeId) -> Option<&N> {
         self.slots[node].node.as_ref()
     }
 
-    /// True time since the start.
+    /// Returns the true time since the start.
     pub fn now(&self) -> Micros {
         self.schedule.now()
     }
@@ -290,7 +293,7 @@ impl<N: Node> World<N> {
                 }
             }
             Happening::Datagram { from, to, message } => {
-                // A wire that was cut meanwhile loses what was on it.
+                // A datagram in flight is lost if the link has been cut in the meantime.
                 if !self.network.is_cut(from, to) {
                     self.tell(to, Event::Datagram { from, message });
                 }
@@ -307,7 +310,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Hands on what has come of connections, until nothing more does.
+    /// Schedules the streams' events and delivers their notices, until none are left.
     fn settle(&mut self) {
         loop {
             let outcome = self.streams.outcome();
@@ -331,7 +334,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Something happens to a node, now or when it goes on.
+    /// Delivers an event to a node, or queues it if the node is paused.
     fn tell(&mut self, node: NodeId, event: Event<N::Datagram>) {
         let slot = &mut self.slots[node];
         if slot.node.is_none() {
@@ -352,13 +355,13 @@ impl<N: Node> World<N> {
         self.story.mark(now, &(node, &event));
         self.story.note(Detail::Messages, now, Some(node), || describe(&event));
         self.in_context(node, |process, _, context| {
-            process.as_mut().expect("who is told something runs").on_event(event, context);
+            process.as_mut().expect("events are only delivered to running nodes").on_event(event, context);
         });
     }
 
-    /// Lets a node have its turn, and carries out what it said.
+    /// Runs one turn of a node and applies its outputs.
     fn in_context(&mut self, node: NodeId, turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>)) {
-        assert!(self.outputs.is_empty(), "one turn at a time");
+        assert!(self.outputs.is_empty(), "turns must not be nested");
         let slot = &mut self.slots[node];
         let now = self.schedule.now();
         let mut context = Context {
@@ -391,12 +394,12 @@ impl<N: Node> World<N> {
         self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
     }
 
-    /// Carries out what a node said in its turn, and crashes it where that is planned.
+    /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.
     fn carry_out(&mut self, node: NodeId) {
         let mut outputs = std::mem::take(&mut self.outputs);
         let mut crash = None;
         if let Some((fault, words)) = self.slots[node].mid_turn.filter(|_| !outputs.is_empty()) {
-            // What has happened in memory, and perhaps on the disk, is reported all the same.
+            // Keep all reports, because the changes in memory, and possibly on disk, have already happened.
             let mut place = 0;
             outputs.retain(|output| {
                 place += 1;
@@ -420,13 +423,13 @@ impl<N: Node> World<N> {
             self.strike(fault);
         } else if exits {
             self.crash(node, Crash::Process);
-            // A supervisor starts it again.
+            // A supervisor restarts the process.
             let pause = 500 * MILLI + self.random.bits() % SECOND;
             self.schedule.after(pause, Happening::Boot(node));
         }
     }
 
-    /// One word of a node. True if it wants to end.
+    /// Applies one output. Returns true if the node asks to exit.
     fn carry_out_one(&mut self, node: NodeId, output: Output<N>) -> bool {
         let now = self.schedule.now();
         match output {

@@ -1,4 +1,4 @@
-//! Rules about nodes: versions count the writes, data is what somebody wrote, and the end is what the writes leave.
+//! Rules about znodes: versions count the writes, all data comes from a write, and the writes explain the final state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use super::{Case, data_of, written};
 use crate::history::{Answer, Call, Request};
 use crate::wire::Stat;
 
-/// One look at a node: in an answer, or in the end.
+/// One observation of a znode, in a reply or in the final state.
 struct Look<'a> {
     path: &'a str,
     stat: &'a Stat,
     data: Option<&'a str>,
-    /// The write that says so itself.
+    /// The write whose own reply this is, if any.
     by: Option<&'a Call>,
     returned: Duration,
 }
 
-/// Every look there is at nodes that hold the load's data.
+/// Returns every observation of a znode that holds data written by the load.
 fn looks<'a>(case: &'a Case<'_>) -> Vec<Look<'a>> {
     let mut looks = Vec::new();
     for call in &case.history.calls {
@@ -30,32 +30,37 @@ fn looks<'a>(case: &'a Case<'_>) -> Vec<Look<'a>> {
         let data = node.data.as_deref().and_then(|data| std::str::from_utf8(data).ok());
         looks.push(Look { path, stat: &node.stat, data, by: None, returned: Duration::MAX });
     }
-    // The load's folders have no data, and what is outside is not its own.
+    // The load's parent znodes have no data, and znodes outside its root belong to other loads.
     looks.retain(|look| look.data.is_some_and(|data| !data.is_empty()) && look.path.starts_with(&case.history.root));
     looks
 }
 
-/// In each life of a node, a version belongs to one zxid, rising with it; a life begins behind the end of the one before.
+/// Checks that within one incarnation of a znode, each version has one zxid and zxids increase with versions. Also
+/// checks that an incarnation begins after the previous one ends.
 pub fn versions_count(case: &Case<'_>) -> Vec<String> {
     let mut broken = Vec::new();
-    // By path and czxid: the looks by version.
+    // For each incarnation (path and czxid), the observations by version.
     let mut lives = BTreeMap::<(&str, i64), BTreeMap<i32, Look<'_>>>::new();
     for look in looks(case) {
         let Stat { czxid, mzxid, version, .. } = *look.stat;
         if (version == 0) != (czxid == mzxid) {
-            broken.push(format!("version {version} of {} with czxid {czxid:#x}, mzxid {mzxid:#x}", look.path));
+            broken.push(format!(
+                "version {version} of {} is inconsistent with czxid {czxid:#x} and mzxid {mzxid:#x}",
+                look.path
+            ));
         }
         if let Some(Call { request: Request::Set { version: asked, .. }, .. }) = look.by
             && *asked >= 0
             && version != asked + 1
         {
-            broken.push(format!("{} was to be at version {asked} and is at {version} behind it", look.path));
+            broken.push(format!("a set of {} that expected version {asked} produced version {version}", look.path));
         }
         let life = lives.entry((look.path, czxid)).or_default();
         match life.get(&version) {
             Some(other) if other.stat.mzxid != mzxid => {
                 let pair = (other.stat.mzxid, mzxid);
-                broken.push(format!("version {version} of {} twice: {:#x}, {:#x}", look.path, pair.0, pair.1));
+                broken
+                    .push(format!("version {version} of {} has two zxids: {:#x} and {:#x}", look.path, pair.0, pair.1));
             }
             Some(Look { by: Some(_), .. }) => {}
             _ => drop(life.insert(version, look)),
@@ -68,12 +73,17 @@ pub fn versions_count(case: &Case<'_>) -> Vec<String> {
             && other == *path
             && last >= *czxid
         {
-            broken.push(format!("{path} was written at {last:#x} in a life before {czxid:#x}"));
+            broken.push(format!(
+                "an earlier incarnation of {path} was written at {last:#x}, after it was recreated at {czxid:#x}"
+            ));
         }
         let mut last = 0;
         for (version, look) in life {
             if look.stat.mzxid <= last {
-                broken.push(format!("version {version} of {path} at {:#x}, behind {last:#x}", look.stat.mzxid));
+                broken.push(format!(
+                    "version {version} of {path} has zxid {:#x}, but an earlier version has {last:#x}",
+                    look.stat.mzxid
+                ));
             }
             last = look.stat.mzxid;
         }
@@ -86,18 +96,18 @@ pub fn versions_count(case: &Case<'_>) -> Vec<String> {
         let lost =
             [path, without_number(path)].into_iter().filter_map(|path| case.lost.get(path)).max().copied().unwrap_or(0);
         if count > lost {
-            broken.push(format!("{path}: {count} writes without an acknowledgement, and {lost} lost answers"));
+            broken.push(format!("{path}: {count} writes without an acknowledgement, but only {lost} lost replies"));
         }
     }
     broken
 }
 
-/// A sequential node's path as it was asked for: what number it got is known from its answer only.
+/// Strips the sequence number from a path. A request contains only the prefix; the number is in the reply.
 fn without_number(path: &str) -> &str {
     path.trim_end_matches(|letter: char| letter.is_ascii_digit())
 }
 
-/// Data comes from one write that was asked for and not refused, and sits at that write's zxid.
+/// Checks that all data comes from exactly one write that was sent and not rejected, and has that write's zxid.
 pub fn data_has_one_origin(case: &Case<'_>) -> Vec<String> {
     let origins: BTreeMap<&str, &Call> =
         case.history.calls.iter().filter_map(|call| data_of(&call.request).map(|data| (data, call))).collect();
@@ -107,13 +117,16 @@ pub fn data_has_one_origin(case: &Case<'_>) -> Vec<String> {
         let data = look.data.unwrap_or_default();
         let mzxid = look.stat.mzxid;
         match origins.get(data) {
-            None => broken.push(format!("nobody wrote {data:?}, found at {}", look.path)),
+            None => broken.push(format!("no client wrote {data:?}, found at {}", look.path)),
             Some(origin) => {
                 let reaches = |path: &&str| *path == look.path || *path == without_number(look.path);
                 let is_reached = written(&origin.request).iter().any(reaches);
                 let is_early = origin.invoked > look.returned;
                 if matches!(origin.answer, Answer::Refused { .. }) || is_early || !is_reached {
-                    broken.push(format!("{data:?} is at {} at {mzxid:#x}, but: {origin:?}", look.path));
+                    broken.push(format!(
+                        "{data:?} was found at {} with zxid {mzxid:#x}, which its write cannot explain: {origin:?}",
+                        look.path
+                    ));
                 }
                 let place = origin.txn().unwrap_or_else(|| *places.entry(data).or_insert(mzxid));
                 if place != mzxid {
@@ -125,7 +138,8 @@ pub fn data_has_one_origin(case: &Case<'_>) -> Vec<String> {
     broken
 }
 
-/// Each path in the end is what its last write left: no acknowledged write is lost, no acknowledged removal undone.
+/// Checks that the final state reflects the last write to each path: no acknowledged write is lost, and no acknowledged
+/// delete is undone.
 pub fn end_is_explained(case: &Case<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     for (path, puts) in &case.puts {
@@ -133,19 +147,25 @@ pub fn end_is_explained(case: &Case<'_>) -> Vec<String> {
         let is_ephemeral = matches!(call.request, Request::Create { is_ephemeral: true, .. });
         match case.end.nodes.get(*path) {
             Some(node) if node.stat.mzxid < *last => {
-                broken.push(format!("{path} ends at {:#x}, but: {call:?}", node.stat.mzxid));
+                broken.push(format!(
+                    "{path} has final mzxid {:#x}, older than an acknowledged write: {call:?}",
+                    node.stat.mzxid
+                ));
             }
             Some(_) => {}
-            // Ephemeral nodes have a rule of their own.
+            // Ephemeral znodes are checked by a separate rule.
             None if is_ephemeral || case.may_be_removed_after(path, *last) => {}
-            None => broken.push(format!("{path} is lost: {call:?}")),
+            None => broken.push(format!("{path} is missing from the final state: {call:?}")),
         }
     }
     for path in case.removals.keys() {
         if let (Some(node), Some(removed)) = (case.end.nodes.get(*path), case.removed_upto(path, i64::MAX - 1))
             && node.stat.czxid <= removed
         {
-            broken.push(format!("{path} of {:#x} came back: removed behind {removed:#x}", node.stat.czxid));
+            broken.push(format!(
+                "{path} with czxid {:#x} reappeared, although it was deleted after {removed:#x}",
+                node.stat.czxid
+            ));
         }
     }
     broken

@@ -1,21 +1,23 @@
-//! Rules about zxids and time: one order of all txns, and it is the order in which they were acknowledged.
+//! Rules about zxids and time: all transactions have one total order, which is consistent with real time.
 
 use std::collections::BTreeMap;
 
 use super::{Case, Seen};
 use crate::history::{Answer, Request};
 
-/// Who asks after having seen a zxid, in whatever answer of whatever client, gets a higher one.
+/// Checks that a write gets a higher zxid than any that any client had seen before the write was sent.
 pub fn real_time(case: &Case<'_>) -> Vec<String> {
     let seen = Seen::new(case.history);
     let late = case.history.calls.iter().filter_map(|call| {
         let (txn, before) = (call.txn()?, seen.before(call.invoked));
-        (txn <= before).then(|| format!("real time: zxid {before:#x} was seen before this was asked: {call:?}"))
+        (txn <= before).then(|| {
+            format!("real time order violated: zxid {before:#x} was seen before this write was sent: {call:?}")
+        })
     });
     late.collect()
 }
 
-/// No two writes share a zxid.
+/// Checks that no two writes share a zxid.
 pub fn one_txn_one_zxid(case: &Case<'_>) -> Vec<String> {
     let mut taken = BTreeMap::new();
     let mut broken = Vec::new();
@@ -23,13 +25,13 @@ pub fn one_txn_one_zxid(case: &Case<'_>) -> Vec<String> {
         if let Some(txn) = call.txn()
             && let Some(other) = taken.insert(txn, call)
         {
-            broken.push(format!("zxid {txn:#x} twice: {other:?} and {call:?}"));
+            broken.push(format!("zxid {txn:#x} was assigned twice: {other:?} and {call:?}"));
         }
     }
     broken
 }
 
-/// Numbers of sequential nodes are unique and rise with the zxid.
+/// Checks that sequence numbers are unique and increase with the zxid.
 pub fn numbers_rise(case: &Case<'_>) -> Vec<String> {
     let mut numbered: Vec<(i64, &str, i64)> = Vec::new();
     let mut broken = Vec::new();
@@ -40,7 +42,7 @@ pub fn numbers_rise(case: &Case<'_>) -> Vec<String> {
             for (path, stat) in nodes {
                 match path.strip_prefix(prefix.as_str()).and_then(|digits| digits.parse().ok()) {
                     Some(number) => numbered.push((stat.czxid, path, number)),
-                    None => broken.push(format!("{path} is no sequential node of {prefix}")),
+                    None => broken.push(format!("{path} is not a sequential znode with prefix {prefix}")),
                 }
             }
         }
@@ -49,7 +51,9 @@ pub fn numbers_rise(case: &Case<'_>) -> Vec<String> {
     for pair in numbered.windows(2) {
         let [(zxid, path, number), (next_zxid, next_path, next_number)] = [pair[0], pair[1]];
         if next_number <= number {
-            broken.push(format!("numbers: {path} at {zxid:#x}, then {next_path} at {next_zxid:#x}"));
+            broken.push(format!(
+                "sequence numbers do not increase: {path} at {zxid:#x}, then {next_path} at {next_zxid:#x}"
+            ));
         }
     }
     broken

@@ -1,4 +1,5 @@
-//! Rules about sessions: what one has seen it never unsees, whichever member it asks, and its ephemeral nodes are its life.
+//! Rules about sessions: a session never sees older state than before, on any member, and its ephemeral znodes exist
+//! exactly as long as it does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use super::{Case, Seen};
 use crate::history::{Answer, Call, Request};
 use crate::wire::code;
 
-/// The calls of each session, in their order.
+/// Groups the calls by session, preserving their order.
 fn by_session<'a>(case: &Case<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
     let mut sessions = BTreeMap::<i64, Vec<&Call>>::new();
     for call in &case.history.calls {
@@ -15,7 +16,8 @@ fn by_session<'a>(case: &Case<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
     sessions
 }
 
-/// The zxid of replies never falls within a session, and no reply tells of a zxid above its own.
+/// Checks that reply zxids never decrease within a session, and that no reply contains a zxid above the one in its
+/// header.
 pub fn replies_rise(case: &Case<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     for (session, calls) in by_session(case) {
@@ -23,50 +25,55 @@ pub fn replies_rise(case: &Case<'_>) -> Vec<String> {
         for call in calls {
             let Some(zxid) = call.zxid() else { continue };
             if zxid < highest {
-                broken.push(format!("session {session:#x} had seen {highest:#x}: {call:?}"));
+                broken
+                    .push(format!("session {session:#x} had seen {highest:#x}, but received an older reply: {call:?}"));
             }
             highest = highest.max(zxid);
             if let Answer::Done { nodes, .. } = &call.answer
                 && nodes.iter().any(|(_, stat)| stat.mzxid.max(stat.czxid).max(stat.pzxid) > zxid)
             {
-                broken.push(format!("the reply is older than what it tells: {call:?}"));
+                broken.push(format!("the reply's zxid is older than its contents: {call:?}"));
             }
         }
     }
     broken
 }
 
-/// A read sees every acknowledged write up to the zxid that its session had seen, and no node that was removed by then.
+/// Checks that a read sees every acknowledged write and delete up to the highest zxid that its session had seen.
 pub fn reads_keep_up(case: &Case<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     for calls in by_session(case).into_values() {
         let mut seen = 0;
         for call in calls {
-            broken.extend(stale(case, call, seen).map(|why| format!("session had seen {seen:#x}, {why}: {call:?}")));
+            broken.extend(
+                stale(case, call, seen)
+                    .map(|why| format!("stale read: session had seen {seen:#x}, and {why}: {call:?}")),
+            );
             seen = seen.max(call.zxid().unwrap_or(0));
         }
     }
     broken
 }
 
-/// A read behind a sync sees every write that anybody saw acknowledged before.
+/// Checks that a read after a sync sees every write that was acknowledged to any client before the sync.
 pub fn syncs_catch_up(case: &Case<'_>) -> Vec<String> {
     let seen = Seen::new(case.history);
     let synced = case.history.calls.iter().filter(|call| matches!(call.request, Request::Get { is_synced: true, .. }));
     let broken = synced.filter_map(|call| {
         let before = seen.before(call.invoked);
-        stale(case, call, before).map(|why| format!("{before:#x} was seen before this sync, {why}: {call:?}"))
+        stale(case, call, before)
+            .map(|why| format!("stale read: {before:#x} was seen before this sync, and {why}: {call:?}"))
     });
     broken.collect()
 }
 
-/// Why a read is older than the state at `seen`, if it is.
+/// If `call` is a read that returned state older than `seen`, returns the evidence.
 fn stale(case: &Case<'_>, call: &Call, seen: i64) -> Option<String> {
     let Request::Get { path, .. } = &call.request else { return None };
     let written = case.last_put(path, seen);
     match (&call.answer, written) {
         (Answer::Refused { code: code::NO_NODE, .. }, Some(txn)) if !case.may_be_removed_after(path, txn) => {
-            Some(format!("{path} was there at {txn:#x}"))
+            Some(format!("{path} existed at {txn:#x}"))
         }
         (Answer::Done { nodes, .. }, written) => {
             let stat = nodes.first().map(|(_, stat)| stat)?;
@@ -74,7 +81,7 @@ fn stale(case: &Case<'_>, call: &Call, seen: i64) -> Option<String> {
             if written.is_some_and(|txn| stat.mzxid < txn) {
                 written.map(|txn| format!("{path} was written at {txn:#x}"))
             } else if removed.is_some_and(|zxid| stat.czxid <= zxid) {
-                removed.map(|zxid| format!("{path} was removed behind {zxid:#x}"))
+                removed.map(|zxid| format!("{path} was deleted after {zxid:#x}"))
             } else {
                 None
             }
@@ -83,8 +90,8 @@ fn stale(case: &Case<'_>, call: &Call, seen: i64) -> Option<String> {
     }
 }
 
-/// Ephemeral nodes of a session that lives are there, those of a session that has ended are gone; and no session ended
-/// that nobody closed.
+/// Checks that the ephemerals of open sessions exist, that those of ended sessions do not, and that no session ended
+/// unless its client closed it.
 pub fn ephemerals_live_as_sessions(case: &Case<'_>) -> Vec<String> {
     let closes = |call: &&Call| call.request == Request::Close;
     let closed: BTreeSet<i64> = case
@@ -106,7 +113,7 @@ pub fn ephemerals_live_as_sessions(case: &Case<'_>) -> Vec<String> {
     let lives = |session: &i64| case.history.alive.contains(session) && !undecided.contains(session);
     let mut broken = Vec::new();
     for session in case.history.expired.iter().filter(|session| !undecided.contains(session)) {
-        broken.push(format!("session {session:#x} was lost"));
+        broken.push(format!("session {session:#x} expired unexpectedly"));
     }
     for call in &case.history.calls {
         let (Request::Create { path, is_ephemeral: true, .. }, Answer::Done { nodes, .. }) =
@@ -115,16 +122,16 @@ pub fn ephemerals_live_as_sessions(case: &Case<'_>) -> Vec<String> {
             continue;
         };
         if nodes.iter().any(|(_, stat)| stat.ephemeral_owner != call.session) {
-            broken.push(format!("an ephemeral node has another owner: {call:?}"));
+            broken.push(format!("an ephemeral znode has the wrong owner: {call:?}"));
         }
         let is_there = case.end.nodes.contains_key(path);
         if !is_there && lives(&call.session) && !case.removals.contains_key(path.as_str()) {
-            broken.push(format!("the session lives, and {path} is gone: {call:?}"));
+            broken.push(format!("the session is still open, but its ephemeral {path} is missing: {call:?}"));
         }
     }
     for (owner, paths) in case.end.owned() {
         if closed.contains(&owner) || case.history.expired.contains(&owner) {
-            broken.push(format!("session {owner:#x} has ended and left {paths:?}"));
+            broken.push(format!("session {owner:#x} has ended, but its ephemerals remain: {paths:?}"));
         }
     }
     broken

@@ -1,4 +1,4 @@
-//! Hand-made histories: a good one passes every rule, and each rule is seen to fail on one that breaks it alone.
+//! Tests the checker with constructed histories: a valid one passes, and each rule detects a history that violates it.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn stat(czxid: i64, mzxid: i64, version: i32) -> Stat {
     }
 }
 
-/// Collects calls, each one second long and behind the other unless told otherwise.
+/// Builds a history. By default, calls start one second apart and do not overlap.
 #[derive(Default)]
 struct Story {
     history: History,
@@ -79,7 +79,7 @@ impl Story {
         self.end.nodes.insert(path.to_owned(), node);
     }
 
-    /// The rule's word for what is broken, the only thing that is.
+    /// Asserts that there is exactly one violation, and that its message contains `word`.
     fn breaks(&self, word: &str) {
         let broken = judge(&self.history, &self.end, Promises { sync_is_strict: true });
         assert_eq!(broken.len(), 1, "{broken:#?}");
@@ -91,7 +91,7 @@ impl Story {
     }
 }
 
-/// Two sessions, a node made, set, read, removed and made anew.
+/// Returns a valid history in which two sessions create, set, read, delete and recreate a znode.
 fn good() -> Story {
     let mut story = Story::default();
     story.create(1, "/key/0", "a", 10);
@@ -168,7 +168,7 @@ fn one_zxid_for_two_writes_is_found() {
     story.history.calls[calls - 1].invoked = story.history.calls[calls - 2].invoked;
     story.ends("/key/1", "g", stat(30, 30, 0));
     story.ends("/key/2", "h", stat(30, 30, 0));
-    story.breaks("zxid 0x1e twice");
+    story.breaks("zxid 0x1e was assigned twice");
 }
 
 #[test]
@@ -177,17 +177,17 @@ fn a_number_given_twice_is_found() {
     story.create(1, "/sequential/n-0000000004", "g", 30);
     story.ends("/sequential/n-0000000004", "g", stat(30, 30, 0));
     let broken = judge(&story.history, &story.end, Promises::default());
-    assert!(broken.iter().any(|line| line.starts_with("numbers: ")), "{broken:#?}");
+    assert!(broken.iter().any(|line| line.starts_with("sequence numbers do not increase: ")), "{broken:#?}");
 }
 
 #[test]
 fn a_version_given_twice_is_found() {
     let mut story = good();
-    // The first of these was forgotten, and the second took its version.
+    // The server lost the first write, and the second reused its version.
     story.set(1, "/key/0", "g", stat(13, 30, 1));
     story.set(2, "/key/0", "h", stat(13, 31, 1));
     story.ends("/key/0", "h", stat(13, 31, 1));
-    story.breaks("version 1 of /key/0 twice");
+    story.breaks("version 1 of /key/0 has two zxids");
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn a_conditional_write_at_another_version_is_found() {
     let call = story.set(1, "/key/0", "g", stat(13, 30, 1));
     call.request = Request::Set { path: "/key/0".to_owned(), data: "g".to_owned(), version: 5 };
     story.ends("/key/0", "g", stat(13, 30, 1));
-    story.breaks("was to be at version 5");
+    story.breaks("that expected version 5");
 }
 
 #[test]
@@ -212,10 +212,10 @@ fn versions_against_the_zxids_are_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 31, 1));
     let second = story.set(2, "/key/0", "h", stat(13, 30, 2));
-    // They overlap, so that only the versions speak.
+    // Make the calls overlap, so that only the version rule applies.
     second.invoked = Duration::from_secs(100);
     story.ends("/key/0", "g", stat(13, 31, 1));
-    story.breaks("behind 0x1f");
+    story.breaks("an earlier version has 0x1f");
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn two_lives_at_once_are_found() {
     story.lost_set(3, "/key/0", "g");
     story.get(3, "/key/0", false, 50, Some(("g", stat(10, 40, 2))));
     let broken = judge(&story.history, &story.end, Promises::default());
-    assert!(broken.iter().any(|line| line.contains("in a life before")), "{broken:#?}");
+    assert!(broken.iter().any(|line| line.contains("an earlier incarnation")), "{broken:#?}");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn data_from_nowhere_is_found() {
     let mut story = good();
     story.lost_set(1, "/key/0", "g");
     story.get(2, "/key/0", false, 30, Some(("z", stat(13, 30, 1))));
-    story.breaks("nobody wrote");
+    story.breaks("no client wrote");
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn data_of_a_refused_write_is_found() {
     story.call(1, request, Answer::Refused { zxid: 17, code: code::BAD_VERSION });
     story.lost_set(1, "/key/0", "h");
     story.get(2, "/key/0", false, 30, Some(("g", stat(13, 30, 1))));
-    story.breaks("but: Call");
+    story.breaks("its write cannot explain: Call");
 }
 
 #[test]
@@ -264,21 +264,21 @@ fn a_write_carried_out_twice_is_found() {
 fn a_forgotten_write_is_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 30, 1));
-    story.breaks("ends at 0xd");
+    story.breaks("has final mzxid 0xd");
 }
 
 #[test]
 fn a_forgotten_create_is_found() {
     let mut story = good();
     story.create(1, "/key/1", "g", 30);
-    story.breaks("is lost");
+    story.breaks("is missing from the final state");
 }
 
 #[test]
 fn a_removal_undone_is_found() {
     let mut story = good();
     story.delete(1, "/key/0", 30);
-    story.breaks("came back");
+    story.breaks("reappeared, although it was deleted");
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn a_reply_older_than_its_content_is_found() {
     let mut story = good();
     story.lost_set(2, "/key/0", "g");
     story.get(1, "/key/0", false, 29, Some(("g", stat(13, 30, 1))));
-    story.breaks("older than what it tells");
+    story.breaks("older than its contents");
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn a_stale_read_is_found() {
     story.create(1, "/key/1", "g", 30);
     story.ends("/key/1", "g", stat(30, 30, 0));
     story.get(1, "/key/1", false, 30, None);
-    story.breaks("was there at 0x1e");
+    story.breaks("existed at 0x1e");
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn a_read_of_what_was_removed_is_found() {
     story.end.nodes.remove("/key/0");
     story.holds();
     story.get(1, "/key/0", false, 30, Some(("c", stat(13, 13, 0))));
-    story.breaks("was removed behind");
+    story.breaks("was deleted after");
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn a_sync_that_does_not_catch_up_is_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 30, 1));
     story.ends("/key/0", "g", stat(13, 30, 1));
-    // Another session may be behind, unless it syncs.
+    // Another session may see older state, unless it syncs first.
     story.get(2, "/key/0", false, 29, Some(("c", stat(13, 13, 0))));
     story.holds();
     story.get(2, "/key/0", true, 29, Some(("c", stat(13, 13, 0))));
@@ -337,11 +337,11 @@ fn a_sync_that_does_not_catch_up_is_found() {
 fn ephemerals_that_do_not_live_as_their_session_are_found() {
     let mut story = good();
     story.end.nodes.remove("/ephemeral/x");
-    story.breaks("the session lives");
+    story.breaks("the session is still open");
     let mut story = good();
     story.call(1, Request::Close, Answer::Done { zxid: 30, nodes: Vec::new(), data: None });
     story.history.alive = vec![2];
-    story.breaks("has ended and left");
+    story.breaks("has ended, but its ephemerals remain");
     let mut story = good();
     story.call(1, Request::Close, Answer::Lost);
     story.holds();
@@ -351,5 +351,5 @@ fn ephemerals_that_do_not_live_as_their_session_are_found() {
     story.end.nodes.remove("/ephemeral/x");
     story.history.alive = vec![2];
     story.history.expired = vec![1];
-    story.breaks("was lost");
+    story.breaks("expired unexpectedly");
 }

@@ -1,29 +1,28 @@
-//! One history on all members: each applies the same transactions in the same order, and every acknowledged write is
-//! there.
+//! Checks that all members apply the same transactions in the same order, and that every acknowledged write is among
+//! them.
 //!
-//! Invariant  the first member that applies a transaction says what it is and which comes before it; all others must
-//!            agree.
+//! The first member to apply a transaction defines its content and its predecessor. All other members must agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Session, Txn, Write, Xid, Zxid};
 use crate::network::NodeId;
 
-/// What was applied.
+/// The committed transactions, and how far each member has applied them.
 #[derive(Debug, Default)]
 pub struct History {
     txns: BTreeMap<Zxid, Txn>,
-    /// The last transaction of each member; none when it has not said yet what it starts from.
+    /// The last transaction of each member. There is no entry until a member has reported its starting point.
     last: BTreeMap<NodeId, Zxid>,
-    /// The last write of each session, for its order.
+    /// The last write of each session, to check the session's order.
     writes: BTreeMap<Session, (Xid, Zxid)>,
 }
 
 impl History {
-    /// A member applied a transaction.
+    /// Records that a member applied a transaction.
     ///
     /// # Errors
-    /// It is another than elsewhere, or one was left out, or a session's writes are out of order.
+    /// If it differs from another member's, if a transaction was skipped, or if a session's writes are out of order.
     pub fn applied(&mut self, member: NodeId, txn: Txn) -> Result<(), String> {
         let zxid = txn.zxid;
         self.committed(member, txn)?;
@@ -32,40 +31,42 @@ impl History {
                 return Err(format!("identical history: n{member} applied {zxid:#x} after {last:#x}"));
             }
             if let Some((skipped, _)) = self.txns.range(last + 1..zxid).next() {
-                return Err(format!("identical history: n{member} applied {zxid:#x} without {skipped:#x}"));
+                return Err(format!("identical history: n{member} applied {zxid:#x} but skipped {skipped:#x}"));
             }
         }
         Ok(())
     }
 
-    /// Whether it has this transaction.
+    /// Returns whether the history contains `zxid`.
     pub fn has(&self, zxid: Zxid) -> bool {
         self.txns.contains_key(&zxid)
     }
 
-    /// The last transaction up to `zxid`; 0 when there is none.
+    /// Returns the last zxid that is at most `zxid`, or 0 if there is none.
     pub fn last_upto(&self, zxid: Zxid) -> Zxid {
         self.txns.range(..=zxid).next_back().map_or(0, |(last, _)| *last)
     }
 
-    /// The transaction at this place.
+    /// Returns the transaction with this zxid.
     pub fn at(&self, zxid: Zxid) -> Option<&Txn> {
         self.txns.get(&zxid)
     }
 
-    /// A member knows that a transaction is committed.
+    /// Records that a member knows a transaction to be committed.
     ///
     /// # Errors
-    /// It is another than elsewhere, or one was left out, or a session's writes are out of order.
+    /// If it differs from another member's, if other members skipped it, or if a session's writes are out of order.
     pub fn committed(&mut self, member: NodeId, txn: Txn) -> Result<(), String> {
         let zxid = txn.zxid;
         if let Some(known) = self.txns.get(&zxid) {
             if *known != txn {
-                return Err(format!("identical history: n{member} applied {txn:x?}, another {known:x?}"));
+                return Err(format!(
+                    "identical history: n{member} applied {txn:x?}, but another member applied {known:x?}"
+                ));
             }
         } else if let Some((newest, _)) = self.txns.last_key_value().filter(|(newest, _)| **newest > zxid) {
             return Err(format!(
-                "identical history: n{member} applied {zxid:#x}, which others left out before {newest:#x}"
+                "identical history: n{member} applied {zxid:#x}, which others skipped before applying {newest:#x}"
             ));
         } else {
             self.check_order(&txn)?;
@@ -80,39 +81,42 @@ impl History {
             && xid <= last
         {
             let zxid = txn.zxid;
-            return Err(format!("session order: {session:#x}'s {xid} at {zxid:#x} follows its {last} at {at:#x}"));
+            return Err(format!(
+                "session order: session {session:#x} has xid {xid} at {zxid:#x} after xid {last} at {at:#x}"
+            ));
         }
         Ok(())
     }
 
-    /// A member took a whole state over.
+    /// Records that a member installed a complete state.
     ///
     /// # Errors
-    /// The state is another than the one that others have at that place.
+    /// If the state differs from the one that other members have at that zxid.
     pub fn installed(&mut self, member: NodeId, zxid: Zxid, tree: u64) -> Result<(), String> {
         self.last.insert(member, zxid);
         match self.txns.get(&zxid).filter(|txn| txn.tree != tree) {
-            Some(txn) => {
-                Err(format!("identical history: n{member} installed tree {tree:x} at {zxid:#x}, others {:x}", txn.tree))
-            }
+            Some(txn) => Err(format!(
+                "identical history: n{member} installed tree {tree:x} at {zxid:#x}, but others have {:x}",
+                txn.tree
+            )),
             None => Ok(()),
         }
     }
 
-    /// A member begins anew with what its disk holds.
+    /// Records that a member restarted and will replay what is on its disk.
     pub fn restarted(&mut self, member: NodeId) {
         self.last.remove(&member);
     }
 
-    /// All transactions in order.
+    /// Returns all transactions in order.
     pub fn txns(&self) -> impl Iterator<Item = &Txn> {
         self.txns.values()
     }
 
-    /// The run is over.
+    /// Checks the acknowledged writes against the final history.
     ///
     /// # Errors
-    /// A write that was acknowledged at a zxid is not there, or is there twice.
+    /// If an acknowledged write is not at its zxid, or if any write was applied twice.
     pub fn finish(&self, acknowledged: impl Iterator<Item = (Write, Zxid)>) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         if let Some(twice) = self.txns.values().find(|txn| txn.write.is_some_and(|write| !seen.insert(write))) {
@@ -121,7 +125,7 @@ impl History {
         for (write, zxid) in acknowledged {
             if self.txns.get(&zxid).is_none_or(|txn| txn.write != Some(write)) {
                 return Err(format!(
-                    "lost write: {write:x?} was acknowledged at {zxid:#x}; {:x?} is there",
+                    "lost write: {write:x?} was acknowledged at {zxid:#x}, but the history has {:x?} there",
                     self.txns.get(&zxid)
                 ));
             }

@@ -1,53 +1,55 @@
-//! One leader per epoch, and a leader soon after a quorum can talk.
+//! Checks that each epoch has one leader, and that a leader is elected soon after a quorum is connected.
 
 use std::collections::BTreeMap;
 
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 
-/// Epochs and who led them.
+/// The leader of each epoch, and how long the ensemble has been without one.
 #[derive(Debug, Default)]
 pub struct Leadership {
     leaders: BTreeMap<u64, NodeId>,
-    /// The bound within which there must be a leader, if one is set.
+    /// The time within which a leader must be elected, if that is checked.
     bound: Option<Micros>,
-    /// Since when a quorum could talk without having a leader.
+    /// The time since which a connected quorum has had no leader.
     leaderless_since: Option<Micros>,
     can_talk: bool,
     has_leader: bool,
 }
 
 impl Leadership {
-    /// From now on a quorum that can talk must have a leader within `bound`.
+    /// Requires from now on that a connected quorum elects a leader within `bound`.
     pub fn expect_within(&mut self, bound: Micros) {
         self.bound = Some(bound);
     }
 
-    /// A member leads an epoch.
+    /// Records that a member leads an epoch.
     ///
     /// # Errors
-    /// Another one did, or it was late.
+    /// If another member led the same epoch, or if the election took too long.
     pub fn leads(&mut self, at: Micros, member: NodeId, epoch: u64) -> Result<(), String> {
         self.at(at)?;
         self.has_leader = true;
         self.leaderless_since = None;
         let leader = *self.leaders.entry(epoch).or_insert(member);
         if leader != member {
-            return Err(format!("one leader per epoch: n{member} leads epoch {epoch}, n{leader} did before"));
+            return Err(format!(
+                "one leader per epoch: n{member} leads epoch {epoch}, which n{leader} has already led"
+            ));
         }
         Ok(())
     }
 
-    /// Nobody leads any more.
+    /// Records that there is no leader any more.
     pub fn leader_is_gone(&mut self, at: Micros) {
         self.has_leader = false;
         self.update(at);
     }
 
-    /// Whether the members that run and reach each other, in both directions, are a quorum.
+    /// Records whether a quorum of members is running and connected in both directions.
     ///
     /// # Errors
-    /// They were for longer than the bound, without a leader.
+    /// If a quorum was connected for longer than the bound without a leader.
     pub fn quorum_can_talk(&mut self, at: Micros, can_talk: bool) -> Result<(), String> {
         self.at(at)?;
         self.can_talk = can_talk;
@@ -55,14 +57,16 @@ impl Leadership {
         Ok(())
     }
 
-    /// Time has passed.
+    /// Checks the election deadline at time `at`.
     ///
     /// # Errors
-    /// A quorum can talk for longer than the bound, without a leader.
+    /// If a quorum has been connected for longer than the bound without a leader.
     pub fn at(&self, at: Micros) -> Result<(), String> {
         let late = |since: &Micros| self.bound.is_some_and(|bound| at > since + bound);
         match self.leaderless_since.filter(late) {
-            Some(since) => Err(format!("leadership: a quorum can talk since {} ms and has no leader", since / MILLI)),
+            Some(since) => {
+                Err(format!("leadership: a quorum has been connected since {} ms but has no leader", since / MILLI))
+            }
             None => Ok(()),
         }
     }

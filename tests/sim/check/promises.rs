@@ -1,11 +1,16 @@
-//! What a member has told others, its disk still knows after a crash. Every loss begins with a member that has forgotten,
-//! long before anybody misses a transaction: so one crash at the wrong moment is enough to be found.
+//! Checks that a member's promises and acknowledgements survive its crashes.
 //!
-//! Flow       what a member says on the quorum port, and what it orders of its disk -> held against what it has when it
-//!            starts again.
-//! Invariant  promised and taken epochs never go back. Who has taken an epoch has all that it began with, unless a leader
-//!            of a later one has had that cut. What was acknowledged and is committed is there. A leader may have cut what
-//!            it had not committed when the member came to it, and commit it with others meanwhile.
+//! Data loss always starts with a member forgetting something, long before a client could miss a transaction. Checking
+//! this directly finds a bug with a single badly timed crash. The messages that a member sends on the quorum port and
+//! its requests to the disk are compared with what it recovers at its next start.
+//!
+//! Invariants:
+//!
+//! - The promised epoch and the adopted epoch never decrease.
+//! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated
+//!   it.
+//! - A member keeps every transaction that it acknowledged and that is committed. A leader may truncate one that was
+//!   uncommitted when the member connected, even if it commits it with other members in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +18,24 @@ use super::Zxid;
 use super::history::History;
 use crate::network::NodeId;
 
-/// What a member's disk holds when it starts.
+/// The state that a member recovers from disk at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Memory {
-    /// The last epoch that it has promised to a leader.
+    /// The last epoch that the member promised to a leader.
     pub accepted: u32,
-    /// The last epoch whose beginning it has taken over.
+    /// The last epoch whose initial history the member adopted.
     pub current: u32,
     /// The last transaction.
     pub zxid: Zxid,
-    /// How many whole states of others have taken the place of its own.
+    /// The number of times that the member's state was replaced by a leader's snapshot.
     pub states: u64,
 }
 
-/// Everybody's word.
+/// The promises of all members.
 #[derive(Debug, Default)]
 pub struct Promises {
     members: BTreeMap<NodeId, Word>,
-    /// The last transaction of the history that each epoch began with.
+    /// The last zxid of each epoch's initial history.
     beginnings: BTreeMap<u32, Zxid>,
 }
 
@@ -38,13 +43,13 @@ pub struct Promises {
 struct Word {
     promised: u32,
     taken: u32,
-    /// It holds everything up to here.
+    /// The member has acknowledged everything up to this zxid.
     acknowledged: Zxid,
-    /// What of that was committed when it came to its leader: no leader may have that cut.
+    /// The part of that which was committed when the member connected to its leader. It must never be truncated.
     kept: Zxid,
-    /// Cuts, with the epochs of the leaders that wanted them.
+    /// The truncation points, each with the epoch of the leader that requested it.
     cuts: Vec<(u32, Zxid)>,
-    /// Whole states that it was told to put in the place of its own.
+    /// The number of snapshots that the member was told to adopt.
     states: u64,
 }
 
@@ -53,29 +58,30 @@ fn epoch_of(zxid: Zxid) -> u32 {
 }
 
 impl Promises {
-    /// A member says that it will hear no leader of an older epoch.
+    /// Records that a member promised to reject leaders of older epochs.
     ///
     /// # Errors
-    /// It has promised a later one.
+    /// If it has already promised a later epoch.
     pub fn promises(&mut self, member: NodeId, epoch: u32, history: &History) -> Result<(), String> {
         let word = self.members.entry(member).or_default();
         if epoch < word.promised {
-            return Err(format!("promises: n{member} follows into epoch {epoch} and has promised {}", word.promised));
+            return Err(format!("promises: n{member} accepted epoch {epoch} after promising epoch {}", word.promised));
         }
         (word.promised, word.kept) = (epoch, history.last_upto(word.acknowledged));
         Ok(())
     }
 
-    /// A member says that its disk holds everything up to a transaction or, with counter 0, what an epoch began with.
+    /// Records that a member acknowledged everything up to `zxid`. A zxid with counter 0 acknowledges the epoch's
+    /// initial history.
     ///
     /// # Errors
-    /// It says so to a leader whom it must not hear any more.
+    /// If it acknowledges an epoch older than the one it has promised.
     pub fn acknowledges(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
         let epoch = epoch_of(zxid);
         let word = self.members.entry(member).or_default();
         let is_beginning = zxid as u32 == 0;
         if is_beginning && epoch < word.promised {
-            return Err(format!("promises: n{member} takes epoch {epoch} and has promised {}", word.promised));
+            return Err(format!("promises: n{member} adopted epoch {epoch} after promising epoch {}", word.promised));
         }
         let upto = if is_beginning { self.beginnings.get(&epoch).copied().unwrap_or(0) } else { zxid };
         if is_beginning {
@@ -85,59 +91,60 @@ impl Promises {
         Ok(())
     }
 
-    /// A member has all that an epoch begins with, up to `zxid`, and wants that written down. The first is the leader.
+    /// Records that a member has an epoch's initial history, up to `zxid`, and is persisting that. The leader does so
+    /// first.
     pub fn takes(&mut self, member: NodeId, epoch: u32, zxid: Zxid, is_state_new: bool) {
         self.beginnings.entry(epoch).or_insert(zxid);
         self.members.entry(member).or_default().states += u64::from(is_state_new);
     }
 
-    /// A member is told by its leader to forget everything behind `zxid`.
+    /// Records that the leader told a member to truncate everything after `zxid`.
     ///
     /// # Errors
-    /// Some of that was committed when it came.
+    /// If that removes a transaction that was committed when the member connected.
     pub fn cuts(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
         let word = self.members.entry(member).or_default();
         if zxid < word.kept {
-            return Err(format!("promises: n{member} is told to forget {:#x}, which was committed", word.kept));
+            return Err(format!("promises: n{member} was told to truncate {:#x}, which was committed", word.kept));
         }
         word.acknowledged = word.acknowledged.min(zxid);
         word.cuts.push((word.promised, zxid));
         Ok(())
     }
 
-    /// A member's disk is another one.
+    /// Records that a member's disk was wiped.
     pub fn wiped(&mut self, member: NodeId) {
         self.members.remove(&member);
     }
 
-    /// A member starts.
+    /// Checks the state that a member recovered at startup.
     ///
     /// # Errors
-    /// It does not know what it has said.
+    /// If the member has lost something that it promised or acknowledged.
     pub fn remembers(&mut self, member: NodeId, memory: Memory, history: &History) -> Result<(), String> {
         let Memory { accepted, current, zxid, states } = memory;
         let word = self.members.entry(member).or_default();
-        let fail = |what: String| Err(format!("promises: n{member} starts {what}"));
+        let fail = |what: String| Err(format!("promises: n{member} restarted {what}"));
         if accepted < word.promised {
-            return fail(format!("with epoch {accepted} and has promised {}", word.promised));
+            return fail(format!("with accepted epoch {accepted}, but had promised {}", word.promised));
         }
         if current < word.taken {
-            return fail(format!("in epoch {current} and has taken {}", word.taken));
+            return fail(format!("in epoch {current}, but had adopted {}", word.taken));
         }
         let committed = history.last_upto(word.acknowledged);
         if zxid < committed {
-            return fail(format!("with {zxid:#x} and has acknowledged {committed:#x}, which is committed"));
+            return fail(format!("at {zxid:#x}, but had acknowledged {committed:#x}, which is committed"));
         }
         let cut = word.cuts.iter().filter(|(by, _)| *by > current).map(|(_, zxid)| *zxid).min();
         let beginning = self.beginnings.get(&current).copied().unwrap_or(0).min(cut.unwrap_or(Zxid::MAX));
         if zxid < beginning {
-            return fail(format!("with {zxid:#x} in epoch {current}, which began with {beginning:#x}"));
+            return fail(format!("at {zxid:#x} in epoch {current}, whose initial history ends at {beginning:#x}"));
         }
         if states > word.states {
-            return fail("with another's state, which it was not told to adopt".to_owned());
+            return fail("with a leader's snapshot that it was not told to adopt".to_owned());
         }
         (word.promised, word.taken, word.states) = (accepted, current, states);
-        // It votes with what it has.
+        // The member votes with everything that it recovered, so it must keep that too.
         word.acknowledged = word.acknowledged.max(zxid);
         Ok(())
     }

@@ -1,8 +1,10 @@
-//! What each session may see: replies in the order of its requests, never an older state than before, and the news of a
-//! change before anything that reflects it. Across sessions: a write that begins after another was acknowledged is
-//! behind it.
+//! Checks the ordering guarantees of sessions.
 //!
-//! Flow       orders are checked as they are seen; reads and watches at the end, against the whole history.
+//! Replies arrive in request order and never reflect an older state than before. A watch notification arrives before
+//! any reply that reflects the change. Across sessions, a write that is sent after another was acknowledged is ordered
+//! after it.
+//!
+//! Ordering is checked as events arrive. Reads and watches are checked at the end, against the complete history.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,11 +16,11 @@ use super::{Answer, Call, Path, Session, Write, Xid, Zxid};
 pub struct Sessions {
     sessions: BTreeMap<Session, Log>,
     acknowledged: Vec<(Write, Zxid)>,
-    /// The highest zxid of a write that anybody knows to be done.
+    /// The highest zxid of any write that has been acknowledged to a client.
     newest_acknowledged: Zxid,
 }
 
-/// One session.
+/// The recorded activity of one session.
 #[derive(Debug, Default)]
 struct Log {
     outstanding: VecDeque<Outstanding>,
@@ -31,11 +33,11 @@ struct Log {
 struct Outstanding {
     xid: Xid,
     call: Call,
-    /// What was acknowledged to anybody when it was invoked.
+    /// The highest zxid acknowledged to any client when this request was sent.
     floor: Zxid,
 }
 
-/// What a session saw, for the checks at the end.
+/// Something that a session observed, kept for the final checks.
 #[derive(Debug)]
 enum Event {
     Reply { zxid: Zxid },
@@ -45,39 +47,43 @@ enum Event {
 }
 
 impl Sessions {
-    /// A client sends a request.
+    /// Records that a client sent a request.
     ///
     /// # Errors
-    /// Its own number does not rise: the harness is wrong.
+    /// If the xid does not increase, which is a bug in the harness.
     pub fn invoked(&mut self, session: Session, xid: Xid, call: Call) -> Result<(), String> {
         let floor = self.newest_acknowledged;
         let log = self.sessions.entry(session).or_default();
         if log.last_xid.is_some_and(|last| last >= xid) {
-            return Err(format!("harness: {session:#x} numbers a request {xid} after {:?}", log.last_xid));
+            return Err(format!("harness: session {session:#x} used xid {xid} after {:?}", log.last_xid));
         }
         log.last_xid = Some(xid);
         log.outstanding.push_back(Outstanding { xid, call, floor });
         Ok(())
     }
 
-    /// A client receives a reply.
+    /// Records that a client received a reply.
     ///
     /// # Errors
-    /// It is not the turn of that request, or the state went back, or a write stands before one that was done earlier.
+    /// If the reply is out of order, if its zxid decreased, or if a write is ordered before one that was acknowledged
+    /// earlier.
     pub fn replied(&mut self, session: Session, xid: Xid, zxid: Zxid, answer: Answer) -> Result<(), String> {
         let log = self.sessions.entry(session).or_default();
         let Some(asked) = log.outstanding.pop_front().filter(|asked| asked.xid == xid) else {
-            return Err(format!("session order: {session:#x} is answered {xid} out of turn"));
+            return Err(format!("session order: session {session:#x} received the reply to xid {xid} out of order"));
         };
         if zxid < log.last_zxid {
-            return Err(format!("going back: {session:#x} sees {zxid:#x} after {:#x}", log.last_zxid));
+            return Err(format!("going back: session {session:#x} saw {zxid:#x} after {:#x}", log.last_zxid));
         }
         log.last_zxid = zxid;
         match (asked.call, answer) {
             (Call::Write, Answer::Written) => {
                 if zxid <= asked.floor {
                     let floor = asked.floor;
-                    return Err(format!("real time: {session:#x}'s {xid} is at {zxid:#x}, {floor:#x} was done before"));
+                    return Err(format!(
+                        "real time: xid {xid} of session {session:#x} got zxid {zxid:#x}, but was sent after \
+                         {floor:#x} was acknowledged"
+                    ));
                 }
                 self.acknowledged.push((Write { session, xid }, zxid));
                 self.newest_acknowledged = self.newest_acknowledged.max(zxid);
@@ -88,43 +94,44 @@ impl Sessions {
                 let watches = watches && answer != Answer::Value(None);
                 log.events.push(Event::Read { path, zxid, answer, watches });
             }
-            (call, answer) => return Err(format!("harness: {answer:?} is no answer to {call:?}")),
+            (call, answer) => return Err(format!("harness: {answer:?} is not a valid reply to {call:?}")),
         }
         Ok(())
     }
 
-    /// A client is told of a change.
+    /// Records that a client received a watch notification.
     ///
     /// # Errors
-    /// Never yet: it is checked at the end.
+    /// None at present. Notifications are checked by `finish`.
     pub fn notified(&mut self, session: Session, path: Path) -> Result<(), String> {
         self.sessions.entry(session).or_default().events.push(Event::Notified { path });
         Ok(())
     }
 
-    /// What was not answered will not be, and what was watched is not.
+    /// Records a disconnect, which drops the session's outstanding requests and watches.
     pub fn disconnected(&mut self, session: Session) {
         let log = self.sessions.entry(session).or_default();
         log.outstanding.clear();
         log.events.push(Event::Disconnected);
     }
 
-    /// Every write that a client knows to be done, with its zxid.
+    /// Returns every acknowledged write with its zxid.
     pub fn acknowledged(&self) -> impl Iterator<Item = (Write, Zxid)> {
         self.acknowledged.iter().copied()
     }
 
-    /// The run is over.
+    /// Checks all reads and watches against the final history.
     ///
     /// # Errors
-    /// A read does not fit the history, or a change was seen before the news of it, or news came of no change.
+    /// If a read contradicts the history, if a change was seen before its notification, or if a notification was
+    /// spurious.
     pub fn finish(&self, state: &State) -> Result<(), String> {
         self.sessions.iter().try_for_each(|(session, log)| finish(*session, log, state))
     }
 }
 
 fn finish(session: Session, log: &Log, state: &State) -> Result<(), String> {
-    // Watched nodes, with the first change of each behind the read that set the watch.
+    // The watched znodes, each with its first change after the read that set the watch.
     let mut watched: BTreeMap<Path, Option<Zxid>> = BTreeMap::new();
     for event in &log.events {
         let (zxid, read) = match event {
@@ -137,16 +144,18 @@ fn finish(session: Session, log: &Log, state: &State) -> Result<(), String> {
             Event::Notified { path } => {
                 if watched.remove(path).flatten().is_none() {
                     return Err(format!(
-                        "watches: {session:#x} is told that {path} changed, which it has not or does not watch"
+                        "watches: session {session:#x} was notified about znode {path}, which is unchanged or \
+                             not watched"
                     ));
                 }
                 continue;
             }
         };
         if let Some((path, change)) = watched.iter().find(|(_, change)| change.is_some_and(|change| change <= zxid)) {
-            let change = change.expect("it was found by it");
+            let change = change.expect("`find` matched on this value");
             return Err(format!(
-                "watches: {session:#x} sees {zxid:#x} before it hears that {path} changed at {change:#x}"
+                "watches: session {session:#x} saw {zxid:#x} before the notification that znode {path} changed \
+                     at {change:#x}"
             ));
         }
         let Some((path, answer, watches)) = read else { continue };
@@ -158,11 +167,12 @@ fn finish(session: Session, log: &Log, state: &State) -> Result<(), String> {
         };
         if !is_right {
             return Err(format!(
-                "reads: {session:#x} reads {answer:x?} of {path} at {zxid:#x}, the history has {value:x?} since {since:x?}"
+                "reads: session {session:#x} read {answer:x?} from znode {path} at {zxid:#x}, but the history \
+                     has {value:x?} since {since:x?}"
             ));
         }
         if watches {
-            // A watch that is set already stays as it is: the earlier change counts.
+            // An existing watch is kept, because it fires on the earlier change.
             watched.entry(path).or_insert_with(|| state.next_change(path, zxid));
         }
     }

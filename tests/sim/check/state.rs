@@ -1,4 +1,4 @@
-//! What a history adds up to, at any zxid: an independent reading of it, to which members and clients are held.
+//! A reference model that derives the state at any zxid from the history. Members and clients are checked against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use super::history::History;
 use super::{Change, Path, Session, Write, Zxid};
 use crate::network::NodeId;
 
-/// Values and lives.
+/// The value of every znode and the lifetime of every session, at every zxid.
 #[derive(Debug, Default)]
 pub struct State {
-    /// The changes of each node, in order, with the write that made the value and the owner; `None` where it ended.
+    /// The changes to each znode in order, with the write that set the value and the owner. `None` marks a deletion.
     nodes: BTreeMap<Path, Vec<(Zxid, Option<Node>)>>,
     /// When each session began and ended.
     sessions: BTreeMap<Session, (Zxid, Option<Zxid>)>,
@@ -22,13 +22,13 @@ struct Node {
 }
 
 impl State {
-    /// The state of a whole history.
+    /// Builds the model from a complete history.
     ///
     /// # Errors
-    /// An ephemeral is made for a session that does not live.
+    /// If an ephemeral znode is written for a session that is not open.
     pub fn of(history: &History) -> Result<Self, String> {
         let mut state = Self::default();
-        // The ephemerals that live, by owner.
+        // The existing ephemerals, by owner.
         let mut owned: BTreeMap<Session, BTreeSet<Path>> = BTreeMap::new();
         for txn in history.txns() {
             let zxid = txn.zxid;
@@ -37,7 +37,9 @@ impl State {
                     let owner = owner.or_else(|| state.node(path, zxid).and_then(|node| node.owner));
                     if let Some(owner) = owner {
                         if !state.lives(owner, zxid) {
-                            return Err(format!("ephemerals: {zxid:#x} makes one for {owner:#x}, which does not live"));
+                            return Err(format!(
+                                "ephemerals: {zxid:#x} writes an ephemeral of session {owner:#x}, which is not open"
+                            ));
                         }
                         owned.entry(owner).or_default().insert(path);
                     }
@@ -83,28 +85,29 @@ impl State {
         self.sessions.get(&session).is_some_and(|(begin, end)| *begin <= zxid && end.is_none_or(|end| end > zxid))
     }
 
-    /// Whether there is such a node at `zxid`, and the write that gave it its value, if a client's did.
+    /// Returns `None` if the znode does not exist at `zxid`. Otherwise returns the client write that set its value, if
+    /// any.
     pub fn value(&self, path: Path, zxid: Zxid) -> Option<Option<Write>> {
         self.node(path, zxid).map(|node| node.write)
     }
 
-    /// When the node that is there at `zxid` was given its value.
+    /// Returns the zxid at which the znode that exists at `zxid` was last written.
     pub fn since(&self, path: Path, zxid: Zxid) -> Option<Zxid> {
         let changes = self.nodes.get(&path)?;
         let (at, node) = changes[..changes.partition_point(|(at, _)| *at <= zxid)].last()?;
         node.map(|_| *at)
     }
 
-    /// The first change of a node behind `zxid`.
+    /// Returns the first change to a znode after `zxid`.
     pub fn next_change(&self, path: Path, zxid: Zxid) -> Option<Zxid> {
         let changes = self.nodes.get(&path)?;
         changes.get(changes.partition_point(|(at, _)| *at <= zxid)).map(|(at, _)| *at)
     }
 
-    /// Holds a member's sessions and ephemerals against the history.
+    /// Compares a member's sessions and ephemerals with the model.
     ///
     /// # Errors
-    /// They differ.
+    /// If they differ.
     pub fn check_inventory(
         &self,
         member: NodeId,
@@ -114,12 +117,16 @@ impl State {
     ) -> Result<(), String> {
         let living: Vec<Session> = self.sessions.keys().copied().filter(|&session| self.lives(session, zxid)).collect();
         if living != sessions {
-            return Err(format!("sessions: at {zxid:#x} n{member} has {sessions:x?}, the history {living:x?}"));
+            return Err(format!(
+                "sessions: at {zxid:#x}, n{member} has {sessions:x?}, but the history has {living:x?}"
+            ));
         }
         let owned = |path: &Path| self.node(*path, zxid).and_then(|node| node.owner).map(|owner| (*path, owner));
         let owned: Vec<(Path, Session)> = self.nodes.keys().filter_map(owned).collect();
         if owned != ephemerals {
-            return Err(format!("ephemerals: at {zxid:#x} n{member} has {ephemerals:x?}, the history {owned:x?}"));
+            return Err(format!(
+                "ephemerals: at {zxid:#x}, n{member} has {ephemerals:x?}, but the history has {owned:x?}"
+            ));
         }
         Ok(())
     }

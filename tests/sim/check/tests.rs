@@ -1,4 +1,4 @@
-//! Good histories pass, and each kind of bad one is named.
+//! Tests the checks: valid histories pass, and each kind of violation is reported under its own name.
 
 use super::*;
 
@@ -6,7 +6,7 @@ const PATH: Path = 1;
 const ALICE: Session = 0xA;
 const BOB: Session = 0xB;
 
-/// A transaction whose digests follow from its place.
+/// Builds a transaction whose digests are derived from its zxid.
 fn txn(zxid: Zxid, write: Option<Write>, change: Change) -> Txn {
     Txn { zxid, payload: zxid * 31, tree: zxid * 7, write, change }
 }
@@ -36,7 +36,7 @@ fn value(session: Session, xid: Xid, zxid: Zxid, value: Option<(Session, Xid)>) 
     Seen::Replied { session, xid, zxid, answer: Answer::Value(value) }
 }
 
-/// What is said of a history in the end, or on the way.
+/// Runs all checks on a history and returns the first violation.
 fn verdict(history: impl IntoIterator<Item = Seen>) -> Result<(), String> {
     let mut checks = Checks::default();
     for (at, seen) in history.into_iter().enumerate() {
@@ -52,7 +52,7 @@ fn good(history: impl IntoIterator<Item = Seen>) {
 
 #[track_caller]
 fn bad(what: &str, history: impl IntoIterator<Item = Seen>) {
-    let error = verdict(history).expect_err("it must be seen");
+    let error = verdict(history).expect_err("the violation is detected");
     assert!(error.starts_with(what), "{error}");
 }
 
@@ -69,10 +69,10 @@ fn a_quorum_that_can_talk_has_a_leader_in_time() {
     leadership.expect_within(100);
     assert_eq!(leadership.quorum_can_talk(10, true), Ok(()));
     assert_eq!(leadership.leads(110, 1, 1), Ok(()));
-    assert_eq!(leadership.at(5000), Ok(()), "it has one");
+    assert_eq!(leadership.at(5000), Ok(()), "there is a leader");
     leadership.leader_is_gone(5000);
     assert_eq!(leadership.quorum_can_talk(5050, false), Ok(()));
-    assert_eq!(leadership.at(9000), Ok(()), "it can't talk");
+    assert_eq!(leadership.at(9000), Ok(()), "no quorum is connected");
     assert_eq!(leadership.quorum_can_talk(9000, true), Ok(()));
     assert_eq!(leadership.at(9100), Ok(()));
     assert!(leadership.at(9101).is_err());
@@ -217,7 +217,7 @@ fn a_member_knows_after_a_crash_what_it_has_said() {
     let acknowledged = |zxid| Seen::Acknowledged { member: 0, zxid };
     let starts =
         |accepted, current, zxid| Seen::Remembers { member: 0, memory: Memory { accepted, current, zxid, states: 0 } };
-    // Epoch 2 begins with 1:5 at its leader, who is another.
+    // Another member leads epoch 2, whose initial history ends at 1:5.
     let begins = Seen::Takes { member: 1, epoch: 2, zxid: at(1, 5), is_state_new: false };
     good([promised(2), begins.clone(), acknowledged(at(2, 0)), starts(2, 2, at(1, 5))]);
     bad("promises", [promised(2), starts(1, 1, at(1, 5))]);

@@ -1,9 +1,11 @@
-//! A client's process: one session at a time, kept over reconnects to other servers; requests several at once; and a new
-//! session when the old one is over.
+//! A simulated client. It pipelines random requests on one session, keeps the session when it reconnects to another
+//! server, and opens a new session when the old one ends.
 //!
-//! Flow       a thought every few milliseconds: dial, ask, ping, or give up;  frames -> what was seen, for the judge.
-//! Invariant  a session's requests are numbered in the order in which they are sent, over all its connections. What was
-//!            not answered when a connection ends is never asked for again under the same number.
+//! Every few milliseconds the client takes a step: it connects, sends requests, pings, or gives up on its connection.
+//! It reports everything that it sends and receives to the checker.
+//!
+//! Invariant: a session's xids increase in the order of sending, across all its connections. A request that is
+//! unanswered when a connection closes is never resent with the same xid.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -20,25 +22,25 @@ use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
 use crate::world::{Context, Event};
 
-/// Requests that wait for an answer, at most; and of one that asks for more than a server can do at once.
+/// The maximum number of outstanding requests: for a normal client, and for an eager one that overloads its server.
 const OUTSTANDING_MAX: (usize, usize) = (6, 40);
-/// Of a hundred clients, how many do that.
+/// The percentage of clients that are eager.
 const EAGER: usize = 15;
-/// Answered requests after the last fault with which a client has done enough.
+/// The number of replies that a client must receive after the last fault before it is finished.
 const ENOUGH: usize = 5;
-/// How long a dial and a greeting may take.
+/// The timeout for connecting and completing the handshake.
 const GREETING: Micros = SECOND;
-/// Of a hundred requests, how many are for other members, where these change.
+/// The percentage of requests that are reconfigurations, if membership is dynamic.
 const CHANGES: usize = 3;
 
-/// Where it stands with a server.
+/// The client's connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// With none, until then.
+    /// Disconnected. The next attempt is at the given time.
     Alone(Micros),
-    /// It dials, or waits for the answer to its greeting, until then.
+    /// Connecting or waiting for the handshake response, with the given deadline.
     Greeting(Micros),
-    /// It is served.
+    /// Connected, with an open session.
     Served,
 }
 
@@ -48,7 +50,7 @@ struct Asked {
     wish: Wish,
 }
 
-/// The process.
+/// A simulated client process.
 pub struct Client {
     setup: Setup,
     phase: Phase,
@@ -56,23 +58,23 @@ pub struct Client {
     server: NodeId,
     received: Vec<u8>,
     session: Option<(Session, i32)>,
-    /// The last transaction that it has seen.
+    /// The highest zxid that the client has seen.
     seen: Zxid,
     next_xid: Xid,
     outstanding: VecDeque<Asked>,
     outstanding_max: usize,
-    /// Nodes that this connection watches.
+    /// The znodes that this connection watches.
     watched: BTreeSet<Path>,
-    /// When it has last heard something, and said something.
+    /// When the client last received a frame, and when it last sent one.
     heard: Micros,
     said: Micros,
-    /// Answered since all is well.
+    /// The number of replies received since the last fault ended.
     done: usize,
     is_finished: bool,
 }
 
 impl Client {
-    /// The process starts.
+    /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Client {
         context.timer(1 + context.steady() % (100 * MILLI), 0);
         let is_eager = context.random().chance(EAGER);
@@ -95,7 +97,7 @@ impl Client {
         }
     }
 
-    /// Something happens.
+    /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Timer { .. } => self.think(context),
@@ -150,10 +152,10 @@ impl Client {
 
     fn send(&mut self, bytes: Vec<u8>, context: &mut Context<'_, Process>) {
         self.said = context.steady();
-        context.send(self.conn.expect("it is connected"), bytes);
+        context.send(self.conn.expect("the client is connected"), bytes);
     }
 
-    /// Gives a connection up, and tries another server soon.
+    /// Aborts the connection. The client tries another server shortly afterwards.
     fn hang_up(&mut self, context: &mut Context<'_, Process>) {
         if let Some(conn) = self.conn.take() {
             context.abort(conn);
@@ -172,19 +174,19 @@ impl Client {
 
     fn go_on(&mut self, context: &mut Context<'_, Process>) {
         let now = context.steady();
-        let (_, timeout_ms) = self.session.expect("who is served has a session");
+        let (_, timeout_ms) = self.session.expect("a connected client has a session");
         let patience = timeout_ms as u64 * MILLI * 2 / 3;
         if now > self.heard + patience && (now > self.said + patience / 2 || !self.outstanding.is_empty()) {
             return self.hang_up(context);
         }
         if context.random().below(100) < self.setup.restless {
-            // To another server, at once: it may not have what this client has seen.
+            // Move to another server immediately. That server may be behind what this client has seen.
             self.hang_up(context);
             self.phase = Phase::Alone(now);
             return self.dial(context);
         }
         if context.is_quiet() && self.done >= ENOUGH {
-            // Over slow wires something is always under way if it goes on asking.
+            // Stop sending. On a slow network, some request would otherwise always be outstanding.
             if self.outstanding.is_empty() && !std::mem::replace(&mut self.is_finished, true) {
                 context.report(Report::Finished);
             }
@@ -232,7 +234,7 @@ impl Client {
     }
 
     fn ask(&mut self, wish: Wish, context: &mut Context<'_, Process>) {
-        let (session, _) = self.session.expect("who is served has a session");
+        let (session, _) = self.session.expect("a connected client has a session");
         let xid = self.next_xid;
         self.next_xid += 1;
         let call = match wish {
@@ -263,35 +265,35 @@ impl Client {
     }
 
     fn hear_greeting(&mut self, frame: &[u8], context: &mut Context<'_, Process>) {
-        let response: ConnectResponse<'_> = decode(frame).expect("servers say it right");
+        let response: ConnectResponse<'_> = decode(frame).expect("the server sends a valid ConnectResponse");
         if response.session_id == 0 {
-            context.note(|| format!("session {:x?} is over", self.session.map(|(session, _)| session)));
+            context.note(|| format!("session {:x?} has expired", self.session.map(|(session, _)| session)));
             self.session = None;
             return self.hang_up(context);
         }
         let session = response.session_id as Session;
         if let Some((before, _)) = self.session {
-            assert_eq!(before, session, "the session is the one that was presented");
+            assert_eq!(before, session, "the server resumed a different session");
         } else {
             self.next_xid = 1;
             self.session = Some((session, response.timeout_ms));
         }
         let server = self.server;
-        context.note(|| format!("is served by n{server}, session {session:#x}"));
+        context.note(|| format!("connected to n{server}, session {session:#x}"));
         self.phase = Phase::Served;
         context.report(Report::Served { session, timeout: response.timeout_ms as u64 * MILLI });
     }
 
     fn hear_reply(&mut self, frame: &[u8], context: &mut Context<'_, Process>) {
-        let (session, _) = self.session.expect("who is served has a session");
-        let (header, body): (ReplyHeader, _) = speech::split(frame).expect("servers say it right");
+        let (session, _) = self.session.expect("a connected client has a session");
+        let (header, body): (ReplyHeader, _) = speech::split(frame).expect("the server sends a valid reply header");
         let at = header.zxid as Zxid;
         self.seen = self.seen.max(at);
         match header.xid {
             xid::PING => return,
             xid::NOTIFICATION => {
-                let event: WatcherEvent<'_> = decode(body).expect("servers say it right");
-                let path = speech::number(&event.path).expect("nobody watches anything else");
+                let event: WatcherEvent<'_> = decode(body).expect("the server sends a valid watch event");
+                let path = speech::number(&event.path).expect("clients only watch numbered znodes");
                 self.watched.remove(&path);
                 return context.report(Report::Seen(Seen::Notified { session, path }));
             }
@@ -300,7 +302,7 @@ impl Client {
         let asked = self.outstanding.pop_front();
         let xid = header.xid as Xid;
         let wish = asked.filter(|asked| asked.xid == xid).map(|asked| asked.wish);
-        // Out of turn: the checks will say so.
+        // A reply that is out of order is reported anyway, and the checks reject it.
         let answer = wish.map_or(Answer::Refused, |wish| speech::understand(wish, header.err, body));
         if let (Some(Wish::Read(path, true)), Answer::Value(None)) = (wish, answer) {
             self.watched.remove(&path);

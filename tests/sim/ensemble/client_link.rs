@@ -1,8 +1,10 @@
-//! A client's connection as the serving core sees it, over a stream of the world.
+//! Implements the serving core's `ClientLink` over a simulated stream.
 //!
-//! Flow       outbox -> as much as the stream's window has room for -> the process's words;  the rest when the client has
-//!            taken that.
-//! Invariant  no more than a window is under way, so that clients which do not read are felt as over TCP.
+//! Bytes move from the outbox to the process's output queue as far as the stream's window allows. The rest follows once
+//! the client has received them.
+//!
+//! Invariant: at most one window of data is in flight, so a client that does not read causes backpressure as it would
+//! over TCP.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io::{self, ErrorKind, IoSlice};
@@ -18,37 +20,37 @@ use super::Process;
 use crate::stream::{StreamId, WINDOW};
 use crate::world::Context;
 
-/// Slices of the outbox that are taken at once.
+/// The number of outbox slices that are copied at a time.
 const SLICES: usize = 4;
 
-/// What the process is to say on its clients' streams, in order.
+/// The queue of pending operations on the client streams, in order.
 pub type Words = Rc<RefCell<Vec<Word>>>;
 
-/// One of them.
+/// A pending operation on a client stream.
 pub enum Word {
-    /// These bytes.
+    /// Sends bytes.
     Send(StreamId, Vec<u8>),
-    /// No more.
+    /// Closes the stream.
     Close(StreamId),
 }
 
-/// See the head of the file.
+/// The server's side of one client connection.
 pub struct StreamLink {
     stream: StreamId,
     peer: SocketAddr,
     outbox: RefCell<ReplyBuffer>,
     words: Words,
-    /// Bytes that the client has not taken from the stream.
+    /// The number of bytes sent that the client has not received yet.
     under_way: Cell<usize>,
-    /// Rung when everything is sent; `None` while nobody waits for that.
+    /// Notified when the outbox is empty. `None` if no flush is pending.
     resume: RefCell<Option<Rc<Notify>>>,
-    /// The stream is over.
+    /// The peer or the network has closed the stream.
     is_broken: Cell<bool>,
     is_closed: Cell<bool>,
 }
 
 impl StreamLink {
-    /// Of a client that has just connected.
+    /// Creates the link for a newly accepted connection.
     pub fn new(stream: StreamId, peer: SocketAddr, pool: &Rc<Pool>, words: &Words) -> StreamLink {
         StreamLink {
             stream,
@@ -62,7 +64,7 @@ impl StreamLink {
         }
     }
 
-    /// The beginning of a turn: looks how much the client has taken, and goes on sending to one that has taken all of it.
+    /// Updates the number of bytes in flight at the start of a turn, and continues a pending flush if all have arrived.
     pub fn look(&self, context: &Context<'_, Process>) {
         self.under_way.set(context.unsent_len(self.stream));
         if self.resume.borrow().is_none() {
@@ -80,17 +82,17 @@ impl StreamLink {
         }
     }
 
-    /// The world says that the stream is over.
+    /// Records that the stream was closed by the peer or the network.
     pub fn breaks(&self) {
         self.is_broken.set(true);
     }
 
-    /// Whether nothing more can be received.
+    /// Returns whether the connection is closed, by either side.
     pub fn is_over(&self) -> bool {
         self.is_broken.get() || self.is_closed.get()
     }
 
-    /// Sends as much as the stream has room for.
+    /// Sends as much as the stream's window allows.
     fn send(&self) {
         let outbox = &mut *self.outbox.borrow_mut();
         let mut bytes = Vec::new();

@@ -1,10 +1,12 @@
-//! The connections of a server's clients: what the tasks of `server::serve::connections` do around the serving core, one
-//! step at a time.
+//! A server's client connections. This reimplements the tasks of `server::serve::connections` as explicit steps.
 //!
-//! Flow       the world's bytes wait as in a socket -> `step`: one connection that can go on does -> the core answers ->
-//!            `speak`: what its links have taken goes to the world.
-//! Invariant  connections take turns. One that is not to be read leaves what has come where it is.
-//! Absent     what no client here asks for: answers that take several turns, surveys, answers to more than 128 connections.
+//! Received bytes are buffered, as in a socket. `step` advances one connection that can make progress, and the serving
+//! core handles its requests. `flush` then passes the output to the simulated network.
+//!
+//! Invariant: connections are served round-robin. A connection under backpressure leaves its received bytes unread.
+//!
+//! Features that simulated clients never exercise are omitted: replies that span several turns, surveys of all
+//! connections, and replies to more than 128 connections in one turn.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,9 +29,9 @@ use crate::network::NodeId;
 use crate::stream::StreamId;
 use crate::world::Context;
 
-/// How long a client may take for its ConnectRequest.
+/// The time that a client has to send its ConnectRequest.
 const HANDSHAKE_MAX_MS: i64 = 1000;
-/// How long it may take to read its last answer.
+/// The time that a client has to read its last reply before the connection is closed.
 const FAREWELL_MS: i64 = 2000;
 
 struct Connection {
@@ -37,31 +39,31 @@ struct Connection {
     link: Rc<StreamLink>,
     resume: Rc<Notify>,
     inbox: ReceiveBuffer,
-    /// What the world has brought and nobody has received.
+    /// Bytes that have arrived but that the server has not read yet.
     arrived: Vec<u8>,
     accepted: Millis,
-    /// What the core has said last, and when.
+    /// The serving core's last instruction for this connection, and when it was given.
     next: (Next, Millis),
 }
 
-/// All of them.
+/// All client connections of one server.
 pub struct Connections {
     shared: Arc<Shared>,
     pool: Rc<Pool>,
     words: Words,
     by_stream: BTreeMap<StreamId, Connection>,
-    /// Whose turn was last.
+    /// The connection that was served last.
     last: StreamId,
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates an empty set of connections.
     pub fn new(shared: Arc<Shared>) -> Connections {
         let (pool, words) = (Pool::new(), Words::default());
         Connections { shared, pool, words, by_stream: BTreeMap::new(), last: StreamId(0) }
     }
 
-    /// A client has connected.
+    /// Registers a newly accepted connection.
     pub fn accepted(&mut self, stream: StreamId, from: NodeId, frontend: &mut Frontend, now: Now) {
         let peer = SocketAddr::from((Ipv4Addr::new(10, 0, 0, from as u8), stream.0 as u16));
         let link = Rc::new(StreamLink::new(stream, peer, &self.pool, &self.words));
@@ -75,37 +77,37 @@ impl Connections {
         self.by_stream.insert(stream, Connection { id, link, resume, inbox, arrived: Vec::new(), accepted, next });
     }
 
-    /// Bytes of a client.
+    /// Buffers bytes received from a client.
     pub fn bytes(&mut self, stream: StreamId, bytes: &[u8]) {
         if let Some(connection) = self.by_stream.get_mut(&stream) {
             connection.arrived.extend_from_slice(bytes);
         }
     }
 
-    /// A client is gone.
+    /// Records that a client's connection has closed.
     pub fn closed(&mut self, stream: StreamId) {
         if let Some(connection) = self.by_stream.get(&stream) {
             connection.link.breaks();
         }
     }
 
-    /// The beginning of a turn.
+    /// Updates every link at the start of a turn.
     pub fn look(&self, context: &Context<'_, Process>) {
         self.by_stream.values().for_each(|connection| connection.link.look(context));
     }
 
-    /// Whether such a connection is open.
+    /// Returns whether the connection `id` is open.
     pub fn has(&self, id: ConnId) -> bool {
         self.by_stream.values().any(|connection| connection.id == id)
     }
 
-    /// Ends handshakes that take too long.
+    /// Closes connections whose handshake has timed out.
     pub fn expire_handshakes(&self, frontend: &mut Frontend, now: Now) {
         let due = |connection: &&Connection| connection.accepted.plus(HANDSHAKE_MAX_MS) <= now.monotonic;
         self.by_stream.values().filter(due).for_each(|connection| frontend.expire_handshake(connection.id));
     }
 
-    /// Lets the next connection go on that can. False if none can.
+    /// Advances the next connection that can make progress. Returns false if there is none.
     pub fn step(&mut self, frontend: &mut Frontend, now: Now) -> bool {
         let behind = self.by_stream.range((Excluded(self.last), Unbounded));
         let mut in_turn = behind.chain(self.by_stream.range(..=self.last));
@@ -121,7 +123,7 @@ impl Connections {
         true
     }
 
-    /// Says to the world what the links have taken. False if that was nothing.
+    /// Passes the links' pending output to the network. Returns false if there was none.
     pub fn speak(&self, context: &mut Context<'_, Process>) -> bool {
         let words = self.words.take();
         let has_spoken = !words.is_empty();
@@ -147,7 +149,7 @@ impl Connection {
         }
     }
 
-    /// False if that is its end.
+    /// Advances the connection. Returns false if it has ended.
     fn go_on(&mut self, frontend: &mut Frontend, now: Now) -> bool {
         match self.next.0 {
             Next::Receive if self.link.is_closed() || self.arrived.is_empty() => return false,

@@ -1,8 +1,9 @@
-//! What nodes report, as the checks want to have it; and when a run has shown enough.
+//! Feeds the nodes' reports into the checks, and decides when a run is complete.
 //!
-//! A member that recovers or catches up holds transactions that nobody has been told are committed, and some of them never
-//! will be. So what leaders order is kept with what it follows, and what a member holds counts from when it serves clients:
-//! then all of it is committed, back to what was known before.
+//! A member that is recovering or catching up has transactions that are not known to be committed, and some never will
+//! be. The checker therefore records each proposal with its predecessor, and considers a member's state only once it
+//! serves clients. At that point its whole history is committed, so the checker follows the predecessors back to the
+//! last known commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,31 +14,32 @@ use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::world::Judge;
 
-/// What may be missing of a session's time: a leader's clock may run fast, and what a member has heard of its clients since
-/// its last word to the leader is lost with it.
+/// How early a session may expire: a percentage of its timeout, because the leader's clock may run fast, plus a fixed
+/// time, because a crashed member loses the client activity that it has not yet reported to the leader.
 const EARLY: (u64, Micros) = (15, SECOND);
 
-/// The judge of one run.
+/// The checker for one run of an ensemble with random clients.
 pub struct Chronicle {
     checks: Checks,
     servers: usize,
     ordered: BTreeMap<Zxid, (Txn, Zxid)>,
-    /// Where each server stands: the last transaction, the digest, and whether it serves.
+    /// The position of each server, or `None` while it is down.
     places: Vec<Option<Place>>,
-    /// When each session's client was last answered, and the session's timeout.
+    /// When each session last received a reply, and its timeout.
     answered: BTreeMap<Session, (Micros, Micros)>,
-    /// Clients that have done enough since the last fault.
+    /// Whether each client has finished its work after the last fault.
     finished: Vec<bool>,
-    /// Who leads (one that is deposed may not know it yet); without a leader, since when. And the longest time without one since all is well.
+    /// The members that act as leader. There may be several, because a deposed leader may not know it yet. The next two
+    /// fields are the start of the current period without a leader, and the longest such period after the last fault.
     leaders: BTreeSet<NodeId>,
     leaderless_since: Micros,
     leaderless_longest: Micros,
     quiet_from: Micros,
-    /// Transactions that somebody knew to be committed.
+    /// The number of transactions known to be committed.
     pub committed: u64,
 }
 
-/// Where a server stands.
+/// A server's last transaction and tree digest, and whether it serves clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Place {
     zxid: Zxid,
@@ -46,7 +48,7 @@ struct Place {
 }
 
 impl Chronicle {
-    /// Of so many servers, and clients behind them; all is well from then on.
+    /// Creates a checker for `nodes` nodes, of which the first `servers` are servers. All faults end by `quiet_from`.
     pub fn new(servers: usize, nodes: usize, quiet_from: Micros) -> Chronicle {
         Chronicle {
             checks: Checks::default(),
@@ -63,19 +65,19 @@ impl Chronicle {
         }
     }
 
-    /// Whether there was a leader soon enough whenever there was none, after the last fault.
+    /// Checks that after the last fault, the ensemble was never without a leader for longer than `bound`.
     ///
     /// # Errors
-    /// There was not.
+    /// If it was, or if there is no leader now.
     pub fn check_leadership(&self, bound: Micros) -> Result<(), String> {
         if self.leaders.is_empty() {
-            return Err("leadership: nobody leads".to_owned());
+            return Err("leadership: there is no leader".to_owned());
         }
         let longest = self.leaderless_longest;
         if longest <= bound {
             Ok(())
         } else {
-            Err(format!("leadership: nobody led for {} ms when all was well", longest / MILLI))
+            Err(format!("leadership: there was no leader for {} ms after the last fault", longest / MILLI))
         }
     }
 
@@ -94,7 +96,7 @@ impl Chronicle {
         }
     }
 
-    /// The checks, for what is seen when the run is over.
+    /// Returns the checks, so that the caller can add events at the end of the run.
     pub fn checks(&mut self) -> &mut Checks {
         &mut self.checks
     }
@@ -107,19 +109,21 @@ impl Chronicle {
         let zxid = txn.zxid;
         let known = self.ordered.entry(zxid).or_insert((txn, prev));
         if *known != (txn, prev) {
-            return Err(format!("n{node} orders {txn:x?} behind {prev:#x}; {known:x?} has that zxid"));
+            return Err(format!(
+                "n{node} proposed {txn:x?} after {prev:#x}, but that zxid already belongs to {known:x?}"
+            ));
         }
         Ok(())
     }
 
     fn applied(&mut self, at: Micros, node: NodeId, txn: Txn, is_standing: bool) -> Result<(), String> {
         let Some((ordered, _)) = self.ordered.get(&txn.zxid) else {
-            return Err(format!("n{node} applied {:#x}, which nobody ordered", txn.zxid));
+            return Err(format!("n{node} applied {:#x}, which no leader proposed", txn.zxid));
         };
-        // A refusal foresees no digest.
+        // The transaction of a rejected request has no predicted digest.
         let foreseen = Txn { tree: if ordered.tree == 0 { txn.tree } else { ordered.tree }, ..*ordered };
         if foreseen != txn {
-            return Err(format!("identical history: n{node} applied {txn:x?}, ordered was {ordered:x?}"));
+            return Err(format!("identical history: n{node} applied {txn:x?}, but the leader proposed {ordered:x?}"));
         }
         if is_standing {
             if !self.checks.history.has(txn.zxid) {
@@ -131,7 +135,7 @@ impl Chronicle {
         Ok(())
     }
 
-    /// A session that its client has not closed ends when nothing was heard of it for long enough.
+    /// Checks that a session that was not closed by its client did not expire before its timeout.
     fn check_expiry(&self, at: Micros, txn: &Txn) -> Result<(), String> {
         let (Change::SessionEnds(session), None) = (txn.change, txn.write) else { return Ok(()) };
         let Some((answered, timeout)) = self.answered.get(&session) else { return Ok(()) };
@@ -141,17 +145,18 @@ impl Chronicle {
         }
         let (silence, timeout) = ((at - answered) / MILLI, timeout / MILLI);
         Err(format!(
-            "sessions: {session:#x} ends {silence} ms after its client was answered, its timeout is {timeout} ms"
+            "sessions: session {session:#x} expired {silence} ms after its last reply, but its timeout is \
+                 {timeout} ms"
         ))
     }
 
-    /// All that a member holds is committed, back to what is known to be.
+    /// Records that a member serves clients, which means that its whole history is committed.
     fn stands(&mut self, at: Micros, node: NodeId, zxid: Zxid, tree: u64) -> Result<(), String> {
         let mut behind = Vec::new();
         let mut next = zxid;
         while next != 0 && !self.checks.history.has(next) {
             let Some((txn, prev)) = self.ordered.get(&next) else {
-                return Err(format!("n{node} has {next:#x} in its history, which nobody ordered"));
+                return Err(format!("n{node} has {next:#x} in its history, which no leader proposed"));
             };
             behind.push(*txn);
             next = *prev;
@@ -207,7 +212,7 @@ impl Judge<Process> for Chronicle {
                 self.answered.insert(session, (at, timeout));
                 Ok(())
             }
-            // Of clients that this judge does not have.
+            // Recipe clients have their own checker.
             Report::Used(_) => Ok(()),
             Report::Finished => {
                 self.finished[node - self.servers] = true;
@@ -220,7 +225,7 @@ impl Judge<Process> for Chronicle {
         if node < self.servers {
             self.places[node] = None;
             let restarted = Seen::Restarted { member: node, is_wiped: how == Crash::Wiped };
-            self.see(at, restarted).expect("anybody may crash");
+            self.see(at, restarted).expect("a restart is never a violation");
             self.loses(at, node);
         } else {
             self.finished[node - self.servers] = false;
@@ -236,9 +241,6 @@ impl Judge<Process> for Chronicle {
 
     fn missing(&self) -> String {
         let unfinished = self.finished.iter().filter(|finished| !**finished).count();
-        format!(
-            "liveness: {unfinished} clients were not served as long as they should have been; servers: {:x?}",
-            self.places
-        )
+        format!("liveness: {unfinished} clients did not finish in time; servers: {:x?}", self.places)
     }
 }

@@ -1,9 +1,11 @@
-//! Lineage: whose data a member has, when the disks of a majority are gone and there may be two histories.
+//! The checker for runs in which a majority of disks is wiped, so that the history may fork.
 //!
-//! Flow       transactions as leaders order them -> a tree of histories;  a member starts -> what its disk has;  it takes part in an
-//!            ensemble -> every acknowledged write that it had is still in its history.
-//! Invariant  histories are told apart by what they did to the tree, not by what members say of them.
-//! Absent     whether anybody leads: members that have forgotten wait for an operator.
+//! Proposed transactions form a tree of histories. When a member starts, the checker locates its recovered state in
+//! that tree. When the member joins an ensemble, every acknowledged write that it had must still be in its history.
+//!
+//! Histories are distinguished by their tree digests, not by the ids that members report.
+//!
+//! Liveness is not checked, because an ensemble with a wiped majority waits for an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +16,24 @@ use crate::network::NodeId;
 use crate::schedule::Micros;
 use crate::world::Judge;
 
-/// A place in the tree of histories; `None` is where all begin.
+/// A position in the tree of histories, as an index into `txns`. `None` is the empty history.
 type Place = Option<usize>;
 
-/// The judge of a run. See the head of the file.
+/// Checks that no member loses an acknowledged write by joining an ensemble with a different history.
 pub struct Lineage {
-    /// Every transaction, and what it follows.
+    /// Every proposed transaction with its predecessor.
     txns: Vec<(Txn, Place)>,
     by_zxid: BTreeMap<Zxid, Vec<usize>>,
-    /// The last that each server has ordered, or began with.
+    /// For each server, the last transaction that it proposed, or else the one at which it started to serve.
     tails: Vec<Place>,
-    /// What each server had when it started or took part last.
+    /// Each server's position when it last started or joined an ensemble.
     had: Vec<Place>,
     starts: Vec<bool>,
     acknowledged: BTreeSet<usize>,
 }
 
 impl Lineage {
-    /// Of so many servers.
+    /// Creates a checker for `servers` servers.
     pub fn new(servers: usize) -> Lineage {
         Lineage {
             txns: Vec::new(),
@@ -50,12 +52,13 @@ impl Lineage {
         self.tails[node] = Some(self.txns.len() - 1);
     }
 
-    /// The place and all before it, latest first.
+    /// Returns a position and all its predecessors, latest first.
     fn history(&self, place: Place) -> impl Iterator<Item = usize> {
         std::iter::successors(place, |at| self.txns[*at].1)
     }
 
-    /// Where a tree stands. A refusal foresees no digest: the tree is what it was.
+    /// Finds the position with this zxid and tree digest. A rejected request has no digest and leaves the tree
+    /// unchanged.
     fn find(&self, node: NodeId, zxid: Zxid, tree: u64) -> Result<Place, String> {
         if zxid == 0 {
             return Ok(None);
@@ -63,7 +66,7 @@ impl Lineage {
         let digest = |place| self.history(Some(place)).map(|at| self.txns[at].0.tree).find(|tree| *tree != 0);
         let places = self.by_zxid.get(&zxid).into_iter().flatten().copied();
         let found = places.into_iter().find(|place| digest(*place).is_none_or(|digest| digest == tree));
-        found.map(Some).ok_or(format!("lineage: n{node} has a tree at {zxid:#x} that nobody made"))
+        found.map(Some).ok_or(format!("lineage: n{node} has a tree at {zxid:#x} that matches no proposed history"))
     }
 
     fn takes_part(&mut self, node: NodeId, place: Place) -> Result<(), String> {
@@ -71,7 +74,9 @@ impl Lineage {
         let lost = self.history(self.had[node]).find(|at| self.acknowledged.contains(at) && !kept.contains(at));
         if let Some(lost) = lost {
             let zxid = self.txns[lost].0.zxid;
-            return Err(format!("lineage: n{node} had {zxid:#x}, which was acknowledged, and takes part without it"));
+            return Err(format!(
+                "lineage: n{node} had the acknowledged write {zxid:#x}, but joined an ensemble without it"
+            ));
         }
         (self.had[node], self.tails[node]) = (place, place);
         Ok(())
@@ -114,6 +119,6 @@ impl Judge<Process> for Lineage {
     }
 
     fn missing(&self) -> String {
-        unreachable!("nothing is waited for")
+        unreachable!("`is_done` is always true")
     }
 }

@@ -1,8 +1,8 @@
-//! The server's log lines, as part of a run's story: caught per thread while a server has its turn, and only when somebody
-//! reads the story.
+//! Captures the server's log output for the trace. Lines are captured per thread during a server's turn, and only if
+//! the trace is recorded.
 //!
-//! Invariant  no member finds that another breaks the protocol. All are ours and honest, so who is cut off for what it said
-//!            is cut off by a mistake, from which an ensemble recovers so soon that no other check sees it.
+//! Invariant: no member reports a protocol violation by another member. All simulated members run the same code, so
+//! such a report indicates a bug. The ensemble recovers from it so quickly that no other check would notice.
 
 use std::cell::RefCell;
 use std::io;
@@ -10,7 +10,7 @@ use std::sync::Once;
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// In the words of `server::replica::member`.
+/// Substrings of the errors that `server::replica::member` logs for a protocol violation. Keep them in sync.
 const ACCUSATIONS: [&str; 2] = ["which nobody may", "cutting off a member that sent"];
 
 thread_local! {
@@ -52,10 +52,14 @@ impl io::Write for Alarm {
 }
 
 fn check(line: &str) {
-    assert!(!ACCUSATIONS.iter().any(|words| line.contains(words)), "an honest member is accused: {}", line.trim());
+    assert!(
+        !ACCUSATIONS.iter().any(|words| line.contains(words)),
+        "a member reported a protocol violation: {}",
+        line.trim()
+    );
 }
 
-/// From now on an accusation ends the run, whether somebody reads the story or not.
+/// Installs a global subscriber that fails the run when a protocol violation is logged, even if no trace is recorded.
 pub fn watch() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -66,12 +70,12 @@ pub fn watch() {
             .with_ansi(false)
             .with_max_level(tracing::Level::ERROR)
             .finish();
-        // Whoever has set another one listens by itself.
+        // If another global subscriber is already installed, keep it.
         let _ = tracing::subscriber::set_global_default(subscriber);
     });
 }
 
-/// Does something, and returns what it has logged.
+/// Runs `act` and returns the lines that it logged.
 pub fn catch(act: impl FnOnce()) -> Vec<String> {
     let subscriber = tracing_subscriber::fmt()
         .with_writer(|| Catch)

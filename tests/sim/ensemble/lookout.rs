@@ -1,8 +1,8 @@
-//! What the replica says to the serving core, on its way past the checks: what each message has led to is looked at before
-//! the core hears the next.
+//! Intercepts the messages from the replica to the serving core. The effect of each message is inspected before the
+//! core receives the next one.
 //!
-//! Invariant  the core takes as many messages at once as in production. Whatever it applies is reported, with the tree's
-//!            digest behind it.
+//! Invariant: the core receives messages in the same batches as in production. Every transaction that it applies is
+//! reported with the resulting tree digest.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,13 +18,13 @@ use super::connections::Connections;
 use super::{Process, Report, naming};
 use crate::world::Context;
 
-/// What is known of a server from its messages.
+/// Tracks a server's state from the messages between its replica and its serving core.
 pub struct Lookout {
-    /// What it is to clients.
+    /// The mode in which the server serves clients.
     pub mode: Mode,
-    /// The epoch that this process has led last, and the last transaction that it ordered.
+    /// The last epoch that this process led, and the last zxid that it proposed.
     pub led: Option<(u32, u64)>,
-    /// Questions of connections to the replica that have no answer yet.
+    /// The requests from connections to the replica that have not been answered yet.
     asked: BTreeSet<(u32, u32, u32)>,
 }
 
@@ -34,19 +34,19 @@ impl Default for Lookout {
     }
 }
 
-/// Where it looks.
+/// The parts of a server that the monitor inspects.
 pub struct View<'a, 'w> {
-    /// The tree that the serving core applies to.
+    /// The tree to which the serving core applies transactions.
     pub tree: &'a RefCell<Tree>,
-    /// Who speaks.
+    /// The replica that sends the messages.
     pub replica: &'a RefCell<Replica>,
-    /// Who may wait for answers.
+    /// The client connections, which may be waiting for replies.
     pub connections: &'a Connections,
-    /// Who is told.
+    /// The context that receives the reports.
     pub context: &'a mut Context<'w, Process>,
 }
 
-/// A message that the core has, as far as it is looked at.
+/// The message most recently delivered to the core, reduced to what the monitor needs.
 enum Heard {
     Committed(Arc<Committed>),
     Stands,
@@ -55,7 +55,7 @@ enum Heard {
 }
 
 impl Lookout {
-    /// The serving core asks.
+    /// Records a request from the serving core to the replica.
     pub fn on_question(&mut self, message: &ToReplica) {
         let asked = match message {
             ToReplica::Write(write) => write.asked,
@@ -65,7 +65,7 @@ impl Lookout {
         self.asked.insert(key(asked.origin.conn, asked.ticket));
     }
 
-    /// What waits in the mailbox, for the core to take.
+    /// Returns an iterator over the mailbox, for the core to consume. It inspects the effect of each message.
     pub fn pass<'a>(&'a mut self, inlet: &'a Inlet<ToServe>, mut view: View<'a, '_>) -> impl Iterator<Item = ToServe> {
         let mut last = Heard::Other;
         std::iter::from_fn(move || {
@@ -89,7 +89,10 @@ impl Lookout {
             | ToServe::Closed { conn, ticket }
             | ToServe::Synced { conn, ticket } => {
                 let was_asked = self.asked.remove(&key(*conn, *ticket));
-                assert!(was_asked || !connections.has(*conn), "the replica answers {ticket}, for which nobody waits");
+                assert!(
+                    was_asked || !connections.has(*conn),
+                    "the replica answered ticket {ticket}, which is not outstanding"
+                );
             }
             ToServe::Stands { mode, .. } => {
                 self.mode = *mode;
@@ -101,14 +104,17 @@ impl Lookout {
         Heard::Other
     }
 
-    /// The core has done what it heard last.
+    /// Reports the effect of the message that the core has just handled.
     fn look(&mut self, last: &Heard, view: &mut View<'_, '_>) {
         let (zxid, tree) = (view.tree.borrow().last_zxid().to_u64(), view.tree.borrow().digest());
         match last {
             Heard::Committed(committed) => {
                 let txn = &committed.txn;
                 let foreseen = txn.digest.unwrap_or(tree);
-                assert!(foreseen == tree, "identical history: {zxid:#x} leads to {tree:x}, foreseen was {foreseen:x}");
+                assert!(
+                    foreseen == tree,
+                    "identical history: {zxid:#x} produced tree digest {tree:x}, but the leader predicted {foreseen:x}"
+                );
                 let txn = naming::name(txn, tree).unwrap_or_else(|problem| panic!("{problem}"));
                 view.context.report(Report::Applied { txn, is_standing: self.mode != Mode::Idle });
             }

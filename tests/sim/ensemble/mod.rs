@@ -1,23 +1,20 @@
-//! Whole ensembles of the real server: the production driver, tree, storage and log tasks, under simulated clients.
+//! Simulated ensembles of the real server: the production replica, tree, storage and log tasks, with simulated clients.
 //!
-//! ```text
-//! server.rs       a member's process: recovery, then events    client.rs       sessions, with retries
-//! roles.rs        its roles and their turn                     speech.rs       ZooKeeper's frames, as clients know them
-//! parts.rs        what the roles are made of                   operator.rs     lists of members, where they change
-//! connections.rs  its clients' connections                     trial.rs        ensembles and faults of a seed
-//! client_link.rs  one of them, as the serving core sees it
-//! sockets.rs      its connections to other members             lookout.rs      what a serving core does -> reports
-//! runtime.rs      what runs the log's tasks                    naming.rs       a transaction, as the checks know it
-//! snapshots.rs    snapshots and purges                         overheard.rs    what members promise each other
-//! lines.rs        its log lines                                judge.rs        reports -> checks
-//! users/          clients that use recipes                     lineage.rs      the same, when a majority forgets
-//! ```
+//! A `Process` is a server or a client, depending on its node id. Both report what they do to the checker.
 //!
-//! Flow       a `Process` is a server or a client, by its number; what either does is reported to `judge`.
-//! Invariant  whatever decides anything in a server is production code. What is imitated here is what surrounds it: the
-//!            turn of `server::turn`, the sockets of `server::link`, the tasks of `server::serve::connections`, those of
-//!            `server::replica::housekeeping`.
-//! Absent     a far mailbox: all roles of a server share an executor.
+//! - Servers: [`server`] is the process, [`roles`] runs its roles, and [`parts`] configures them. [`connections`] and
+//!   [`client_link`] handle clients, and [`sockets`] handles other members. [`runtime`] runs the log's tasks,
+//!   [`snapshots`] takes snapshots, and [`log_capture`] captures log output.
+//! - Clients: [`client`] sends random requests, which [`frames`] encodes. [`users`] has clients that use recipes.
+//! - Setup: [`trial`] derives the ensemble and faults from a seed, and [`operator`] manages membership lists.
+//! - Checking: [`serve_monitor`] and [`quorum_tap`] produce reports, and [`txn_summary`] converts transactions for the
+//!   checks. [`checker`] evaluates the reports, or [`lineage`] when a majority of disks is wiped.
+//!
+//! Invariant: all decisions in a server are made by production code. Only the surrounding I/O is reimplemented here:
+//! the loop of `server::turn`, the sockets of `server::link`, and the tasks of `server::serve::connections` and
+//! `server::replica::housekeeping`.
+//!
+//! Mailboxes between executors are not simulated. All roles of a server share one executor.
 
 pub mod client;
 pub mod client_link;
@@ -57,106 +54,106 @@ use server::Server;
 use users::user::User;
 use users::{Usage, Use};
 
-/// Port of elections.
+/// The election port.
 pub const ELECTION_PORT: u16 = 3888;
-/// Port of a leader.
+/// The port on which a leader accepts learners.
 pub const QUORUM_PORT: u16 = 2888;
-/// Port for clients.
+/// The client port.
 pub const CLIENT_PORT: u16 = 2181;
 
-/// What all nodes know.
+/// The configuration shared by all nodes of a run.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// So many nodes are servers: the first ones. The id of each is its number and one.
+    /// The number of servers, which are the first nodes. A server's id is its node id plus one.
     pub servers: usize,
-    /// The ensemble; where members change, the first one.
+    /// The ensemble's configuration, or its initial configuration if membership changes.
     pub config: Arc<EnsembleConfig>,
-    /// Who looks after members that change; `None` where they do not.
+    /// The simulated operator that manages membership changes, or `None` if membership is static.
     pub operator: Option<SharedOperator>,
-    /// Time limits of terms.
+    /// The timeouts and limits for leading and following.
     pub limits: Limits,
-    /// Time limits of elections.
+    /// The election timeouts.
     pub election: ElectionSettings,
-    /// Length of the log's segments.
+    /// The size of a log segment in bytes.
     pub segment_len: u64,
-    /// Requests in process over which a server does not read clients with one of their own.
+    /// The number of requests in progress above which a server stops reading from clients that already have one.
     pub outstanding_limit: usize,
-    /// Transactions between two snapshots, at most.
+    /// The maximum number of transactions between two snapshots.
     pub snapshot_every: usize,
-    /// Counter with which epochs begin: near their end, leaders hand over all the time.
+    /// The initial zxid counter of each epoch. A value near the limit causes frequent handovers.
     pub first_counter: u32,
-    /// Between two thoughts of a client, at most.
+    /// The maximum time between two steps of a client.
     pub think: Micros,
-    /// Of a hundred thoughts of a client, how many are to go to another server.
+    /// The percentage of a client's steps in which it moves to another server.
     pub restless: usize,
-    /// Znodes that clients quarrel about.
+    /// The number of znodes that clients contend for.
     pub paths: u32,
-    /// What clients do who use recipes; `None` where they ask for anything.
+    /// The recipe workload, or `None` if clients send random requests.
     pub usage: Option<Usage>,
 }
 
-/// What happened, for the judge.
+/// An event that a node reports to the checker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Report {
-    /// A leader has ordered a transaction behind `prev`.
+    /// A leader proposed a transaction.
     Ordered {
-        /// It. Its digest is what the leader foresees, or 0.
+        /// The transaction. Its tree digest is the leader's prediction, or 0 if there is none.
         txn: Txn,
-        /// The one before it.
+        /// The zxid of the preceding transaction.
         prev: Zxid,
     },
-    /// A member applied one.
+    /// A member applied a transaction.
     Applied {
-        /// It.
+        /// The transaction.
         txn: Txn,
-        /// Whether it serves clients, so that all that it applied is committed.
+        /// Whether the member is serving clients, in which case everything it has applied is committed.
         is_standing: bool,
     },
-    /// Another state is in a member's memory: at a start, or in the place of the one before.
+    /// A member loaded a state into memory, either at startup or to replace its previous state.
     Holds {
-        /// The last transaction in it.
+        /// The last transaction in the state.
         zxid: Zxid,
         /// Digest of the tree.
         tree: u64,
     },
-    /// A member serves clients from now on.
+    /// A member started to serve clients.
     Stands {
         /// The last transaction that it applied.
         zxid: Zxid,
         /// Digest of the tree.
         tree: u64,
-        /// The epoch that it leads.
+        /// The epoch that it leads, if it is the leader.
         leads: Option<u32>,
     },
-    /// It no longer does.
+    /// A member stopped serving clients.
     Idle,
-    /// What a client did or saw, or a member has said: for the checks as it is.
+    /// An event that is passed to the checks unchanged.
     Seen(Seen),
-    /// A client is served, in a session that must not end while it is heard of.
+    /// A client's session was accepted. It must not expire while the client is active.
     Served {
-        /// Which.
+        /// The session id.
         session: Session,
-        /// After so long without a word it may.
+        /// The session timeout.
         timeout: Micros,
     },
-    /// A client has done enough.
+    /// A client has completed enough requests after the last fault.
     Finished,
-    /// What one does who uses a recipe.
+    /// An event from a client that uses a recipe.
     Used(Use),
 }
 
-/// A process: of a server or a client.
+/// The process on a node: a server or a client.
 pub enum Process {
-    /// On one of the first nodes.
+    /// A server. The first nodes are servers.
     Server(Box<Server>),
-    /// On one of the others.
+    /// A client that sends random requests.
     Client(Box<Client>),
-    /// On one of those, where they use recipes.
+    /// A client that uses a recipe.
     User(Box<User>),
 }
 
 impl Process {
-    /// The server, if it is one.
+    /// Returns the server, if this process is one.
     pub fn server(&self) -> Option<&Server> {
         match self {
             Process::Server(server) => Some(server),
@@ -167,7 +164,7 @@ impl Process {
 
 impl Node for Process {
     type Setup = Setup;
-    /// Everybody connects.
+    /// Datagrams are not used. All traffic goes over connections.
     type Datagram = ();
     type Report = Report;
 
@@ -190,17 +187,17 @@ impl Node for Process {
     }
 }
 
-/// A server's line in a list of members. `role` is `participant` or `observer`.
+/// Returns a server's line in the ensemble configuration. `role` is `participant` or `observer`.
 pub fn line(node: NodeId, role: &str) -> String {
     format!("server.{}={}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{CLIENT_PORT}", node + 1, host(node))
 }
 
-/// Where a server lives.
+/// Returns the host name of a node.
 pub fn host(node: NodeId) -> String {
     format!("n{node}")
 }
 
-/// Who lives there.
+/// Returns the node with this host name.
 pub fn node_of(host: &str) -> Option<NodeId> {
     host.strip_prefix('n')?.parse().ok()
 }

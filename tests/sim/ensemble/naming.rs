@@ -1,4 +1,4 @@
-//! A transaction, as the checks know it.
+//! Converts the server's transactions to the summaries that the checks use.
 
 use std::hash::Hasher;
 
@@ -9,10 +9,10 @@ use super::users::ROOT;
 use crate::check::{self, Change, Path, Write};
 use crate::story::Fingerprint;
 
-/// What a transaction is to the checks. `tree` is the digest of the tree behind it.
+/// Summarises a transaction for the checks. `tree` is the digest of the tree after it.
 ///
 /// # Errors
-/// It is nothing that a client has asked for.
+/// If no simulated client could have requested the transaction.
 pub fn name(txn: &Txn, tree: u64) -> Result<check::Txn, String> {
     let mut bytes = Vec::new();
     codec::txn::encode(txn, &mut bytes);
@@ -23,7 +23,7 @@ pub fn name(txn: &Txn, tree: u64) -> Result<check::Txn, String> {
     let cxid = txn.cxid.to_i32();
     let write = (cxid > 0 && !is_begin).then_some(Write { session, xid: cxid as u32 });
     let change = change(txn, write)?;
-    // What is refused has no place in its session's order: it may come over a connection that has lost the session.
+    // A rejected request is exempt from session order, because it may come from a connection that has lost the session.
     let write = write.filter(|_| change != Change::Nothing);
     Ok(check::Txn { zxid: txn.zxid.to_u64(), payload: payload.finish(), tree, write, change })
 }
@@ -31,7 +31,7 @@ pub fn name(txn: &Txn, tree: u64) -> Result<check::Txn, String> {
 fn change(txn: &Txn, write: Option<Write>) -> Result<Change, String> {
     let session = txn.session.to_i64() as u64;
     Ok(match &txn.op {
-        // Of what recipes make these checks know nothing.
+        // The znodes of recipes are not covered by these checks.
         op if is_of_users(op) => Change::Nothing,
         TxnOp::Error(_) => Change::Nothing,
         TxnOp::Reconfig(_) => Change::Members,
@@ -48,9 +48,9 @@ fn change(txn: &Txn, write: Option<Write>) -> Result<Change, String> {
                 Change::SetBoth { paths: [written_by(one, write)?, written_by(other, write)?] }
             }
             ops if ops.iter().any(|op| matches!(op, TxnOp::Error(_))) => Change::Nothing,
-            ops => return Err(format!("nobody has asked for {ops:?}")),
+            ops => return Err(format!("no client requested {ops:?}")),
         },
-        op => return Err(format!("nobody has asked for {op:?}")),
+        op => return Err(format!("no client requested {op:?}")),
     })
 }
 
@@ -67,15 +67,15 @@ fn written_by(set: &SetDataTxn, write: Option<Write>) -> Result<Path, String> {
     written(&set.path, set.data.as_deref(), write)
 }
 
-/// The path, when the data is what the writer has sent.
+/// Checks that the data is what the client sent, and returns the path's number.
 fn written(path: &str, data: Option<&[u8]>, write: Option<Write>) -> Result<Path, String> {
     let found = data.and_then(speech::write_of);
     if found.is_none() || found != write {
-        return Err(format!("{path} was given the data of {found:x?} by {write:x?}"));
+        return Err(format!("{path} received the data of {found:x?} from write {write:x?}"));
     }
     known(path)
 }
 
 fn known(path: &str) -> Result<Path, String> {
-    speech::number(path).ok_or_else(|| format!("nobody has asked for {path}"))
+    speech::number(path).ok_or_else(|| format!("no client uses the path {path}"))
 }

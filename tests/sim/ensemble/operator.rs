@@ -1,10 +1,12 @@
-//! Who looks after members that change: gives each server the list that it starts with and, when it was removed, another
-//! disk now and then.
+//! A simulated operator for dynamic membership. It supplies each server's initial configuration, and sometimes replaces
+//! the disk of a removed server.
 //!
-//! Flow       others are in force -> each server writes them down (`keep_list`) -> its next start reads them. A server whose
-//!            list does not name it, or that has none, gets the members in force with its own line (`start`).
-//! Invariant  a disk is replaced only where no configuration that is in force, or may come to be, counts on it, and when all
-//!            others have written down those in force: one with an older list takes it for a member that remembers.
+//! When a new configuration takes effect, each server stores it (`persist_members`) and reads it at its next start. A
+//! server that has no configuration, or is not in its own, gets the current configuration plus its own line (`start`).
+//!
+//! Invariant: a disk is replaced only if neither the current nor any proposed configuration includes the server, and
+//! all other servers have stored the current one. A server with an older configuration would assume that the wiped
+//! server still has its data.
 
 use std::cell::RefCell;
 use std::io;
@@ -24,53 +26,53 @@ use super::line;
 use crate::disk::SimDisk;
 use crate::network::NodeId;
 
-/// Where a server's list is.
+/// The directory in which a server stores its membership list.
 const DIR: &str = "/conf";
 const LIST: &str = "/conf/members";
 const NEW_LIST: &str = "/conf/members.new";
-/// Of a hundred starts of removed servers, how many are from nothing, where they may be.
+/// The percentage of starts in which a removed server gets an empty disk, when that is safe.
 const REPLACED: usize = 60;
 
-/// One for all servers: what it knows was true when they said it.
+/// The operator, shared by all servers. It learns of configuration changes as the servers report them.
 pub type SharedOperator = Rc<RefCell<Operator>>;
 
-/// See the head of the file.
+/// Tracks the ensemble's configurations, and decides what each server starts with.
 #[derive(Debug)]
 pub struct Operator {
     in_force: Arc<EnsembleConfig>,
-    /// What leaders have proposed since.
+    /// The configurations proposed since the current one took effect.
     proposed: Vec<EnsembleConfig>,
-    /// Version of each server's list.
+    /// The version of the configuration that each server has stored.
     written: Vec<u64>,
-    /// Disks that each server has had before the present one.
+    /// The number of times that each server's disk has been replaced.
     replaced: Vec<u32>,
 }
 
 /// What a server starts with.
 pub struct Start {
-    /// Its list.
+    /// The ensemble configuration.
     pub config: Arc<EnsembleConfig>,
-    /// Whether the list is to be written down first.
+    /// Whether the configuration must first be written to disk.
     pub is_new: bool,
-    /// Where its data is.
+    /// The data directory.
     pub base: PathBuf,
-    /// Whether there is nothing of what it had.
+    /// Whether the server's previous data has been discarded.
     pub is_replaced: bool,
 }
 
 impl Operator {
-    /// Of so many servers, some of them members.
+    /// Creates an operator for `servers` servers, with the initial configuration `first`.
     pub fn new(servers: usize, first: Arc<EnsembleConfig>) -> Operator {
         Operator { in_force: first, proposed: Vec::new(), written: vec![0; servers], replaced: vec![0; servers] }
     }
 
-    /// A server starts on this disk.
+    /// Decides the configuration and data directory of a server that starts on `disk`.
     pub fn start(&mut self, node: NodeId, disk: &SimDisk, random: &mut Random) -> Start {
         let me = Sid::new(node as u64 + 1);
         let list = disk.map(LIST.as_ref()).ok();
         let list = list.map(|bytes| {
-            let text = str::from_utf8(&bytes).expect("it was written as text").trim_end_matches('\0');
-            EnsembleConfig::parse(text).expect("it is replaced as a whole")
+            let text = str::from_utf8(&bytes).expect("the list was written as text").trim_end_matches('\0');
+            EnsembleConfig::parse(text).expect("the list is replaced atomically")
         });
         let was_removed = list.as_ref().is_some_and(|list| list.member(me).is_none());
         let is_replaced = was_removed && self.may_replace(node, me) && random.chance(REPLACED);
@@ -89,7 +91,7 @@ impl Operator {
         !counts(&self.in_force) && !self.proposed.iter().any(counts) && self.written.iter().enumerate().all(knows)
     }
 
-    /// The members in force and, if it is none of them, this server.
+    /// Returns the current configuration, with this server added if it is not a member.
     fn list_for(&self, node: NodeId, me: Sid) -> Arc<EnsembleConfig> {
         if self.in_force.member(me).is_some() {
             return Arc::new(self.in_force.with_version(0));
@@ -99,7 +101,7 @@ impl Operator {
         change.apply(&self.in_force, 0, 1).expect("every server has its own address")
     }
 
-    /// A leader proposes other members.
+    /// Records that a leader has proposed a configuration.
     pub fn hear_proposed(&mut self, config: EnsembleConfig) {
         self.proposed.push(config);
     }
@@ -112,10 +114,10 @@ impl Operator {
     }
 }
 
-/// Writes a list down, in the place of the one before.
+/// Atomically replaces the stored membership list.
 ///
 /// # Errors
-/// What the disk says.
+/// If a disk operation fails.
 pub async fn write_list(disk: &SimDisk, text: &str) -> io::Result<()> {
     disk.create_dir(DIR.as_ref()).await?;
     let file = disk.open(NEW_LIST.as_ref(), Open::Fresh, Strategy::Buffered).await?;
@@ -125,18 +127,19 @@ pub async fn write_list(disk: &SimDisk, text: &str) -> io::Result<()> {
     disk.sync_dir(Path::new(DIR)).await
 }
 
-/// As `Housekeeping::keep_members`: writes changed members down.
+/// Stores the membership list whenever it changes, like `Housekeeping::keep_members`.
 pub async fn keep_list(node: NodeId, disk: SimDisk, replica: Rc<RefCell<Replica>>, operator: SharedOperator) {
     let changed = Rc::clone(&replica.borrow().members_changed);
     loop {
         changed.wait().await;
-        let (text, _) = replica.borrow().member().map(Member::written_members).expect("it is a member");
-        let config = EnsembleConfig::parse(&text).expect("members write it right");
+        let (text, _) =
+            replica.borrow().member().map(Member::written_members).expect("the server is an ensemble member");
+        let config = EnsembleConfig::parse(&text).expect("the server writes a valid configuration");
         let version = config.version();
         operator.borrow_mut().hear_in_force(config);
         match write_list(&disk, &text).await {
             Ok(()) => operator.borrow_mut().written[node] = version,
-            Err(error) => tracing::error!("the members could not be written down: {error}"),
+            Err(error) => tracing::error!("cannot store the membership list: {error}"),
         }
     }
 }

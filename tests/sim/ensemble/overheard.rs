@@ -1,5 +1,5 @@
-//! What a learner says to its leader, as far as it is a promise: taken from the bytes themselves, so that nothing has to be
-//! believed of who says it.
+//! Extracts a learner's promises and acknowledgements from the bytes on its connection to the leader. This does not
+//! rely on the learner's own account of what it sent.
 
 use proto::quorum::{Decoder, Limits, RawPacket, kind};
 
@@ -8,11 +8,11 @@ use crate::network::NodeId;
 
 const LIMITS: Limits = Limits { data_len_max: 1 << 20 };
 
-/// One connection of a learner to a leader.
+/// Decodes the traffic on one connection between a learner and its leader.
 pub struct Overheard {
     member: NodeId,
     from_learner: Packets,
-    /// Heard until the leader has named its epoch.
+    /// Decoded only until the leader has announced its epoch.
     from_leader: Packets,
     epoch: Option<u32>,
 }
@@ -28,19 +28,19 @@ impl Packets {
     }
 
     fn next(&mut self) -> Option<RawPacket> {
-        let (packet, len) = self.decoder.decode(&self.received).expect("members send packets")?;
+        let (packet, len) = self.decoder.decode(&self.received).expect("members send valid packets")?;
         self.received.drain(..len);
         Some(packet)
     }
 }
 
 impl Overheard {
-    /// Of this learner.
+    /// Creates a tap for the learner `member`.
     pub fn new(member: NodeId) -> Overheard {
         Overheard { member, from_learner: Packets::new(), from_leader: Packets::new(), epoch: None }
     }
 
-    /// The leader has said something.
+    /// Processes bytes from the leader.
     pub fn hear_leader(&mut self, bytes: &[u8]) {
         if self.epoch.is_some() {
             return;
@@ -54,14 +54,14 @@ impl Overheard {
         }
     }
 
-    /// The learner says something. What it promises by that.
+    /// Processes bytes from the learner, and returns the promises and acknowledgements in them.
     pub fn hear_learner(&mut self, bytes: &[u8]) -> Vec<Seen> {
         self.from_learner.received.extend_from_slice(bytes);
         let mut promises = Vec::new();
         while let Some(packet) = self.from_learner.next() {
             match packet.kind {
                 kind::ACK_EPOCH => {
-                    let epoch = self.epoch.expect("it was told one");
+                    let epoch = self.epoch.expect("the leader has announced its epoch");
                     promises.push(Seen::Promised { member: self.member, epoch });
                 }
                 kind::ACK => promises.push(Seen::Acknowledged { member: self.member, zxid: packet.zxid as u64 }),

@@ -1,4 +1,4 @@
-//! What the roles of a simulated server are made of: production's parts, with short times and little room.
+//! The settings for a simulated server's roles: production components with short timeouts and small limits.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -19,24 +19,24 @@ use zab::outbox::Epochs;
 
 use super::Setup;
 
-/// Settings that nobody has set, but for one that would follow from the host's memory.
+/// The default configuration. The connection memory limit is fixed, because its default depends on the host's memory.
 static CONFIG: LazyLock<Config> = LazyLock::new(|| {
     let defines = ["dataDir=/data", "ringkeeper.connectionMemoryMb=64"].map(Define::parse);
-    config::load(None, &defines).expect("these settings are right").config
+    config::load(None, &defines).expect("the settings are valid").config
 });
 
 fn schemes(setup: &Setup) -> Schemes {
-    // Who may change members is not what is looked at.
+    // Skip ACLs, because authorization of reconfig requests is not under test.
     Schemes { skip_acl: setup.operator.is_some(), ..Schemes::default() }
 }
 
-/// How the replica prepares.
+/// Returns the replica's settings for preparing transactions.
 pub fn prep_settings(setup: &Setup) -> PrepSettings {
     let (schemes, reconfig_enabled) = (schemes(setup), setup.operator.is_some());
     PrepSettings { create2_in_multi_as_create: true, reconfig_enabled, schemes, ..PrepSettings::default() }
 }
 
-/// How the serving core serves.
+/// Returns the serving core's settings.
 pub fn serve_settings(setup: &Setup, now: Now) -> ServeSettings {
     let base = Path::new("/data");
     let tick_ms = setup.limits.tick_ms as i32;
@@ -53,7 +53,7 @@ pub fn serve_settings(setup: &Setup, now: Now) -> ServeSettings {
     }
 }
 
-/// What makes the replica one of an ensemble.
+/// Returns the components that make the replica an ensemble member.
 pub fn member_parts(
     setup: &Setup,
     me: Sid,

@@ -1,8 +1,9 @@
-//! The roles of a member's process, and their turn.
+//! The roles of a simulated server, and the loop that runs them.
 //!
-//! Flow       something has happened -> `act`: one role after the other acts, and behind each `settle`, as in
-//!            `server::turn`, until nobody has anything to say.
-//! Invariant  near mailboxes are empty between turns.
+//! After each event, `act` runs the roles one after another. After each role it calls `settle`, which handles the
+//! resulting messages until none are left, as `server::turn` does.
+//!
+//! Invariant: the mailboxes between roles are empty between turns.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -40,40 +41,40 @@ use crate::check::Seen;
 use crate::disk::SimDisk;
 use crate::world::Context;
 
-/// The longest record of the log.
+/// The maximum size of a log record.
 pub const RECORD_LEN_MAX: usize = 12 << 10;
 
-/// What lives when everything is read.
+/// The roles of a server that has finished recovery.
 pub struct Roles {
-    /// Shared by replica and serving core.
+    /// The tree, shared by the replica and the serving core.
     pub tree: Rc<RefCell<Tree>>,
     /// The replica.
     pub replica: Rc<RefCell<Replica>>,
     /// The serving core.
     pub frontend: Frontend,
-    /// Its clients.
+    /// The client connections.
     pub connections: Connections,
-    /// What the checks know of it.
+    /// Reports the serving core's activity to the checker.
     pub lookout: Lookout,
-    /// Asked for by any of them.
+    /// The stop request, which any role can set.
     pub stop: Stop,
     to_replica: Inlet<ToReplica>,
     to_serve: Inlet<ToServe>,
     to_link: Inlet<ToLink>,
     from_log: Inlet<FromLog>,
-    /// What the replica says to the log, on its way past us.
+    /// The replica's messages to the log. They are inspected and then forwarded to `to_log`.
     from_replica: Inlet<ToLog>,
     to_log: Outlet<ToLog>,
     operator: Option<SharedOperator>,
 }
 
-/// A mailbox whose sender looks by itself whether it has room.
+/// Creates a same-executor mailbox. The sender polls for free capacity instead of being notified.
 fn mailbox<T: Send>() -> (Outlet<T>, Inlet<T>) {
     near(Rc::default())
 }
 
 impl Roles {
-    /// Starts them, and the log's tasks, on what the disk holds.
+    /// Starts the roles and the log's tasks from the recovered state.
     pub fn start(
         setup: &Setup,
         keeper: Keeper<SimDisk>,
@@ -127,7 +128,8 @@ impl Roles {
         }
     }
 
-    /// Everybody hears what has come, and settles. False if there was nothing.
+    /// Delivers all pending input to the roles and handles the resulting messages. Returns false if there was nothing
+    /// to do.
     pub fn act(&mut self, sockets: &mut Sockets, context: &mut Context<'_, Process>, now: Now) -> bool {
         let mut acted = false;
         let reports: Vec<FromLog> = std::iter::from_fn(|| self.from_log.pop()).collect();
@@ -153,13 +155,13 @@ impl Roles {
         acted | sockets.end_turn(context)
     }
 
-    /// As `server::turn`: everything that was said is handled. False if that was nothing.
+    /// Handles all messages between the roles, like `server::turn`. Returns false if there were none.
     fn settle(&mut self, sockets: &mut Sockets, context: &mut Context<'_, Process>, now: Now) -> bool {
         let mut acted = false;
         while self.hear_serve(now) | self.hear_replica(context, now) {
             acted = true;
         }
-        // What is ordered goes first, in the reports too.
+        // Forward log entries first, so that a proposal is reported before anything that follows from it.
         acted |= self.pass_on(context);
         acted |= self.tell_links(sockets, context);
         self.frontend.end_turn();
@@ -169,7 +171,7 @@ impl Roles {
         acted | self.tell_links(sockets, context)
     }
 
-    /// The replica handles what the serving core has said.
+    /// Delivers the serving core's messages to the replica.
     fn hear_serve(&mut self, now: Now) -> bool {
         let replica = &mut *self.replica.borrow_mut();
         let mut acted = false;
@@ -181,7 +183,7 @@ impl Roles {
         acted
     }
 
-    /// The serving core handles what the replica has said.
+    /// Delivers the replica's messages to the serving core.
     fn hear_replica(&mut self, context: &mut Context<'_, Process>, now: Now) -> bool {
         let view = View { tree: &self.tree, replica: &self.replica, connections: &self.connections, context };
         let mut messages = self.lookout.pass(&self.to_serve, view).peekable();
@@ -204,7 +206,7 @@ impl Roles {
         acted
     }
 
-    /// What the replica says to the log passes by: what it orders itself is reported.
+    /// Forwards the replica's messages to the log, and reports the transactions that this server proposes.
     fn pass_on(&mut self, context: &mut Context<'_, Process>) -> bool {
         let mut acted = false;
         while let Some(message) = self.from_replica.pop() {
@@ -218,7 +220,7 @@ impl Roles {
         acted
     }
 
-    /// What changes the state on disk, or what is promised: a crash must not tear it apart.
+    /// Reports log commands that change the epochs or the state on disk, and marks them as targets for crashes.
     fn note_order(&self, order: &ToLog, context: &mut Context<'_, Process>) {
         let member = context.id();
         match order {
@@ -243,7 +245,7 @@ impl Roles {
         {
             operator.borrow_mut().hear_proposed(config);
         }
-        let txn = codec::txn::decode(entry, Some(entry)).expect("it was encoded here");
+        let txn = codec::txn::decode(entry, Some(entry)).expect("the replica encoded a valid transaction");
         let named = naming::name(&txn, txn.digest.unwrap_or(0));
         let txn = named.unwrap_or_else(|problem| panic!("{problem}"));
         context.report(Report::Ordered { txn, prev: *prev });
@@ -251,7 +253,7 @@ impl Roles {
     }
 }
 
-/// Starts the log's tasks. Gives the ways there and back.
+/// Starts the log's tasks. Returns the mailboxes to and from the log.
 fn start_log(
     keeper: Keeper<SimDisk>,
     shared: &Arc<Shared>,
@@ -276,7 +278,7 @@ fn start_log(
     (to_log, from_log)
 }
 
-/// Starts what works beside the roles.
+/// Starts the background tasks that store the membership list and take snapshots.
 fn start_tasks(
     setup: &Setup,
     tree: &Rc<RefCell<Tree>>,

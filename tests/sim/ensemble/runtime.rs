@@ -1,4 +1,4 @@
-//! What runs the log's tasks in a simulated server: the production tasks ask it for other tasks and for time.
+//! The `Runtime` through which the production log tasks spawn tasks and sleep in a simulated server.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use server::log::Runtime;
 
 use crate::schedule::Micros;
 
-/// A task.
+/// A spawned task.
 pub type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// What the tasks have asked for, until the process takes it.
+/// Collects spawn and timer requests until the server process takes them.
 #[derive(Clone, Default)]
 pub struct Wants(Rc<RefCell<Inner>>);
 
@@ -24,22 +24,22 @@ struct Inner {
     tasks: Vec<Task>,
     timers: Vec<(u64, Micros)>,
     next_token: u64,
-    /// Those who sleep.
+    /// The pending sleeps, by timer token.
     sleeping: BTreeMap<u64, Option<Waker>>,
 }
 
 impl Wants {
-    /// Tasks to be started.
+    /// Takes the tasks that are waiting to be started.
     pub fn take_tasks(&self) -> Vec<Task> {
         std::mem::take(&mut self.0.borrow_mut().tasks)
     }
 
-    /// Timers to be set: tokens above zero, and delays.
+    /// Takes the timers that are waiting to be set, as tokens (above zero) and delays.
     pub fn take_timers(&self) -> Vec<(u64, Micros)> {
         std::mem::take(&mut self.0.borrow_mut().timers)
     }
 
-    /// A timer rings.
+    /// Wakes the task that sleeps on the timer `token`.
     pub fn ring(&self, token: u64) {
         let waker = self.0.borrow_mut().sleeping.remove(&token).flatten();
         if let Some(waker) = waker {
@@ -48,7 +48,7 @@ impl Wants {
     }
 }
 
-/// A sleep. Who drops it is not woken.
+/// A pending sleep. Dropping it cancels the wake-up.
 struct Sleep(Wants, u64);
 
 impl Drop for Sleep {

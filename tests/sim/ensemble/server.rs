@@ -1,8 +1,9 @@
-//! A member's process: recovers from its disk, then lets its roles have their turns.
+//! A simulated server process, which recovers from its disk and then runs its roles.
 //!
-//! Flow       boot -> `Keeper::open` -> roles and the log's tasks;  an event -> whom it concerns -> `run`, until nobody has
-//!            anything to do.
-//! Invariant  a log that has failed ends the process.
+//! At boot, `MemberStore::open` recovers the state, and the roles and the log's tasks start. Each event is then passed
+//! to the component that it concerns, and `run` continues until no work is left.
+//!
+//! Invariant: a log failure terminates the process.
 
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
@@ -34,22 +35,23 @@ use crate::schedule::{MILLI, Micros};
 use crate::tasks::Tasks;
 use crate::world::{Context, Event};
 
-/// The first of a member's ticks; each has its own number, as timers cannot be taken back. Tasks' numbers are low.
+/// The timer token of the first tick. Each tick has a new token, because timers cannot be cancelled. Task timers use
+/// small tokens.
 const TICK_TOKEN: u64 = 1 << 63;
-/// Time to look after clients that are not read.
+/// The token of the timer that periodically checks connections under backpressure and expires handshakes.
 const LOOK_TOKEN: u64 = 1 << 62;
-/// What `Now::instant` counts from: only differences matter.
+/// The origin of `Now::instant`. Only differences between instants matter.
 static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 type Opened = Result<(Keeper<SimDisk>, Tree), String>;
 
-/// What a task ends with.
+/// The result of a task.
 enum Done {
     Opened(Box<Opened>),
     Ended,
 }
 
-/// The process.
+/// A simulated server process.
 pub struct Server {
     setup: Setup,
     tasks: Tasks<Done>,
@@ -57,12 +59,12 @@ pub struct Server {
     roles: Option<Roles>,
     sockets: Sockets,
     expired_at: i64,
-    /// The member's next tick; others that come count for nothing.
+    /// The token of the next valid tick. Ticks with other tokens are ignored.
     next_tick: u64,
 }
 
 impl Server {
-    /// The process starts.
+    /// Starts the server process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
         let mut server = Server {
             setup: setup.clone(),
@@ -81,7 +83,7 @@ impl Server {
         server
     }
 
-    /// The list of members that it starts with, and where its data is.
+    /// Determines the configuration and data directory that the server starts with.
     fn begin(&mut self, context: &mut Context<'_, Process>) -> Start {
         let (member, disk) = (context.id(), context.disk().clone());
         let Some(operator) = &self.setup.operator else {
@@ -97,12 +99,12 @@ impl Server {
         start
     }
 
-    /// Whether it serves clients, its tree, and what it is.
+    /// Calls `look` with the server's tree and mode. Returns `None` if recovery has not finished.
     pub fn look<R>(&self, look: impl FnOnce(&Tree, Mode) -> R) -> Option<R> {
         self.roles.as_ref().map(|roles| look(&roles.tree.borrow(), roles.lookout.mode))
     }
 
-    /// Something happens.
+    /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         if !context.wants_notes() {
             return self.handle(event, context);
@@ -116,7 +118,7 @@ impl Server {
             Event::Timer { token } if token >= TICK_TOKEN => self.tick(token, context),
             Event::Timer { token: LOOK_TOKEN } => self.look_after_clients(context),
             Event::Timer { token } => self.wants.ring(token),
-            Event::Datagram { .. } => unreachable!("everybody connects"),
+            Event::Datagram { .. } => unreachable!("datagrams are not used"),
             Event::Accepted { conn, from, port } if port != CLIENT_PORT => self.sockets.accepted(conn, from, port),
             Event::Opened { conn } => self.sockets.opened(conn, context),
             Event::Bytes { conn, bytes } if self.sockets.has(conn) => self.sockets.bytes(conn, bytes),
@@ -133,7 +135,7 @@ impl Server {
             Event::Accepted { conn, from, .. } => connections.accepted(conn, from, frontend, now(context)),
             Event::Bytes { conn, bytes } => connections.bytes(conn, &bytes),
             Event::Closed { conn, .. } => connections.closed(conn),
-            // Who has something to send looks for himself.
+            // `Drained` is not needed, because each link checks its own window at the start of a turn.
             _ => {}
         }
     }
@@ -160,13 +162,13 @@ impl Server {
         self.tick_in(pause.as_micros() as Micros, context);
     }
 
-    /// The member's next tick comes after `pause`, whatever was planned.
+    /// Schedules the next tick after `pause`, replacing any tick already scheduled.
     fn tick_in(&mut self, pause: Micros, context: &mut Context<'_, Process>) {
         self.next_tick += 1;
         context.timer(pause, self.next_tick);
     }
 
-    /// Everybody acts until nobody has anything to do.
+    /// Runs the tasks and roles until no work is left.
     fn run(&mut self, context: &mut Context<'_, Process>) {
         self.roles.iter().for_each(|roles| roles.connections.look(context));
         loop {
@@ -205,7 +207,7 @@ impl Server {
         }
     }
 
-    /// Everything is read.
+    /// Starts the roles once recovery has finished.
     fn start(&mut self, keeper: Keeper<SimDisk>, tree: Tree, context: &mut Context<'_, Process>) {
         let zxid = tree.last_zxid().to_u64();
         context.report(Report::Holds { zxid, tree: tree.digest() });
@@ -231,9 +233,9 @@ async fn open(disk: SimDisk, start: Start, salt: u64, segment_len: u64) -> Opene
         disk.create_dir(&base).await?;
         disk.sync_dir("/".as_ref()).await
     };
-    made.await.map_err(|error| format!("the data directory: {error}"))?;
+    made.await.map_err(|error| format!("cannot prepare the data directory: {error}"))?;
     let log = LogOptions { record_len_max: RECORD_LEN_MAX, ..LogOptions::new("", salt) }.with_segment_len(segment_len);
-    // Short logs are read in parts, too.
+    // Use a small part size, so that even short logs are read in several parts.
     let part_max_bytes = segment_len as usize / 64;
     let recipe = Recipe { log, tree: TreeOptions::default(), seed: 7, threads: Threads::One, part_max_bytes };
     let places = DataPaths { log_base: base.clone(), base, generation: 0 };

@@ -1,4 +1,4 @@
-//! Snapshots and purges of a simulated server, as `server::replica::housekeeping` does them.
+//! Takes and purges snapshots in a simulated server, like `server::replica::housekeeping`.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,31 +13,31 @@ use tree::tree::Tree;
 use super::runtime::Wants;
 use crate::disk::SimDisk;
 
-/// Snapshots that are kept.
+/// The number of snapshots that are kept.
 const SNAPSHOTS_KEPT: usize = 2;
-/// After a snapshot that failed.
+/// The delay before a failed snapshot is retried.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
-/// What the task works with.
+/// The snapshot task and its dependencies.
 pub struct Snapshotter {
-    /// Where snapshots belong.
+    /// The disk that snapshots are written to.
     pub disk: SimDisk,
-    /// What they show.
+    /// The tree to snapshot.
     pub tree: Rc<RefCell<Tree>>,
-    /// Says when one is due.
+    /// The replica, which signals when a snapshot is due.
     pub replica: Rc<RefCell<Replica>>,
-    /// Is told what it needs no more.
+    /// The log, which is purged after a snapshot.
     pub log: Rc<LogPort>,
-    /// Gives it time.
+    /// The runtime, used for sleeping.
     pub wants: Wants,
-    /// When the next is due.
+    /// Randomises the interval between snapshots.
     pub random: Random,
-    /// Transactions between two, at most.
+    /// The maximum number of transactions between two snapshots.
     pub every: usize,
 }
 
 impl Snapshotter {
-    /// Writes them as they are due.
+    /// Writes a snapshot whenever one is due. Never returns.
     pub async fn run(mut self) {
         self.purge().await;
         loop {
@@ -61,7 +61,7 @@ impl Snapshotter {
             Ok(None) if gate.is_lent() => false,
             Ok(_) => true,
             Err(error) => {
-                tracing::error!("no snapshot: {error}");
+                tracing::error!("cannot write a snapshot: {error}");
                 false
             }
         }

@@ -1,8 +1,10 @@
-//! A member's connections to the others: what `server::link` does with sockets, over the world's streams.
+//! A member's connections to other members. This reimplements `server::link` over simulated streams.
 //!
-//! Invariant  `ToLink` and `FromLink` mean what the link role's own head says. What the world says of a connection that the
-//!            replica has closed is for nobody.
-//! Absent     holding back what the replica has not `Taken`: the world's own windows bound what is under way.
+//! Invariant: `ToLink` and `FromLink` have the semantics documented by the link role. Events for a connection that the
+//! replica has closed are dropped.
+//!
+//! Delivery is not paused while the replica has not confirmed bytes with `Taken`. The simulated TCP windows already
+//! limit the data in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,47 +22,47 @@ use crate::world::Context;
 struct Socket {
     stream: StreamId,
     is_open: bool,
-    /// Said while it was dialled.
+    /// Bytes queued while the connection was being established.
     waiting: Vec<u8>,
-    /// Sent in this turn.
+    /// The number of bytes sent in this turn.
     sent: usize,
-    /// `Drained` follows when the world says so.
+    /// The window is full, so `Drained` is reported only when the stream has drained.
     is_stuffed: bool,
-    /// Delivered and not taken.
+    /// The number of bytes delivered to the replica that it has not confirmed yet.
     untaken: usize,
-    /// Of a learner to its leader.
+    /// Present on a learner's connection to its leader.
     overheard: Option<Overheard>,
 }
 
-/// All of them.
+/// All connections of one member to the other members.
 #[derive(Default)]
 pub struct Sockets {
     by_socket: BTreeMap<SocketId, Socket>,
     by_stream: BTreeMap<StreamId, SocketId>,
     accepted: u64,
-    /// For the replica.
+    /// The pending messages for the replica.
     told: VecDeque<FromLink>,
-    /// With something sent in this turn.
+    /// The sockets that sent data in this turn.
     dirty: Vec<SocketId>,
 }
 
 impl Sockets {
-    /// What the replica is to hear.
+    /// Takes the pending messages for the replica.
     pub fn take_told(&mut self) -> VecDeque<FromLink> {
         std::mem::take(&mut self.told)
     }
 
-    /// Whether a connection is one of these.
+    /// Returns whether `stream` is a connection to another member.
     pub fn has(&self, stream: StreamId) -> bool {
         self.by_stream.contains_key(&stream)
     }
 
-    /// Does what the replica says.
+    /// Executes a command from the replica.
     pub fn take(&mut self, message: ToLink, context: &mut Context<'_, Process>) {
         match message {
-            // A process listens from its start.
+            // A simulated server listens from startup.
             ToLink::Listen => {}
-            // Nobody shows a certificate.
+            // TLS is not simulated, so there are no certificates to check.
             ToLink::Hosts(_) => {}
             ToLink::Dial { socket, host, port, timeout_ms, .. } => {
                 let Some(node) = node_of(&host).filter(|&node| node != context.id()) else {
@@ -86,7 +88,8 @@ impl Sockets {
             }
             ToLink::Taken { socket, len } => {
                 if let Some(entry) = self.by_socket.get_mut(&socket) {
-                    entry.untaken = entry.untaken.checked_sub(len).expect("no more is taken than was given");
+                    entry.untaken =
+                        entry.untaken.checked_sub(len).expect("the replica confirms no more bytes than it received");
                 }
             }
             ToLink::Close { socket, finish } => {
@@ -98,7 +101,8 @@ impl Sockets {
         }
     }
 
-    /// The end of a turn: what has left is said to have. True if there is something to hear.
+    /// Ends a turn by reporting `Drained` for sockets whose data fits the window. Returns whether messages are pending
+    /// for the replica.
     pub fn end_turn(&mut self, context: &Context<'_, Process>) -> bool {
         for socket in std::mem::take(&mut self.dirty) {
             let Some(entry) = self.by_socket.get_mut(&socket) else { continue };
@@ -122,12 +126,12 @@ impl Sockets {
         self.by_stream.insert(stream, socket);
     }
 
-    /// Somebody has connected.
+    /// Registers a newly accepted connection.
     pub fn accepted(&mut self, stream: StreamId, from: NodeId, port: u16) {
         let member_port = match port {
             ELECTION_PORT => MemberPort::Election,
             QUORUM_PORT => MemberPort::Quorum,
-            other => unreachable!("nobody listens at {other}"),
+            other => unreachable!("the server does not listen on port {other}"),
         };
         self.accepted += 1;
         let socket = SocketId::accepted(self.accepted);
@@ -136,7 +140,7 @@ impl Sockets {
         self.told.push_back(FromLink::Accepted { socket, member_port, from });
     }
 
-    /// A dial has come to a connection.
+    /// Handles a completed outgoing connection.
     pub fn opened(&mut self, stream: StreamId, context: &mut Context<'_, Process>) {
         let Some(socket) = self.by_stream.get(&stream).copied() else { return };
         let entry = self.by_socket.get_mut(&socket).expect("the two maps agree");
@@ -150,7 +154,7 @@ impl Sockets {
         }
     }
 
-    /// Bytes have come.
+    /// Handles received bytes.
     pub fn bytes(&mut self, stream: StreamId, bytes: Vec<u8>) {
         let Some(socket) = self.by_stream.get(&stream).copied() else { return };
         let entry = self.by_socket.get_mut(&socket).expect("the two maps agree");
@@ -161,14 +165,14 @@ impl Sockets {
         self.told.push_back(FromLink::Bytes(socket, Bytes::from(bytes)));
     }
 
-    /// What had waited has left.
+    /// Handles a stream whose backlog has drained.
     pub fn drained(&mut self, stream: StreamId) {
         let Some(socket) = self.by_stream.get(&stream).copied() else { return };
         self.by_socket.get_mut(&socket).expect("the two maps agree").is_stuffed = false;
         self.told.push_back(FromLink::Drained(socket));
     }
 
-    /// It is over.
+    /// Handles a closed stream.
     pub fn closed(&mut self, stream: StreamId, why: &str) {
         let Some(socket) = self.by_stream.remove(&stream) else { return };
         self.by_socket.remove(&socket);

@@ -1,4 +1,4 @@
-//! What clients say to servers and hear from them: ZooKeeper's frames, with production's records.
+//! Encodes the simulated clients' requests and decodes the replies, using the production protocol records.
 
 use std::borrow::Cow;
 
@@ -15,52 +15,52 @@ use super::line;
 use crate::check::{Answer, Path, Write};
 use crate::network::NodeId;
 
-/// Znodes whose number a sequence gave are numbered from here.
+/// The first path number used for sequential znodes.
 const SEQUENTIAL: Path = 1000;
 
-/// What a client asks.
+/// An operation that a simulated client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// A new znode, ephemeral or not.
+    /// Creates a znode, which is ephemeral if the flag is set.
     Create(Path, bool),
-    /// A new znode with the next number.
+    /// Creates a sequential znode.
     CreateNext {
-        /// Whether it lives with the session.
+        /// Whether the znode is ephemeral.
         is_ephemeral: bool,
     },
-    /// New data, if the version is this; -1 for any.
+    /// Sets a znode's data if it has the given version, or any version for -1.
     Set(Path, i32),
-    /// New data for both, or for neither.
+    /// Sets the data of two znodes atomically.
     SetBoth(Path, Path),
-    /// The end of a znode.
+    /// Deletes a znode.
     Delete(Path),
-    /// What is there, and a word when that changes; not if nothing is there.
+    /// Reads a znode's data. If the flag is set and the znode exists, also sets a watch.
     Read(Path, bool),
-    /// Whether something is there, and a word when that changes.
+    /// Checks whether a znode exists, and sets a watch either way.
     Watch(Path),
-    /// Another member, or another role for one.
+    /// Adds a member, or changes a member's role.
     Join {
-        /// Which server.
+        /// The server.
         node: NodeId,
-        /// Whether it only observes.
+        /// Whether it becomes an observer.
         observes: bool,
     },
-    /// A member less.
+    /// Removes a member.
     Leave(NodeId),
-    /// To see what is committed.
+    /// Syncs with the leader.
     Sync,
-    /// The end of the session.
+    /// Closes the session.
     Close,
-    /// Nothing, but it is there.
+    /// Keeps the session alive.
     Ping,
 }
 
-/// The name of a znode.
+/// Returns the path for a znode number.
 pub fn name(path: Path) -> String {
     if path < SEQUENTIAL { format!("/p{path}") } else { format!("/s{:010}", path - SEQUENTIAL) }
 }
 
-/// The number of a znode; `None` for ZooKeeper's own.
+/// Returns the number of a znode path, or `None` for other paths such as ZooKeeper's own.
 pub fn number(name: &str) -> Option<Path> {
     match name.split_at_checked(2)? {
         ("/p", number) => number.parse().ok(),
@@ -69,12 +69,13 @@ pub fn number(name: &str) -> Option<Path> {
     }
 }
 
-/// Of so many sessions one writes long values.
+/// One session in this many writes large values.
 const LONG_WRITERS: u64 = 4;
-/// The longest tail of a short value, and of a long one: two of these in one transaction are what a server's log takes.
+/// The maximum padding of a small value and of a large one. Two large values in one transaction just fit in a log
+/// record.
 const TAILS_MAX: (usize, usize) = (200, 5_500);
 
-/// The data that a write leaves: its name, and a tail whose length differs from write to write.
+/// Returns the data for a write: its id, followed by padding whose length varies between writes.
 pub fn data(write: Write) -> Vec<u8> {
     let mut data = write.session.to_be_bytes().to_vec();
     data.extend(write.xid.to_be_bytes());
@@ -84,7 +85,7 @@ pub fn data(write: Write) -> Vec<u8> {
     data
 }
 
-/// The write that left this data.
+/// Returns the write that produced `data`.
 pub fn write_of(data: &[u8]) -> Option<Write> {
     let (session, rest) = data.split_first_chunk()?;
     let xid = rest.first_chunk()?;
@@ -92,7 +93,7 @@ pub fn write_of(data: &[u8]) -> Option<Write> {
     (self::data(write) == data).then_some(write)
 }
 
-/// A wish as a frame.
+/// Encodes an operation as a frame.
 pub fn ask(write: Write, wish: Wish) -> Vec<u8> {
     let data = data(write);
     let create = |path: String, flags| {
@@ -134,10 +135,10 @@ pub fn ask(write: Write, wish: Wish) -> Vec<u8> {
     })
 }
 
-/// What a reply with the code `err` and this record says to a wish.
+/// Decodes the reply to an operation, given its error code `err` and its body.
 ///
 /// # Panics
-/// When no server may say that.
+/// If the reply is not valid for the operation.
 pub fn understand(wish: Wish, err: i32, body: &[u8]) -> Answer {
     let is_missing = err == Code::NoNode.to_i32();
     match wish {
@@ -150,7 +151,7 @@ pub fn understand(wish: Wish, err: i32, body: &[u8]) -> Answer {
     match wish {
         Wish::Read(..) => {
             let found: GetDataResponse<'_> = record(body);
-            return Answer::Value(write_of(found.data.expect("nobody writes null")));
+            return Answer::Value(write_of(found.data.expect("clients never write null")));
         }
         Wish::Watch(_) => return Answer::Since(Some(record::<ExistsResponse>(body).stat.mzxid as u64)),
         Wish::Sync => return Answer::Refused,
@@ -164,16 +165,18 @@ pub fn understand(wish: Wish, err: i32, body: &[u8]) -> Answer {
             }
         }
         Wish::Join { .. } | Wish::Leave(_) => _ = record::<GetDataResponse<'_>>(body),
-        Wish::Delete(_) | Wish::Close | Wish::Ping => assert!(body.is_empty(), "there is nothing to say to {wish:?}"),
+        Wish::Delete(_) | Wish::Close | Wish::Ping => {
+            assert!(body.is_empty(), "the reply to {wish:?} must have an empty body")
+        }
     }
     Answer::Written
 }
 
 fn record<'a, T: Record<'a>>(body: &'a [u8]) -> T {
-    decode(body).expect("servers say it right")
+    decode(body).expect("the server sends a valid record")
 }
 
-/// Whatever is written, with its length in front.
+/// Builds a length-prefixed frame from what `write` produces.
 pub fn frame(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut writer = Writer::new(&mut bytes);
@@ -184,7 +187,7 @@ pub fn frame(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     bytes
 }
 
-/// Takes the next whole frame off what was received.
+/// Removes the next complete frame from `received` and returns its body.
 pub fn next_frame(received: &mut Vec<u8>) -> Option<Vec<u8>> {
     let len = u32::from_be_bytes(*received.first_chunk()?) as usize;
     if received.len() < 4 + len {
@@ -195,7 +198,7 @@ pub fn next_frame(received: &mut Vec<u8>) -> Option<Vec<u8>> {
     Some(body)
 }
 
-/// A record at the front of a frame, and what is behind it.
+/// Decodes the record at the start of a frame, and returns it with the remaining bytes.
 pub fn split<'a, T: Record<'a>>(frame: &'a [u8]) -> Option<(T, &'a [u8])> {
     let mut reader = Reader::new(frame);
     let record = T::decode(&mut reader).ok()?;

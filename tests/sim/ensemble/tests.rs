@@ -1,11 +1,11 @@
-//! Some seeds of every profile; `bin/sim.rs` plays as many as one likes.
+//! Runs a few seeds of every profile. Use `bin/sim.rs` to run more.
 
 use super::trial::EnsembleTrial;
 use crate::faults::Profile;
 use crate::run::{Range, Trial, hunt};
 use crate::story::Detail;
 
-/// Of each profile: together a minute of two CPUs at most, built for tests.
+/// The number of seeds per profile. In a test build, all together take at most a minute on two CPUs.
 const SEEDS: u64 = 50;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Ensembles and faults of a seed, and what must hold when a run is over.
+//! Derives an ensemble and its faults from a seed, and runs the final checks.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,40 +24,41 @@ use crate::schedule::{MILLI, Micros, SECOND};
 use crate::story::Detail;
 use crate::world::{Frame, World};
 
-/// How long things go wrong at least, and how much longer at most.
+/// The duration of the fault phase: the minimum and the random spread.
 const SPAN: (Micros, Micros) = (1500 * MILLI, 4500 * MILLI);
-/// The same where a majority forgets: some come when the others have settled.
+/// The duration of the fault phase when a majority is wiped. It is longer, so that some members return after the others
+/// have settled.
 const SPAN_OF_WIPES: (Micros, Micros) = (8 * SECOND, 6 * SECOND);
-/// By when there must be a leader, after that. A process that has exited comes back after 1.5 s, a dial that went into the
-/// void takes half a second, a try that fails for want of learners two.
+/// The time after the last fault within which there must be a leader. An exited process restarts within 1.5 s, an
+/// unanswered connect times out after 0.5 s, and a leader without enough learners gives up after 2 s.
 const LEADER_BOUND: Micros = 10 * SECOND;
-/// By when every client must have been served, and every member be in step.
+/// The time after the last fault within which all clients must finish and all members must be in sync.
 const BOUND: Micros = 30 * SECOND;
 
-/// Runs of one profile.
+/// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
 pub struct EnsembleTrial {
-    /// How rough.
+    /// The fault profile.
     pub profile: Profile,
 }
 
-/// What a seed draws.
+/// The parameters of a run, derived from its seed.
 pub struct Draw {
-    /// For all nodes.
+    /// The configuration shared by all nodes.
     pub setup: Setup,
     nodes: usize,
     observers: usize,
-    /// Servers that are no members at first.
+    /// The number of servers that are not members initially.
     joiners: usize,
     has_groups: bool,
-    /// How long things go wrong.
+    /// The duration of the fault phase.
     pub span: Micros,
-    /// Of the network.
+    /// The quality of the network.
     pub quality: Quality,
 }
 
 impl EnsembleTrial {
-    /// The ensemble of a seed.
+    /// Draws the parameters of a run.
     pub fn draw(&self, random: &mut Random) -> Draw {
         let is_dynamic = self.profile == Profile::Members;
         let wipes = self.profile == Profile::Wipes;
@@ -78,7 +79,7 @@ impl EnsembleTrial {
         let clients = 2 + random.below(3);
         let may_have_groups = !is_dynamic && !wipes && voters >= 3;
         let text = text(random, voters, members, may_have_groups);
-        let config = Arc::new(EnsembleConfig::parse(&text).expect("it is written as servers write it"));
+        let config = Arc::new(EnsembleConfig::parse(&text).expect("the generated configuration is valid"));
         let operator = is_dynamic.then(|| Rc::new(RefCell::new(Operator::new(servers, Arc::clone(&config)))));
         let mut limits = limits(random);
         let election = ElectionSettings {
@@ -88,7 +89,7 @@ impl EnsembleTrial {
             takes_newer_config: is_dynamic,
         };
         let segment_len = 64 << (10 + random.below(3));
-        // Little enough that large values push the rest out of memory.
+        // Keep little history in memory, so that large values evict the rest.
         limits.kept_bytes = segment_len as usize / 16;
         let setup = Setup {
             servers,
@@ -112,7 +113,8 @@ impl EnsembleTrial {
     }
 }
 
-/// Short ones, so that a run sees many terms. Observers come again where one of them is enough for a leader.
+/// Returns short timeouts, so that a run has many terms. Some runs let a leader sync only one learner at a time, so
+/// that observers must retry.
 fn limits(random: &mut Random) -> Limits {
     let is_narrow = random.chance(25);
     Limits {
@@ -130,7 +132,7 @@ fn limits(random: &mut Random) -> Limits {
     }
 }
 
-/// A server list: majorities mostly, groups sometimes.
+/// Returns the text of an ensemble configuration. Most use majority quorums, and some use groups.
 fn text(random: &mut Random, voters: usize, members: usize, may_have_groups: bool) -> String {
     let mut text = String::new();
     for node in 0..members {
@@ -151,7 +153,7 @@ fn text(random: &mut Random, voters: usize, members: usize, may_have_groups: boo
     text + "version=0"
 }
 
-/// Servers that are no members yet come when the others are at work, from nothing.
+/// Delays the servers that are not members yet, so that they start without data while the others are running.
 fn delay_joiners(random: &mut Random, plan: &mut Plan, draw: &Draw) {
     let servers = draw.setup.servers;
     for node in servers - draw.joiners..servers {
@@ -161,11 +163,11 @@ fn delay_joiners(random: &mut Random, plan: &mut Plan, draw: &Draw) {
     }
 }
 
-/// A voter or an observer whose disk is replaced, when everybody else is in step and stays so.
+/// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
 fn wipe(random: &mut Random, plan: &mut Plan, draw: &Draw) {
     let servers = draw.setup.servers;
     let is_voter = draw.observers == 0 || random.chance(60);
-    // With weights one member may be a quorum.
+    // With weights, one member alone may be a quorum.
     if is_voter && (servers - draw.observers < 3 || draw.has_groups) {
         return;
     }
@@ -176,12 +178,12 @@ fn wipe(random: &mut Random, plan: &mut Plan, draw: &Draw) {
     plan.quiet_from = end;
 }
 
-/// Observers whose disks are replaced, again and again, and which die while they are sent another's state: nobody's history
-/// rests on them.
+/// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
+/// depends on an observer.
 fn replace_observers(random: &mut Random, plan: &mut Plan, draw: &Draw) {
     let servers = draw.setup.servers;
     for node in servers - draw.observers..servers {
-        // Later there is more to send than a log.
+        // Start late enough that the leader must send a snapshot instead of its log.
         let mut begin = draw.span / 4 + random.bits() % (draw.span / 4);
         while begin + SECOND < draw.span {
             let mut crash = |after, len, how, when| {
@@ -232,11 +234,11 @@ impl Trial for EnsembleTrial {
     }
 }
 
-/// The run is over: every member holds the same, and that is what the history says.
+/// Checks at the end of a run that all members have the same state, and that it matches the history.
 fn check_end(world: &World<Process>, judge: &mut Chronicle, servers: usize) -> Result<(), String> {
     let mut first = None;
     for node in 0..servers {
-        let server = world.node(node).and_then(Process::server).ok_or("a server is gone at the end")?;
+        let server = world.node(node).and_then(Process::server).ok_or("a server is not running at the end")?;
         let held = server.look(|tree, _| {
             tree.check();
             hold(node, tree)
@@ -245,13 +247,13 @@ fn check_end(world: &World<Process>, judge: &mut Chronicle, servers: usize) -> R
         judge.checks().see(world.now(), inventory)?;
         let znodes_first = first.get_or_insert_with(|| znodes.clone());
         if *znodes_first != znodes {
-            return Err(format!("identical trees: n0 has {znodes_first:?}, n{node} {znodes:?}"));
+            return Err(format!("identical trees: n0 has {znodes_first:?}, but n{node} has {znodes:?}"));
         }
     }
     judge.checks().finish()
 }
 
-/// Everything that a tree holds: sessions and ephemerals for the checks, and every znode as text.
+/// Returns a tree's contents: its sessions and ephemerals for the checks, and every znode as text.
 fn hold(member: NodeId, tree: &Tree) -> (Seen, BTreeMap<String, String>) {
     let mut sessions: Vec<Session> = tree.sessions().map(|(session, _)| session.to_i64() as u64).collect();
     sessions.sort_unstable();
@@ -267,7 +269,7 @@ fn hold(member: NodeId, tree: &Tree) -> (Seen, BTreeMap<String, String>) {
         let data = node.data().map(|data| data.as_slice().to_vec());
         let base = if path == "/" { "" } else { &path };
         waiting.extend(node.children().map(|child| format!("{base}/{child}")));
-        // Each member writes its list of members itself, and gives it a time of its own.
+        // Each member writes the config znode itself, with its own timestamps.
         let stat = (path != "/zookeeper/config").then(|| node.stat());
         znodes.insert(path, format!("{stat:?} {data:x?} {:?}", node.acl()));
     }

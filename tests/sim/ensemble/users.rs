@@ -1,11 +1,10 @@
-//! Processes that use recipes: the product's own session and recipes, in simulated time and on simulated wires.
+//! Simulated clients that use recipes. They run the production session and recipe code with simulated time and
+//! networking.
 //!
-//! ```text
-//! user.rs   drives a session             judge.rs  what must hold of what they say
-//! play.rs   what a process does with it  trial.rs  ensembles, users and faults of a seed
-//! ```
+//! [`user`] drives a session, and [`workload`] uses a recipe on it. [`checker`] checks the reported events, and
+//! [`trial`] derives the ensemble, clients and faults from a seed.
 //!
-//! Invariant  users say what they do at the moment at which they do it; while their process stands still they do nothing.
+//! Invariant: a client reports each action at the instant at which it performs it. A paused client does nothing.
 
 pub mod judge;
 pub mod play;
@@ -16,30 +15,30 @@ pub mod user;
 
 use client::flaw::Flaw;
 
-/// Where recipes have their nodes.
+/// The root path of the recipes' znodes.
 pub const ROOT: &str = "/r";
 
-/// What is used.
+/// The recipe that the clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Recipe {
-    /// A lock.
+    /// An exclusive lock.
     Lock,
-    /// An election.
+    /// A leader election.
     Election,
-    /// Two leases.
+    /// A semaphore with two leases.
     Semaphore,
-    /// A number.
+    /// A shared counter.
     Counter,
-    /// A queue.
+    /// A work queue.
     Queue,
-    /// A topic.
+    /// A publish-subscribe topic.
     Topic,
-    /// A group that begins together.
+    /// A double barrier.
     Barrier,
 }
 
 impl Recipe {
-    /// All of them.
+    /// All recipes.
     pub const ALL: [Recipe; 7] = [
         Recipe::Lock,
         Recipe::Election,
@@ -50,89 +49,89 @@ impl Recipe {
         Recipe::Barrier,
     ];
 
-    /// How many may act at the same time.
+    /// Returns how many clients may be in the critical section at the same time.
     pub fn at_once(self) -> usize {
         if self == Recipe::Semaphore { 2 } else { 1 }
     }
 }
 
-/// What is wrong on purpose.
+/// A deliberately injected bug, which the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// In the session.
+    /// A bug in the client session.
     Session(Flaw),
-    /// What is written to takes anything, whoever held the lock since.
+    /// The protected resource accepts writes without checking their fencing token.
     NoFencing,
 }
 
-/// What all users know.
+/// The configuration shared by all recipe clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
-    /// What they use.
+    /// The recipe to use.
     pub recipe: Recipe,
-    /// How many they are.
+    /// The number of clients.
     pub users: usize,
-    /// What is wrong.
+    /// The injected bug, if any.
     pub mistake: Option<Mistake>,
 }
 
-/// What a user says. `of` is a tenure, an item or a message, by a number.
+/// An event that a recipe client reports. `of` is a fencing token, or the id of an item or message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Use {
-    /// Does something that only so many may do at once.
+    /// The client is in the critical section.
     Acts {
-        /// What allows it: its fencing token.
+        /// The fencing token of its lock or lease.
         of: i64,
     },
-    /// What it had wanted to write arrives, perhaps late, with its token.
+    /// The client's write arrives at the protected resource, possibly late.
     Writes {
-        /// The token.
+        /// The fencing token.
         of: i64,
-        /// Whether it still had the lock for sure when this was sent.
+        /// Whether the client was certain that it still held the lock.
         is_sure: bool,
     },
-    /// Wants to put something in.
+    /// The client starts an increment, push or publish.
     Puts {
-        /// What.
+        /// The id of the operation.
         of: i64,
     },
-    /// That was done, once. For a counter the number that came of it.
+    /// The increment, push or publish succeeded, exactly once.
     Put {
-        /// What.
+        /// The id of the operation.
         of: i64,
-        /// See above.
+        /// For a counter, the resulting value. Otherwise 0.
         result: i64,
     },
-    /// Works on an item.
+    /// The client is working on a queue item.
     Works {
-        /// Which.
+        /// The item.
         of: i64,
-        /// Taken with this token.
+        /// The fencing token with which it was taken.
         by: i64,
     },
-    /// Has perhaps taken it out.
+    /// The client tried to complete an item, and the outcome is unknown.
     Perhaps {
-        /// Which.
+        /// The item.
         of: i64,
     },
-    /// Has taken it out.
+    /// The client completed an item, which removed it from the queue.
     Done {
-        /// Which.
+        /// The item.
         of: i64,
     },
-    /// Has read a message.
+    /// The client read a message from the topic.
     Reads {
-        /// Its place.
+        /// The message's offset.
         offset: i64,
-        /// What it says.
+        /// The id in the message.
         of: i64,
     },
-    /// Comes to a barrier.
+    /// The client arrives at the barrier.
     Comes,
-    /// Is let in.
+    /// The client passes the barrier.
     Enters,
-    /// Goes.
+    /// The client leaves the barrier.
     Goes,
-    /// Has done enough.
+    /// The client has completed enough rounds after the last fault.
     Finished,
 }

@@ -1,4 +1,4 @@
-//! Draws a plan: which faults a profile has, how often, and for how long.
+//! Generates a random fault plan. The profile determines which faults occur and how often.
 
 use support::random::Random;
 
@@ -6,22 +6,22 @@ use super::{Crash, Fault, Plan, Planned, Profile, When, relay, wipes};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
-/// What a plan has to fit.
+/// The limits within which a plan is generated.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Nodes that keep something on a disk: the first ones. Most faults are theirs.
+    /// The number of servers, which are the first nodes and have data on disk. Most faults target them.
     pub servers: usize,
-    /// All nodes.
+    /// The total number of nodes.
     pub nodes: usize,
-    /// How long things go wrong.
+    /// The duration of the fault phase.
     pub span: Micros,
-    /// The most faults.
+    /// The maximum number of faults to draw. A crash may add related crashes.
     pub faults_max: usize,
-    /// Disks that may be wiped. A quorum that forgets is beyond what most protocols promise anything for.
+    /// The maximum number of wiped disks. Most protocols guarantee nothing if a quorum loses its data.
     pub wipes_max: usize,
 }
 
-/// What a fault is about; the columns of [`weights`].
+/// A category of fault. These are the columns of [`weights`].
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Crash,
@@ -53,7 +53,7 @@ const KINDS: [Kind; 12] = [
     Kind::Drift,
 ];
 
-/// How often a profile draws each kind, in the order of [`KINDS`].
+/// Returns the relative frequency of each kind in a profile, in the order of [`KINDS`].
 fn weights(profile: Profile) -> [u32; 12] {
     match profile {
         Profile::Calm | Profile::Elections | Profile::Wipes => [0; 12],
@@ -67,7 +67,7 @@ fn weights(profile: Profile) -> [u32; 12] {
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Generates a random plan for `profile`.
     pub fn draw(random: &mut Random, profile: Profile, shape: &Shape) -> Self {
         if matches!(profile, Profile::Elections | Profile::Wipes) {
             let draw = if profile == Profile::Wipes { wipes::draw } else { relay::draw };
@@ -86,7 +86,7 @@ impl Plan {
             let kind = KINDS[random.weighted(&weights)];
             let fault = draw(random, kind, shape, &mut wipes);
             let begin = random.bits() % shape.span;
-            // Mostly short, so that faults meet; a few as long as they can be.
+            // Most faults are short, so that many combinations occur. A few may last for the whole fault phase.
             let longest = if random.chance(15) { shape.span } else { shape.span / 5 };
             let end = (begin + 1 + random.bits() % longest).min(shape.span);
             if let Fault::Crash { node, .. } = fault {
@@ -105,7 +105,7 @@ impl Plan {
 
 fn draw(random: &mut Random, kind: Kind, shape: &Shape, wipes: &mut usize) -> Fault {
     let server = random.below(shape.servers);
-    // Clients crash and pause too, though less: what they lose is theirs.
+    // Clients also crash and pause, but less often, because that only affects their own state.
     let anyone = if random.chance(15) { random.below(shape.nodes) } else { server };
     match kind {
         Kind::Crash if anyone < shape.servers => crash(random, anyone, wipes),
@@ -137,7 +137,7 @@ fn draw(random: &mut Random, kind: Kind, shape: &Shape, wipes: &mut usize) -> Fa
             Fault::WallJump { node: anyone, by_ms: if random.chance(50) { size } else { -size } }
         }
         Kind::Drift => {
-            // A bad crystal is off by 200 in a million; a virtual machine's clock can be far worse for a while.
+            // A poor oscillator is off by 200 ppm. A virtual machine's clock can temporarily be far worse.
             let most: i64 = if random.chance(30) { 100_000 } else { 500 };
             Fault::Drift { node: anyone, ppm: random.below(2 * most as usize) as i64 - most }
         }
@@ -161,14 +161,14 @@ fn crash(random: &mut Random, node: NodeId, wipes: &mut usize) -> Fault {
     Fault::Crash { node, how, when }
 }
 
-/// The power fails for some of the servers at once.
+/// Plans a simultaneous power failure for a random subset of the servers.
 fn outage(random: &mut Random, shape: &Shape, begin: Micros, end: Micros) -> Vec<Planned> {
     let hit: Vec<NodeId> = (0..shape.servers).filter(|_| random.chance(50)).collect();
     let fault = |node| Fault::Crash { node, how: Crash::Power, when: When::Now };
     hit.into_iter().map(|node| Planned { begin, end, fault: fault(node) }).collect()
 }
 
-/// A process that is killed again and again, soon after each start.
+/// Plans a crash loop, in which a process is killed repeatedly, soon after each start.
 fn crash_loop(random: &mut Random, shape: &Shape, node: NodeId, from: Micros) -> Vec<Planned> {
     let period = shape.span / 80 + random.bits() % (shape.span / 10);
     let begins = (0..2 + random.below(6) as u64).map(|round| from + period * round);
@@ -185,7 +185,7 @@ fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
     (one, (one + 1 + random.below(nodes - 1)) % nodes)
 }
 
-/// Two sets that share nobody: one node against the rest, two halves, or any shape, with some that see both.
+/// Picks two disjoint sets of nodes: one node against the rest, or a random split. Some nodes may be in neither set.
 fn sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
     let all: NodeSet = (1 << nodes) - 1;
     let mut one: NodeSet = if random.chance(40) { 1 << random.below(nodes) } else { random.bits() & all };

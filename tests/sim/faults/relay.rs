@@ -1,8 +1,9 @@
-//! Elections again and again: every few hundred milliseconds other members can talk, hardly ever more than a bare majority,
-//! so that each term rests on what a few have brought over from the last; and some of those die in the midst of it.
+//! The `elections` profile. Every few hundred milliseconds a different set of members is connected, usually a bare
+//! majority. Each term therefore depends on the state that a few members carry over from the previous one, and some of
+//! those crash during the transition.
 //!
-//! Aimed crashes strike within the few disk operations by which an epoch is promised, a history taken over or cut, a state
-//! adopted: a crash at any time would hit them once in some thousand runs.
+//! The crashes are aimed at the few disk operations that promise an epoch, adopt or truncate a history, or install a
+//! snapshot. A crash at a random time would hit these only once in a few thousand runs.
 
 use support::random::Random;
 
@@ -10,13 +11,13 @@ use super::{Crash, Fault, Planned, Shape, When};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
-/// How long a round takes: least and spread. An election alone takes some 100 ms.
+/// The duration of a round: the minimum and the random spread. An election alone takes about 100 ms.
 const ROUND: (Micros, Micros) = (150 * MILLI, 700 * MILLI);
 
-/// Disk operations into a delicate moment within which a crash strikes.
+/// An aimed crash happens within this many disk operations of the start of a critical disk update.
 const OPERATIONS: usize = 10;
 
-/// All rounds.
+/// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, shape: &Shape) -> Vec<Planned> {
     let mut faults = Vec::new();
     let mut begin = random.bits() % ROUND.1;
@@ -59,7 +60,7 @@ fn round(random: &mut Random, shape: &Shape, begin: Micros, end: Micros, faults:
     }
     let (one, other) = (random.below(shape.servers), random.below(shape.servers));
     if one != other && random.chance(40) {
-        // One that hears of commits a little later than the others, and does not know it.
+        // Make one member learn of commits slightly later than the others, without noticing.
         plan(begin, end, Fault::SlowLink { from: one, to: other, extra_us: MILLI << random.below(8) });
     }
     if one != other && random.chance(30) {

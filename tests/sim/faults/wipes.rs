@@ -1,5 +1,5 @@
-//! A majority forgets: the power fails for everybody, most come back with empty disks, and in any order. Some are away for so
-//! long that the others have settled, some do not come at all.
+//! The `wipes` profile. All servers lose power, a majority restarts with empty disks, and they return in any order.
+//! Some return only after the others have settled, or not until the fault phase ends.
 
 use support::random::Random;
 
@@ -7,10 +7,10 @@ use super::{Crash, Fault, Planned, Shape, When};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 
-/// Within which those start who start together.
+/// The window within which the servers that return immediately restart.
 const TOGETHER: Micros = 150 * MILLI;
 
-/// One outage, behind some time in which all is well.
+/// Generates one outage, which follows an initial period without faults.
 pub(super) fn draw(random: &mut Random, shape: &Shape) -> Vec<Planned> {
     let mut members: Vec<NodeId> = (0..shape.servers).collect();
     for place in (1..members.len()).rev() {

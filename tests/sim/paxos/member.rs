@@ -1,8 +1,10 @@
-//! A member of the simulated ensemble: the protocol, its record on a disk, and its patience.
+//! A simulated Paxos process: the protocol, its record on disk, and its retry timer.
 //!
-//! Flow       boot -> load the record -> propose, again and again while the faults last, then until something is
-//!            learned.
-//! Invariant  one write is in flight at a time; the next takes the newest record. A failed write ends the process.
+//! At boot, the process loads its record. It proposes repeatedly while the faults last, and then until it has learned a
+//! value.
+//!
+//! Invariant: one write is in flight at a time, and the next write uses the newest record. A failed write terminates
+//! the process.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,31 +20,32 @@ use crate::schedule::{MILLI, Micros, SECOND};
 use crate::tasks::Tasks;
 use crate::world::{Context, Event, Node};
 
-/// What all members know.
+/// The configuration shared by all members.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// How many they are.
+    /// The number of members.
     pub members: usize,
-    /// Who may decide.
+    /// The quorum rule.
     pub rule: Rule,
-    /// What is wrong with them.
+    /// The injected bug.
     pub bug: Bug,
-    /// Until then a member goes on proposing though it has learned: a decision must stand for ever.
+    /// How long a member keeps proposing even after it has learned a value, to test that the decision never changes.
     pub stubborn_for: Micros,
-    /// How many propose in that time: the last ones, who have the least say. The others begin behind it.
+    /// The number of members that propose during that time. They are the last ones, which have the least weight. The
+    /// others start afterwards.
     pub eager: usize,
 }
 
-/// What a member tells the judge.
+/// An event that a member reports to the checker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Report {
-    /// It wishes for this.
+    /// The member proposed this value.
     Proposed(Value),
-    /// It has learned this.
+    /// The member learned this value.
     Decided(Value),
 }
 
-/// What a task ends with.
+/// The result of a task.
 enum Done {
     Opened(io::Result<SimFile>),
     Wrote(u64, io::Result<()>),
@@ -50,18 +53,19 @@ enum Done {
 
 type IsQuorum = Box<dyn Fn(&BTreeSet<Member>) -> bool>;
 
-/// The process.
+/// A simulated Paxos member.
 pub struct Process {
     core: Paxos<IsQuorum>,
     tasks: Tasks<Done>,
     file: Option<Rc<SimFile>>,
     is_writing: bool,
-    /// The newest record, if it is not on its way to the disk.
+    /// The newest record, if its write has not started yet.
     unwritten: Option<(u64, Record)>,
-    /// Versions of the core begin at zero with each start; those on the disk go on.
+    /// The offset of on-disk versions. The protocol's versions restart at zero with each boot, and those on disk
+    /// continue.
     version_base: u64,
     actions: Vec<Action>,
-    /// Tries since the last success.
+    /// The number of attempts since the last decision.
     tries: u32,
     started: Micros,
     stubborn_for: Micros,
@@ -79,7 +83,7 @@ impl Process {
                     Ok(file) => Ok(file),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {
                         let file = disk.open(path, Open::Fresh, Strategy::Buffered).await?;
-                        // The name must survive before anything rests on what is written under it.
+                        // The directory entry must be durable before anything depends on the file's contents.
                         disk.sync_dir(dir).await?;
                         Ok(file)
                     }
@@ -145,7 +149,8 @@ impl Process {
             self.act(context);
             self.tries += 1;
         }
-        // Who is refused waits longer, so that one of two rivals gets through. Who is stubborn wants to meet them.
+        // Back off, so that one of two competing proposers wins. In the initial phase, retry quickly to provoke
+        // conflicts.
         let most = if is_stubborn {
             (4 * MILLI) << context.random().below(5)
         } else {
@@ -166,7 +171,7 @@ impl Node for Process {
         let rule = setup.rule.clone();
         let is_quorum: IsQuorum = Box::new(move |set| rule.is_quorum(set));
         let members = (0..setup.members as Member).collect();
-        context.note(|| format!("holds {record:?}"));
+        context.note(|| format!("recovered {record:?}"));
         let mut process = Self {
             core: Paxos::new(context.id() as Member, members, is_quorum, record, setup.bug),
             tasks: Tasks::default(),
@@ -181,7 +186,7 @@ impl Node for Process {
         };
         process.open(context);
         process.run_tasks(context);
-        // Some are eager and become rivals, some leave it to others.
+        // Eager members start proposing at once and compete. The others wait.
         let most = MILLI << context.random().below(8);
         let is_eager = context.id() >= setup.members - setup.eager;
         let least = if is_eager { 0 } else { setup.stubborn_for };
@@ -198,7 +203,7 @@ impl Node for Process {
                 self.act(context);
             }
             Event::Disk => {}
-            _ => unreachable!("nobody connects"),
+            _ => unreachable!("connections are not used"),
         }
         self.run_tasks(context);
     }

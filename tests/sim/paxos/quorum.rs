@@ -1,26 +1,26 @@
-//! Which sets of members may decide: any rule will do under which two such sets always share a member.
+//! Quorum rules. Any rule is valid under which every two quorums intersect.
 
 use std::collections::BTreeSet;
 
 use super::Member;
 
-/// A rule.
+/// A rule that defines which sets of members are quorums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// So many members, whichever.
+    /// Any set of at least this many members.
     AtLeast(usize),
-    /// Groups of members with weights: more than half of the groups, each with more than half of its weight. A member
-    /// without weight follows and has no say.
+    /// Weighted groups: more than half of the groups, each with more than half of its weight. A member with weight zero
+    /// does not vote.
     Groups(Vec<Vec<(Member, u64)>>),
 }
 
 impl Rule {
-    /// More than half of so many.
+    /// Returns the majority rule for `members` members.
     pub fn majority(members: usize) -> Self {
         Self::AtLeast(members / 2 + 1)
     }
 
-    /// Whether these may decide.
+    /// Returns whether `set` is a quorum.
     pub fn is_quorum(&self, set: &BTreeSet<Member>) -> bool {
         match self {
             Self::AtLeast(count) => set.len() >= *count,
@@ -29,7 +29,7 @@ impl Rule {
                 let here = |group: &[(Member, u64)]| {
                     group.iter().filter(|(member, _)| set.contains(member)).map(|(_, weight)| weight).sum::<u64>()
                 };
-                // A group without weight can't be won, so it doesn't count.
+                // A group with total weight zero can never have a majority, so it is ignored.
                 let groups = groups.iter().filter(|group| total(group) > 0);
                 let (won, all) = groups
                     .fold((0, 0), |(won, all), group| (won + usize::from(2 * here(group) > total(group)), all + 1));

@@ -1,7 +1,10 @@
-//! The record on a disk: two slots, written in turns, so that a torn write never takes the last durable one with it.
+//! Stores the Paxos record in two slots that are written alternately, so that a torn write never destroys the last
+//! durable record.
 //!
-//! Flow       `load` at the start; `encode` into the slot that the version chooses, then a durable write of that block.
-//! Invariant  a slot counts only if both its ends say the same and the sum fits: a write torn anywhere shows.
+//! Call `load` at startup. To store a record, `encode` it and durably write the block at the `offset` of its version.
+//!
+//! Invariant: a slot is valid only if the copies at both its ends are equal and the checksum matches, which detects any
+//! torn write.
 
 use std::hash::Hasher;
 use std::path::Path;
@@ -14,18 +17,18 @@ use crate::story::Fingerprint;
 
 /// The directory of the register.
 pub const DIR: &str = "/paxos";
-/// Its file.
+/// The path of the register file.
 pub const FILE: &str = "/paxos/register";
-/// Words of a slot: the version, the record, the sum.
+/// The number of 64-bit words in a slot: the version, the record and the checksum.
 const WORDS: usize = 9;
 const LEN: usize = WORDS * 8;
 
-/// Where a version is written.
+/// Returns the file offset at which a version is written.
 pub fn offset(version: u64) -> u64 {
     version % 2 * BLOCK as u64
 }
 
-/// A slot's bytes.
+/// Encodes a record into a slot.
 pub fn encode(version: u64, record: &Record, block: &mut [u8]) {
     let (ballot, value) = record.accepted.unwrap_or_default();
     let mut words = [
@@ -48,7 +51,7 @@ pub fn encode(version: u64, record: &Record, block: &mut [u8]) {
     }
 }
 
-/// The newest record that the disk holds whole, with its version.
+/// Returns the newest intact record on disk, with its version.
 pub fn load(disk: &SimDisk) -> (u64, Record) {
     let bytes = disk.map(Path::new(FILE)).unwrap_or_default();
     bytes.chunks_exact(BLOCK).filter_map(decode).max_by_key(|(version, _)| *version).unwrap_or_default()

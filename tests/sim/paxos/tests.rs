@@ -1,4 +1,4 @@
-//! Paxos holds under every profile; each bug that can be put in is found.
+//! Checks that Paxos is correct under every profile, and that each injected bug is detected.
 
 use super::trial::PaxosTrial;
 use super::*;
@@ -30,12 +30,13 @@ fn a_run_is_the_same_every_time() {
     }
 }
 
-/// Too rare for a test that runs every time: among crashes it takes some twenty thousand seeds. From four places twenty
-/// thousand seeds found it twice (18571, 2727) and missed it twice; `sim --bug ForgetRound` looks for it.
+/// Bugs that are too rare for a regular test. `ForgetRound` needs about 20,000 seeds of the `crashes` profile: from
+/// four starting seeds, 20,000 runs found it twice (18571, 2727) and missed it twice. Use `sim --bug ForgetRound` to
+/// search for it.
 const RARE: [Bug; 1] = [Bug::ForgetRound];
 
-/// Seeds from the first within which each bug must be found among crashes. Behind it: seeds that it took when this was
-/// written, from the first, and from three others.
+/// The number of seeds of the `crashes` profile within which each bug must be found. The comments give the measured
+/// number of seeds, starting from the first seed and from three others.
 const FOUND_WITHIN: [(Bug, u64); 10] = [
     (Bug::AckBeforeDisk, 3_000),    // 82; 80, 568, 734
     (Bug::ForgetPromise, 10_000),   // 818; 2109, 5248, 1440
@@ -60,7 +61,7 @@ fn every_bug_is_found() {
         match summary.failure {
             Some(failure) => {
                 let (seed, count) = (failure.seed, failure.plan.faults.len());
-                // Each breaks agreement. One that only blocks would be another bug than its name says.
+                // Each bug must break agreement. A liveness failure would mean that it is not the intended bug.
                 assert!(failure.message.starts_with("agreement"), "{bug:?}, seed {seed}: {}", failure.message);
                 println!("{bug:?}: seed {seed}, {count} faults suffice: {}", failure.message);
             }

@@ -1,4 +1,4 @@
-//! Runs of Paxos, and what must hold in each: agreement, validity, and that it ends.
+//! Runs Paxos in the simulator and checks agreement, validity and termination.
 
 use std::collections::BTreeSet;
 
@@ -14,25 +14,26 @@ use crate::schedule::{MILLI, Micros, SECOND};
 use crate::story::Detail;
 use crate::world::{Frame, Judge, World};
 
-/// How long things go wrong at least. A decision takes some ten milliseconds, and what matters happens around it.
+/// The minimum duration of the fault phase. A decision takes about 10 ms, and only faults around that time matter.
 const SPAN_MIN: Micros = 30 * MILLI;
-/// Doublings of that, at most.
+/// The exclusive limit on how often that duration is doubled.
 const SPAN_DOUBLINGS: usize = 4;
-/// By when all must have learned, after that: rivals who wait up to two seconds between tries need a few of them.
+/// The time after the last fault within which all members must learn the value. Competing proposers back off for up to
+/// 2 s and may need several attempts.
 const BOUND: Micros = 60 * SECOND;
 
-/// Runs of one profile.
+/// Runs Paxos under one fault profile.
 #[derive(Clone, Copy, Debug)]
 pub struct PaxosTrial {
-    /// How rough.
+    /// The fault profile.
     pub profile: Profile,
-    /// What is wrong with the members.
+    /// The injected bug.
     pub bug: Bug,
 }
 
 impl PaxosTrial {
-    /// The ensemble of a seed: three to seven members, who decide by majority, by three of them, or in groups with
-    /// weights.
+    /// Draws an ensemble of three to seven members. Its quorum is a majority of all members, a majority of the first
+    /// three, or is defined by weighted groups.
     fn setup(&self, random: &mut Random) -> Setup {
         let members = random.pick(&[3, 4, 4, 4, 5, 5, 6, 7]);
         let rule = match random.below(10) {
@@ -48,8 +49,8 @@ impl PaxosTrial {
 }
 
 impl PaxosTrial {
-    /// What else goes wrong, all the time: the first decision is the one that matters, and this makes it take many
-    /// tries, whose messages, writes and crashes meet.
+    /// Draws extra faults that last for the whole fault phase. Only the first decision matters, and these faults make
+    /// it take many attempts, whose messages, writes and crashes overlap.
     fn weather(&self, random: &mut Random, members: usize, span: Micros, eager: usize) -> Vec<Planned> {
         let mut faults = Vec::new();
         if self.profile != Profile::Calm && random.chance(50) {
@@ -60,13 +61,13 @@ impl PaxosTrial {
         }
         for node in 0..members {
             if random.chance(30) {
-                // As slow as the network.
+                // Make the disk about as slow as the network.
                 let fault = Fault::SlowDisk { node, times: 8 << random.below(5) };
                 faults.push(Planned { begin: 0, end: span, fault });
             }
         }
         if eager == 1 && random.chance(50) {
-            // The only proposer is a restless one.
+            // Crash the only proposer repeatedly.
             let fault = Fault::Crash { node: members - 1, how: Crash::Process, when: When::Now };
             let mut begin = 0;
             loop {
@@ -82,16 +83,16 @@ impl PaxosTrial {
     }
 }
 
-/// Three have a say. The others only propose, and with no acceptor of their own beside them much less goes well by
-/// luck.
+/// Returns a rule in which only the first three members vote. The others only propose, and without a local acceptor
+/// they are much less likely to hide a bug by luck.
 fn three(members: usize) -> Rule {
     Rule::Groups(vec![(0..members).map(|member| (member as Member, u64::from(member < 3))).collect()])
 }
 
-/// Up to three groups, with a weight of up to three for each member.
+/// Draws up to three groups, with a weight of up to three for each member.
 fn groups(random: &mut Random, members: usize) -> Rule {
     let mut groups = vec![Vec::new(); 1 + random.below(3)];
-    // The first member has a say, or perhaps nobody would.
+    // The first member always has a positive weight, so that a quorum exists.
     groups[0].push((0, 1 + random.below(3) as u64));
     for member in 1..members {
         let group = random.below(groups.len());
@@ -126,7 +127,7 @@ impl Trial for PaxosTrial {
     }
 }
 
-/// One value, which somebody proposed, learned by all.
+/// Checks that all members learn the same value, and that it was proposed.
 struct Agreement {
     proposed: BTreeSet<Value>,
     decided: Option<(Value, NodeId)>,
@@ -141,12 +142,14 @@ impl Judge<Process> for Agreement {
             }
             Report::Decided(value) => {
                 if !self.proposed.contains(&value) {
-                    return Err(format!("validity: n{node} learned {value:#x}, which nobody proposed"));
+                    return Err(format!("validity: n{node} learned {value:#x}, which no member proposed"));
                 }
                 let (first, by) = *self.decided.get_or_insert((value, node));
                 if first != value {
                     let ms = at / MILLI;
-                    return Err(format!("agreement: n{node} learned {value:#x} at {ms} ms, n{by} {first:#x} before"));
+                    return Err(format!(
+                        "agreement: n{node} learned {value:#x} at {ms} ms, but n{by} had learned {first:#x}"
+                    ));
                 }
                 self.learned[node] = true;
             }
@@ -164,6 +167,6 @@ impl Judge<Process> for Agreement {
 
     fn missing(&self) -> String {
         let waiting: Vec<NodeId> = (0..self.learned.len()).filter(|&node| !self.learned[node]).collect();
-        format!("liveness: {waiting:?} have not learned within {} s of quiet", BOUND / SECOND)
+        format!("liveness: {waiting:?} did not learn a value within {} s of the last fault", BOUND / SECOND)
     }
 }

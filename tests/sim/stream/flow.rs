@@ -1,7 +1,10 @@
-//! One direction of a connection: what was sent and has not arrived.
+//! One direction of a connection: the data that was sent and has not arrived yet.
 //!
-//! Flow       push -> (schedule: a pump per piece) -> take;  stall and resume when the wire is cut and healed.
-//! Invariant  at most one pump is scheduled, and none while the flow is stalled; arrivals are in the order of sending.
+//! `push` queues data, `schedule` requests a pump (a delivery event), and `take` removes one piece per pump. The flow
+//! stalls while the link is cut, and resumes when it is healed.
+//!
+//! Invariant: at most one pump is scheduled, and none while the flow is stalled. Data arrives in the order in which it
+//! was sent.
 
 use std::collections::VecDeque;
 
@@ -10,45 +13,46 @@ use support::random::Random;
 use super::{BANDWIDTH, WINDOW};
 use crate::schedule::Micros;
 
-/// See the module's head.
+/// The data in flight in one direction of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
     chunks: VecDeque<Chunk>,
     len: usize,
-    /// When the last of them arrives.
+    /// The arrival time of the last chunk.
     last_at: Micros,
     is_pumping: bool,
-    /// The number of the present stall while there is one.
+    /// The number of the current stall, if the flow is stalled.
     stalled: Option<u32>,
     stalls: u32,
-    /// Bytes that have arrived and whose acknowledgement has not.
+    /// The number of bytes that have arrived but whose acknowledgement has not.
     unacked: usize,
-    /// Whether more than a window has waited since the sender was last told that nothing does.
+    /// Whether the backlog has filled the window since the sender last got `Drained`.
     was_full: bool,
 }
 
 #[derive(Debug)]
 struct Chunk {
-    /// When it arrives, if nothing holds it up.
+    /// The arrival time, unless the flow stalls.
     at: Micros,
-    /// Empty for the sender's end.
+    /// The data. An empty chunk marks the end of the stream.
     bytes: Vec<u8>,
 }
 
 impl Flow {
-    /// Bytes that have not arrived.
+    /// Returns the number of bytes that have not arrived.
     pub(super) fn unsent_len(&self) -> usize {
         self.len
     }
 
-    /// Whether neither bytes nor an end are under way.
+    /// Returns whether neither data nor an end marker is in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    /// Takes bytes that arrive at `at` unless others before them are slower. Gives the instant of a pump if one is due.
+    /// Queues bytes that arrive at `at`, or later if earlier data is slower. Returns the time of a pump if one must be
+    /// scheduled.
     pub(super) fn push(&mut self, bytes: Vec<u8>, at: Micros) -> Option<Micros> {
-        assert!(!bytes.is_empty(), "nothing is sent as such");
+        assert!(!bytes.is_empty(), "an empty chunk is reserved for the end marker");
         self.len += bytes.len();
         self.was_full |= self.len >= WINDOW;
         self.last_at = self.last_at.max(at) + bytes.len() as u64 / BANDWIDTH;
@@ -56,14 +60,14 @@ impl Flow {
         self.schedule(0)
     }
 
-    /// The sender says no more.
+    /// Queues the end marker. Returns the time of a pump if one must be scheduled.
     pub(super) fn push_end(&mut self, at: Micros) -> Option<Micros> {
         self.last_at = self.last_at.max(at);
         self.chunks.push_back(Chunk { at: self.last_at, bytes: Vec::new() });
         self.schedule(0)
     }
 
-    /// The instant of the next pump, not before `now`, if there is something to pump and no pump scheduled.
+    /// Returns the time for the next pump, not before `now`, if data is waiting and no pump is scheduled.
     pub(super) fn schedule(&mut self, now: Micros) -> Option<Micros> {
         if self.is_pumping || self.stalled.is_some() {
             return None;
@@ -73,24 +77,24 @@ impl Flow {
         Some(at)
     }
 
-    /// The pump has come.
+    /// Records that the scheduled pump has fired.
     pub(super) fn pumped(&mut self) {
         self.is_pumping = false;
     }
 
-    /// Nothing gets through. Gives the number of this stall.
+    /// Stalls the flow, and returns the number of this stall.
     pub(super) fn stall(&mut self) -> u32 {
         self.stalls += 1;
         self.stalled = Some(self.stalls);
         self.stalls
     }
 
-    /// Whether this stall is not over yet.
+    /// Returns whether the stall with this number is still ongoing.
     pub(super) fn is_stalled(&self, stall: u32) -> bool {
         self.stalled == Some(stall)
     }
 
-    /// The end of a stall: true if a pump must be scheduled, which may find that nothing has changed.
+    /// Ends a stall. Returns true if a pump must be scheduled; that pump may stall the flow again.
     pub(super) fn resume(&mut self) -> bool {
         let was_stalled = self.stalled.take().is_some();
         let goes_on = was_stalled && !self.chunks.is_empty() && !self.is_pumping;
@@ -98,17 +102,18 @@ impl Flow {
         goes_on
     }
 
-    /// Whether no more may be sent before something is acknowledged.
+    /// Returns whether the sender must wait for an acknowledgement.
     pub(super) fn is_window_full(&self) -> bool {
         self.unacked >= WINDOW
     }
 
-    /// Whether more than a window waited at some time; asked once.
+    /// Returns and clears the flag that the backlog has filled the window.
     pub(super) fn take_was_full(&mut self) -> bool {
         std::mem::take(&mut self.was_full)
     }
 
-    /// The next piece: a chunk, a part of one, or all that are due, as it pleases the network. Or the end.
+    /// Removes the next piece, which is randomly one chunk, part of one, or all chunks that are due. The flag is true
+    /// at the end of the stream.
     pub(super) fn take(&mut self, now: Micros, is_unacked: bool, random: &mut Random) -> (Vec<u8>, bool) {
         let Some(front) = self.chunks.front_mut() else { return (Vec::new(), false) };
         if front.bytes.is_empty() {
@@ -120,7 +125,7 @@ impl Flow {
             let rest = front.bytes.split_off(1 + random.below(front.bytes.len() - 1));
             std::mem::replace(&mut front.bytes, rest)
         } else {
-            let mut bytes = self.chunks.pop_front().expect("there is a front").bytes;
+            let mut bytes = self.chunks.pop_front().expect("the queue is not empty").bytes;
             while choice < 30
                 && let Some(next) = self.chunks.front().filter(|next| next.at <= now && !next.bytes.is_empty())
             {
@@ -134,13 +139,13 @@ impl Flow {
         (bytes, false)
     }
 
-    /// Loses everything.
+    /// Discards all data in flight.
     pub(super) fn clear(&mut self) {
         self.chunks.clear();
         self.len = 0;
     }
 
-    /// Loses what is behind some byte, mostly in the middle of a frame.
+    /// Discards everything after a random byte, usually in the middle of a frame.
     pub(super) fn truncate(&mut self, random: &mut Random) {
         let mut keep_len = random.below(self.len + 1);
         self.len = keep_len;

@@ -1,4 +1,4 @@
-//! Connections: what arrives, and how they end.
+//! Tests how simulated connections deliver data and how they end.
 
 use super::*;
 use crate::network::Quality;
@@ -47,7 +47,7 @@ impl Pair {
         self.streams.send(&mut self.network, now, node, conn, bytes.to_vec());
     }
 
-    /// What one side has been told since the last time.
+    /// Takes the notices that `node` has received since the last call.
     fn told(&mut self, node: NodeId) -> Vec<Told> {
         let (ours, others) = std::mem::take(&mut self.told).into_iter().partition(|(to, _)| *to == node);
         self.told = others;
@@ -127,10 +127,10 @@ fn a_broken_connection_ends_in_mid_frame() {
         apart += usize::from(ended[0] != ended[1]);
         pair.run(60 * SECOND);
         for (node, ended) in ended.into_iter().enumerate() {
-            assert_eq!(pair.told(node).is_empty(), ended, "each side is told once");
+            assert_eq!(pair.told(node).is_empty(), ended, "each side is notified exactly once");
         }
     }
-    assert!(short > 20 && apart > 5, "{short} in mid-frame, {apart} half open for long");
+    assert!(short > 20 && apart > 5, "{short} ended in the middle of a frame, {apart} stayed half open");
 }
 
 #[test]

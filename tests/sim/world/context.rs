@@ -1,4 +1,4 @@
-//! What a node sees of the world during its turn, and how it acts on it.
+//! The interface through which a node observes and affects the world during its turn.
 
 use support::random::Random;
 
@@ -7,7 +7,7 @@ use crate::disk::SimDisk;
 use crate::schedule::Micros;
 use crate::stream::{StreamId, Streams};
 
-/// One word of a node.
+/// One output of a node's turn.
 pub(super) enum Output<N: Node> {
     Timer { delay: Micros, token: u64 },
     Datagram { to: NodeId, message: N::Datagram },
@@ -22,7 +22,7 @@ pub(super) enum Output<N: Node> {
     Exit { why: String },
 }
 
-/// A node's own clocks, chance and disk, and its outbox.
+/// A node's clocks, random number generator, disk and output queue.
 pub struct Context<'a, N: Node> {
     pub(super) id: NodeId,
     pub(super) steady: Micros,
@@ -33,52 +33,53 @@ pub struct Context<'a, N: Node> {
     pub(super) outputs: &'a mut Vec<Output<N>>,
     pub(super) wants_notes: bool,
     pub(super) is_quiet: bool,
-    /// Connections dialed in this turn.
+    /// The number of connections dialed in this turn.
     pub(super) dialed: u64,
 }
 
 impl<N: Node> Context<'_, N> {
-    /// The number of this node.
+    /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// The steady clock of this machine, in microseconds since it was switched on.
+    /// Returns this machine's monotonic clock, in microseconds since boot.
     pub fn steady(&self) -> Micros {
         self.steady
     }
 
-    /// The calendar of this machine, in milliseconds since 1970. Somebody may set it.
+    /// Returns this machine's wall clock, in milliseconds since 1970. It may jump.
     pub fn wall_ms(&self) -> i64 {
         self.wall_ms
     }
 
-    /// Chance.
+    /// Returns this node's random number generator.
     pub fn random(&mut self) -> &mut Random {
         self.random
     }
 
-    /// The disk of this machine. Await it in tasks; `Event::Disk` says when to run them.
+    /// Returns this machine's disk. Await its operations in tasks, and run the tasks on `Event::Disk`.
     pub fn disk(&self) -> &SimDisk {
         self.disk
     }
 
-    /// Rings after `delay` of this machine's steady clock, unless the process ends before.
+    /// Sets a timer that fires after `delay` on this machine's monotonic clock, unless the process ends first.
     pub fn timer(&mut self, delay: Micros, token: u64) {
         self.outputs.push(Output::Timer { delay, token });
     }
 
-    /// Sends a message that may be lost, late, doubled or overtaken. To oneself it is merely late.
+    /// Sends a datagram, which may be lost, delayed, duplicated or reordered. One sent to the node itself is only
+    /// delayed.
     pub fn datagram(&mut self, to: NodeId, message: N::Datagram) {
         self.outputs.push(Output::Datagram { to, message });
     }
 
-    /// Accepts connections from now on.
+    /// Starts to accept connections on `port`.
     pub fn listen(&mut self, port: u16) {
         self.outputs.push(Output::Listen { port });
     }
 
-    /// Starts a connection: `Opened` or `Closed` follows, after `timeout` at the latest.
+    /// Starts to connect. `Opened` or `Closed` follows within `timeout`.
     pub fn dial(&mut self, to: NodeId, port: u16, timeout: Micros) -> StreamId {
         let conn = StreamId(self.streams.next_conn().0 + self.dialed);
         self.dialed += 1;
@@ -86,54 +87,54 @@ impl<N: Node> Context<'_, N> {
         conn
     }
 
-    /// Sends bytes on a connection that is open. On one that has ended they go nowhere.
+    /// Sends bytes on an open connection. They are discarded if the connection has ended.
     pub fn send(&mut self, conn: StreamId, bytes: Vec<u8>) {
         self.outputs.push(Output::Send { conn, bytes });
     }
 
-    /// Bytes that were sent in earlier turns and have not arrived.
+    /// Returns the number of bytes that were sent in earlier turns and have not arrived.
     pub fn unsent_len(&self, conn: StreamId) -> usize {
         self.streams.unsent_len(self.id, conn)
     }
 
-    /// Ends a connection behind what was sent on it.
+    /// Closes a connection after the data already sent.
     pub fn close(&mut self, conn: StreamId) {
         self.outputs.push(Output::Close { conn });
     }
 
-    /// Ends a connection at once; what has not arrived is lost.
+    /// Resets a connection. Data in flight is lost.
     pub fn abort(&mut self, conn: StreamId) {
         self.outputs.push(Output::Abort { conn });
     }
 
-    /// Tells the judge.
+    /// Sends a report to the checker.
     pub fn report(&mut self, report: N::Report) {
         self.outputs.push(Output::Report(report));
     }
 
-    /// Something begins that a crash must not tear apart: some crashes are aimed at that.
+    /// Marks the start of a disk update that must be crash-safe. Aimed crashes target these updates.
     pub fn begins_something_delicate(&mut self) {
         self.outputs.push(Output::Delicate);
     }
 
-    /// Whether somebody reads the story.
+    /// Returns whether notes are recorded in the trace.
     pub fn wants_notes(&self) -> bool {
         self.wants_notes
     }
 
-    /// Whether the plan's faults are over: who makes a load has made enough of it. No program may know that otherwise.
+    /// Returns whether all planned faults have ended. Only workloads may use this, to decide when to stop.
     pub fn is_quiet(&self) -> bool {
         self.is_quiet
     }
 
-    /// A line for the story, made only if somebody reads it.
+    /// Adds a line to the trace. `line` is called only if notes are recorded.
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         if self.wants_notes {
             self.outputs.push(Output::Note(line()));
         }
     }
 
-    /// The process ends after this turn, and a supervisor starts it again a second later.
+    /// Exits the process after this turn. A supervisor restarts it about a second later.
     pub fn exit(&mut self, why: impl Into<String>) {
         self.outputs.push(Output::Exit { why: why.into() });
     }

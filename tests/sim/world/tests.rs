@@ -1,4 +1,4 @@
-//! The world, with a node that counts on its disk and greets its neighbour.
+//! Tests the world with a node that keeps a counter on its disk and sends it to its neighbour.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::tasks::Tasks;
 const FILE: &str = "/disk/count";
 const PORT: u16 = 7;
 
-/// Adds one to a number on its disk, again and again, and tells its neighbour by every means.
+/// Repeatedly increments a number on its disk, and sends it to its neighbour as a datagram and over a connection.
 struct Counter {
     count: u8,
     tasks: Tasks<std::io::Result<()>>,
@@ -62,7 +62,7 @@ impl Node for Counter {
 
     fn boot(_: &(), context: &mut Context<'_, Self>) -> Self {
         let bytes = context.disk().mem().bytes(Path::new(FILE)).unwrap_or_default();
-        // A torn write shows two numbers; the lower one was durable.
+        // A torn write contains two numbers, of which the lower one was durable.
         let count = bytes.iter().copied().min().unwrap_or(0);
         context.listen(PORT);
         context.timer(MILLI, 0);
@@ -89,7 +89,7 @@ impl Node for Counter {
     }
 }
 
-/// Numbers must rise by one: what was reported was durable, so no crash may take it back.
+/// Checks that the count increases by one. A reported count was durable, so no crash may undo it.
 #[derive(Default)]
 struct Rising {
     last: [u64; 2],
@@ -99,9 +99,9 @@ struct Rising {
 impl Judge<Counter> for Rising {
     fn on_report(&mut self, _: Micros, node: NodeId, count: u64) -> Result<(), String> {
         let last = std::mem::replace(&mut self.last[node], count);
-        // A write may have become durable whose word was lost in the crash.
+        // A write may have become durable just before a crash, without being reported.
         let follows = count == last + 1 || (self.crashes > 0 && count == last + 2);
-        if follows { Ok(()) } else { Err(format!("n{node} counts {count} after {last}")) }
+        if follows { Ok(()) } else { Err(format!("n{node} reported {count} after {last}")) }
     }
 
     fn on_crash(&mut self, _: Micros, _: NodeId, _: Crash) {

@@ -1,4 +1,4 @@
-//! Faults strike and pass: what each of the plan does to the world.
+//! Applies each planned fault to the world when it begins, and reverts it when it ends.
 
 use std::io;
 
@@ -86,10 +86,10 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// The moment of a planned crash.
+    /// Triggers the planned crash with this index.
     pub(super) fn strike(&mut self, index: usize) {
         let Fault::Crash { node, how, .. } = self.plan.faults[index].fault else {
-            unreachable!("only crashes wait for their moment")
+            unreachable!("only crash faults are triggered this way")
         };
         self.slots[node].down += 1;
         self.felled[index] = true;
@@ -103,17 +103,17 @@ impl<N: Node> World<N> {
             self.boot(node);
             return;
         }
-        // Its moment has not come, and does not come any more.
+        // The crash was never triggered, so cancel it.
         slot.at_operation = slot.at_operation.filter(|(fault, _)| *fault != index);
         slot.mid_turn = slot.mid_turn.filter(|(fault, _)| *fault != index);
         slot.aimed = slot.aimed.filter(|(fault, _)| *fault != index);
     }
 
-    /// A process ends, with its machine perhaps. What is left of it is on its disk.
+    /// Crashes a process, and possibly its machine. Only its disk survives.
     pub(super) fn crash(&mut self, node: NodeId, how: Crash) {
         let now = self.schedule.now();
         self.story.mark(now, &(node, how));
-        self.story.note(Detail::Notes, now, Some(node), || format!("is gone ({how:?})"));
+        self.story.note(Detail::Notes, now, Some(node), || format!("crashed ({how:?})"));
         let slot = &mut self.slots[node];
         let ran = slot.node.take().is_some();
         slot.held.clear();
@@ -151,7 +151,7 @@ impl<N: Node> World<N> {
         self.streams.host_mut(node).held_len = 0;
         let held = std::mem::take(&mut self.slots[node].held);
         for event in held {
-            // It may crash over one of them; then nobody is there for the rest.
+            // If the node crashes on one of these events, the rest are dropped.
             self.tell(node, event);
         }
     }

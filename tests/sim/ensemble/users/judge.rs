@@ -1,12 +1,12 @@
-//! What must hold of what users say, whatever goes wrong.
+//! Checks the guarantees of the recipes against the events that clients report.
 //!
-//! | recipe | |
-//! |---|---|
-//! | lock, election, semaphore | so many act at once, and no more; tokens grow; who has the lock for sure is never refused |
-//! | counter | each number comes of one change; the last one counts all that were done, and at most those that may have been |
-//! | queue | one works on an item at a time, and it is done once; what was put in is done in the end |
-//! | topic | everybody reads the same in the same places; what was published is there, once |
-//! | barrier | nobody is let in before all have come |
+//! - Lock, election and semaphore: the number of holders never exceeds the limit. Fencing tokens increase, so a write
+//!   from a certain holder is never rejected.
+//! - Counter: each value results from one increment. The final value includes all confirmed increments, and at most all
+//!   attempted ones.
+//! - Queue: one client works on an item at a time, and each item is completed once. No pushed item is lost.
+//! - Topic: all readers see the same message at the same offset, and no message appears twice.
+//! - Barrier: no client passes before all have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::network::NodeId;
 use crate::schedule::{Micros, SECOND};
 use crate::world::Judge;
 
-/// How long a session may live without its process: it is told late, and others may die meanwhile.
+/// How long a session may outlive its process. Expiry takes time, and other nodes may crash in the meantime.
 const GHOST: Micros = 20 * SECOND;
 
-/// Whom a barrier has seen.
+/// A client's position relative to the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Away,
@@ -28,30 +28,31 @@ enum Place {
     Inside,
 }
 
-/// See the head of the file.
+/// The checker for one run with recipe clients.
 pub struct Customs {
     usage: Usage,
     servers: usize,
     finished: Vec<bool>,
-    /// First and last time at which somebody did something: to what (0 where there is one thing), with which token, and who.
+    /// The first and last time of each activity, keyed by item (0 for a lock or semaphore), fencing token and node.
     acts: BTreeMap<(i64, i64, NodeId), (Micros, Micros)>,
-    /// The greatest token that what is written to has seen.
+    /// The highest fencing token that the protected resource has seen.
     fence: i64,
-    /// What somebody wanted to put in, and whether it was done for sure.
+    /// The attempted puts, and whether each was confirmed.
     put: BTreeMap<i64, bool>,
     results: BTreeSet<i64>,
     done: BTreeSet<i64>,
-    /// Nobody can say whether these are done: their taker does not know it, or has died. And what each works on.
+    /// Items that may or may not be completed, because the outcome was unknown or the worker crashed. `works` is the
+    /// item that each node took last.
     perhaps: BTreeSet<i64>,
     works: BTreeMap<NodeId, i64>,
     read: BTreeMap<i64, i64>,
     places: Vec<Place>,
-    /// When processes died whose places at a barrier are taken until their sessions end.
+    /// The times of client crashes. A crashed client still counts as present at the barrier until its session expires.
     died: Vec<Micros>,
 }
 
 impl Customs {
-    /// Of users on the nodes behind the servers.
+    /// Creates a checker for the clients, whose node ids follow those of the `servers` servers.
     pub fn new(usage: Usage, servers: usize) -> Customs {
         Customs {
             usage,
@@ -83,10 +84,16 @@ impl Customs {
                 let is_fenced = self.usage.mistake != Some(Mistake::NoFencing);
                 if of < self.fence {
                     if is_sure && self.usage.recipe.at_once() == 1 {
-                        return Err(format!("fencing: n{node} has the lock with {of:#x}, after {:#x}", self.fence));
+                        return Err(format!(
+                            "fencing: n{node} holds the lock with token {of:#x}, but token {:#x} was already used",
+                            self.fence
+                        ));
                     }
                     if !is_fenced && self.usage.recipe.at_once() == 1 {
-                        return Err(format!("fencing: n{node} writes with {of:#x} after {:#x}", self.fence));
+                        return Err(format!(
+                            "fencing: n{node} wrote with the stale token {of:#x} after token {:#x}",
+                            self.fence
+                        ));
                     }
                 }
                 self.fence = self.fence.max(of);
@@ -95,18 +102,18 @@ impl Customs {
             Use::Put { of, result } => {
                 self.put.insert(of, true);
                 if self.usage.recipe == Recipe::Counter && !self.results.insert(result) {
-                    return Err(format!("counting: {result} came of two changes"));
+                    return Err(format!("counting: two increments returned {result}"));
                 }
             }
             Use::Done { of } => {
                 if !self.done.insert(of) {
-                    return Err(format!("queue: item {of:#x} was done twice"));
+                    return Err(format!("queue: item {of:#x} was completed twice"));
                 }
             }
             Use::Reads { offset, of } => {
                 let known = *self.read.entry(offset).or_insert(of);
                 if known != of {
-                    return Err(format!("topic: {offset} was {known:#x} and is {of:#x}"));
+                    return Err(format!("topic: offset {offset} was read as {known:#x} and as {of:#x}"));
                 }
             }
             Use::Comes => self.places[user] = Place::Waiting,
@@ -116,7 +123,7 @@ impl Customs {
                 let away = self.places.iter().filter(|place| **place == Place::Away).count();
                 self.died.retain(|died| died + GHOST > at);
                 if !is_open && away > self.died.len() {
-                    return Err(format!("barrier: n{node} is let in, and the others are {:?}", self.places));
+                    return Err(format!("barrier: n{node} passed before all clients had arrived: {:?}", self.places));
                 }
                 self.places[user] = Place::Inside;
             }
@@ -125,45 +132,48 @@ impl Customs {
         Ok(())
     }
 
-    /// The run is over. `counted` is the number, and `left` the items, that servers have.
+    /// Runs the final checks. `counted` is the counter's value on the servers, and `left` is the number of items still
+    /// in the queue.
     ///
     /// # Errors
-    /// What does not hold.
+    /// If a guarantee is violated.
     pub fn finish(&self, counted: i64, left: usize) -> Result<(), String> {
         let certain = self.put.values().filter(|is_done| **is_done).count();
         match self.usage.recipe {
             Recipe::Lock | Recipe::Election | Recipe::Semaphore => self.check_together(),
             Recipe::Counter if (certain as i64..=self.put.len() as i64).contains(&counted) => Ok(()),
-            Recipe::Counter => {
-                Err(format!("counting: {counted} after {certain} changes for sure, and {} at most", self.put.len()))
-            }
+            Recipe::Counter => Err(format!(
+                "counting: the counter is {counted} after {certain} confirmed and {} attempted increments",
+                self.put.len()
+            )),
             Recipe::Queue => {
                 self.check_together()?;
                 let is_over = |of: &i64| self.done.contains(of) || self.perhaps.contains(of);
                 let lost = self.put.iter().filter(|(of, is_put)| **is_put && !is_over(of)).count();
                 if lost > left {
-                    return Err(format!("queue: {lost} items are not done, and {left} are left"));
+                    return Err(format!("queue: {lost} items were not completed, but only {left} remain"));
                 }
                 let unknown = self.done.iter().find(|of| !self.put.contains_key(of));
-                unknown.map_or(Ok(()), |of| Err(format!("queue: nobody put {of:#x} in")))
+                unknown.map_or(Ok(()), |of| Err(format!("queue: item {of:#x} was completed but never pushed")))
             }
             Recipe::Topic => {
                 let read: BTreeSet<i64> = self.read.values().copied().collect();
                 if read.len() < self.read.len() {
-                    return Err("topic: a message is there twice".to_owned());
+                    return Err("topic: a message appears twice".to_owned());
                 }
-                // What was published behind the last that somebody read is not missing.
+                // Completeness is not checked, because a message may have been published after the last read.
                 Ok(())
             }
             Recipe::Barrier => Ok(()),
         }
     }
 
-    /// No more than so many act at once for the same thing.
+    /// Checks that the number of concurrent holders of a lock, lease or item never exceeded the limit.
     fn check_together(&self) -> Result<(), String> {
         let mut steps: Vec<(i64, Micros, i32, i64, NodeId)> = Vec::new();
         for (&(thing, of, node), &(first, last)) in &self.acts {
-            // At the same moment one may end and the next begin; what was done once has a length, too.
+            // Double the times, so that one activity can end as the next begins, and a single event still has a
+            // duration.
             steps.push((thing, 2 * first, 1, of, node));
             steps.push((thing, (2 * last).max(2 * first + 1), -1, of, node));
         }
@@ -179,7 +189,7 @@ impl Customs {
                 active.insert((of, node));
             }
             if active.len() > self.usage.recipe.at_once() {
-                return Err(format!("at once, at {} ms: {active:x?}", at / 2000));
+                return Err(format!("at once: too many concurrent holders at {} ms: {active:x?}", at / 2000));
             }
         }
         Ok(())
@@ -206,6 +216,6 @@ impl Judge<Process> for Customs {
     fn missing(&self) -> String {
         let waiting: Vec<NodeId> =
             (0..self.finished.len()).filter(|&user| !self.finished[user]).map(|user| user + self.servers).collect();
-        format!("liveness: {waiting:?} have not done enough")
+        format!("liveness: clients {waiting:?} did not finish in time")
     }
 }

@@ -1,4 +1,5 @@
-//! What a user does: again and again the same, until all is well and it has done enough.
+//! The workload of a recipe client. It repeats one round until the faults have ended and it has completed enough
+//! rounds.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -18,32 +19,32 @@ use recipe::topic::{Retention, Topic};
 use super::{ROOT, Recipe, Usage, Use};
 use crate::network::NodeId;
 
-/// Rounds since all is well with which a user has done enough.
+/// The number of rounds that a client must complete after the last fault.
 const ENOUGH: usize = 3;
 
-/// How a user speaks to its process.
+/// The state shared between a workload and its process.
 #[derive(Clone)]
 pub struct Told {
-    /// What it does.
+    /// The events that the process has not reported yet.
     pub uses: Rc<RefCell<Vec<Use>>>,
-    /// Whether all is well.
+    /// Whether all faults have ended.
     pub is_quiet: Rc<Cell<bool>>,
 }
 
 type Outcome = Result<(), ClientError>;
 
-/// See the head of the file.
+/// Runs rounds of the recipe until the client has finished.
 pub async fn play(usage: Usage, node: NodeId, client: Client, told: Told) {
     let mut done = 0;
-    // Another process of the same node is another user.
+    // Start from a random id, so that a restarted process does not reuse its predecessor's ids.
     let mut next = (client.random() >> 24 << 8) as i64 | node as i64;
     while done < ENOUGH {
         let was_quiet = told.is_quiet.get();
-        // What one more round puts in has a number of its own.
+        // Each round uses a new id.
         next += 256;
         let round = round(usage, node, next, &client, &told);
         if let Err(ClientError::Refused { code, path }) = round.await {
-            panic!("{path} is refused with {code}");
+            panic!("the request for {path} failed with {code}");
         }
         done += usize::from(was_quiet);
         sleep(&client, 100).await;
@@ -62,13 +63,13 @@ async fn round(usage: Usage, node: NodeId, id: i64, client: &Client, told: &Told
         Recipe::Lock | Recipe::Election => {
             let mode = if usage.recipe == Recipe::Lock { Mode::Exclusive } else { Mode::Leader };
             let lock = Lock::new(client, ROOT, mode, &owner);
-            act(client, &lock.acquire(None).await?.expect("it waits for ever"), told).await;
+            act(client, &lock.acquire(None).await?.expect("there is no deadline"), told).await;
             Ok(())
         }
         Recipe::Semaphore => {
             let leases = usage.recipe.at_once() as u32;
             let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
-            act(client, &semaphore.acquire(None).await?.expect("it waits for ever"), told).await;
+            act(client, &semaphore.acquire(None).await?.expect("there is no deadline"), told).await;
             Ok(())
         }
         Recipe::Counter => {
@@ -95,7 +96,7 @@ async fn round(usage: Usage, node: NodeId, id: i64, client: &Client, told: &Told
         Recipe::Barrier => {
             let barrier = DoubleBarrier::new(client, ROOT, usage.users as u32, &owner);
             told.tell(Use::Comes);
-            // Who has done enough does not come again.
+            // Use a deadline, because clients that have finished no longer arrive.
             let give_up = client.now().plus(5_000);
             if let Some(place) = barrier.enter(Some(give_up)).await? {
                 told.tell(Use::Enters);
@@ -108,7 +109,7 @@ async fn round(usage: Usage, node: NodeId, id: i64, client: &Client, told: &Told
     }
 }
 
-/// Does what only the holder may, as long as that is certain, and sends something that arrives later.
+/// Stays in the critical section while the lock is certainly held, and then sends a write that may arrive late.
 async fn act(client: &Client, held: &Ephemerals, told: &Told) {
     let of = held.token();
     let acts = async {
@@ -118,14 +119,14 @@ async fn act(client: &Client, held: &Ephemerals, told: &Told) {
         }
     };
     let ended = async {
-        // Refused or not, it is no longer certain.
+        // Whatever the result, the lock is no longer certainly held.
         let _ = held.in_danger(0).await;
     };
     future::or(pin!(ended), pin!(acts)).await;
     let is_sure =
         client.session() == Some(held.session()) && client.lives_until().is_some_and(|until| client.now() < until);
     if client.random().is_multiple_of(4) {
-        // On its way to what it writes to something takes long, or the process stood still just here.
+        // Simulate a write that is delayed on its way to the resource, or a process that is paused at this point.
         sleep(client, if told.is_quiet.get() { 100 } else { 8_000 }).await;
         told.tell(Use::Writes { of, is_sure: false });
     } else if is_sure {
@@ -134,7 +135,7 @@ async fn act(client: &Client, held: &Ephemerals, told: &Told) {
     held.remove().await;
 }
 
-/// Works on an item, and takes it out or gives it back.
+/// Takes a queue item, works on it, and either completes it or puts it back.
 async fn work(queue: &mut Queue, client: &Client, told: &Told) -> Outcome {
     let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else { return Ok(()) };
     let of = std::str::from_utf8(&item.data).ok().and_then(|text| text.parse().ok()).expect("all items are numbers");
@@ -161,7 +162,7 @@ async fn work(queue: &mut Queue, client: &Client, told: &Told) -> Outcome {
     Ok(())
 }
 
-/// Reads everything that there is, from the beginning.
+/// Reads all messages of the topic from the beginning.
 async fn read(client: &Client, told: &Told) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;

@@ -1,4 +1,4 @@
-//! Some seeds of every recipe, and mistakes that must be found; `bin/sim.rs` plays as many as one likes.
+//! Runs a few seeds of every recipe, and checks that injected bugs are detected. Use `bin/sim.rs` to run more.
 
 use client::flaw::Flaw;
 
@@ -8,7 +8,7 @@ use crate::faults::Profile;
 use crate::run::{Range, hunt};
 
 const SEEDS: u64 = 20;
-/// A mistake is found in one of so many.
+/// The number of seeds within which each injected bug must be detected.
 const SEEDS_MAX: u64 = 400;
 
 #[test]
@@ -42,6 +42,6 @@ fn mistakes_are_found() {
     ] {
         let trial = RecipeTrial { recipe: Some(recipe), profile: Profile::Partitions, mistake: Some(mistake) };
         let found = hunt(&trial, &Range { first: 1, seeds: SEEDS_MAX, jobs: 2 }).failure;
-        assert!(found.is_some(), "{recipe:?} with {mistake:?} passes {SEEDS_MAX} seeds");
+        assert!(found.is_some(), "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds");
     }
 }

@@ -1,4 +1,4 @@
-//! Ensembles, users and faults of a seed.
+//! Derives an ensemble, its recipe clients and its faults from a seed.
 
 use support::random::Random;
 use tree::tree::Tree;
@@ -13,18 +13,18 @@ use crate::schedule::{Micros, SECOND};
 use crate::story::Detail;
 use crate::world::{Frame, World};
 
-/// By when all must have done enough, after the last fault: there is a leader again after ten seconds, and a session that nobody
-/// needs any more ends after four.
+/// The time after the last fault within which all clients must finish. An election takes up to 10 s, and an abandoned
+/// session expires within 4 s.
 const BOUND: Micros = 40 * SECOND;
 
-/// Runs of one recipe.
+/// Runs ensembles with recipe clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
 pub struct RecipeTrial {
-    /// What is used; `None` for any.
+    /// The recipe to use, or `None` to let the seed choose.
     pub recipe: Option<Recipe>,
-    /// How rough.
+    /// The fault profile.
     pub profile: Profile,
-    /// What is wrong on purpose.
+    /// The injected bug, if any.
     pub mistake: Option<Mistake>,
 }
 
@@ -54,7 +54,7 @@ impl Trial for RecipeTrial {
         let mut judge = Customs::new(usage, servers);
         let mut world = World::<Process>::new(Frame { seed, setup, nodes, quality, plan, detail });
         let verdict = world.run(&mut judge, BOUND).and_then(|()| {
-            // The one that knows most has all that was answered.
+            // The server with the highest zxid has every acknowledged write.
             let trees = (0..servers).filter_map(|node| world.node(node)?.server()?.look(|tree, _| look(tree)));
             let (_, counted, left) = trees.max().ok_or("no server has a tree at the end")?;
             judge.finish(counted, left)
@@ -63,7 +63,7 @@ impl Trial for RecipeTrial {
     }
 }
 
-/// How far a server is, the number that it has, and the items that wait.
+/// Returns a tree's last zxid, the counter's value, and the number of items in the queue.
 fn look(tree: &Tree) -> (u64, i64, usize) {
     let data = tree.get(&format!("{ROOT}/c")).and_then(|node| Some(node.data()?.as_slice().to_vec()));
     let counted = data.and_then(|data| Some(i64::from_be_bytes(data.try_into().ok()?))).unwrap_or_default();

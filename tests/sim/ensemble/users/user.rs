@@ -1,4 +1,4 @@
-//! Drives a session over the world's streams, as `ringkeeper::client::sockets` does over sockets.
+//! Drives a client session over simulated streams, as `ringkeeper::client::sockets` does over real sockets.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,22 +18,22 @@ use crate::stream::StreamId;
 use crate::tasks::Tasks;
 use crate::world::{Context, Event};
 
-/// How long a dial may take; the session gives up earlier.
+/// The connect timeout. The session's own timeout is shorter.
 const DIAL_MAX: Micros = 5 * SECOND;
 
-/// The process.
+/// A simulated process that uses a recipe.
 pub struct User {
     client: Client,
     tasks: Tasks<()>,
     conn: Option<StreamId>,
     told: Told,
-    /// When the timer rings that counts; others that were set before it do not.
+    /// When the current timer fires. Timers that were set before it are ignored.
     alarm: Option<Millis>,
     timer: u64,
 }
 
 impl User {
-    /// The process starts.
+    /// Starts the process.
     pub fn boot(setup: &Setup, usage: Usage, context: &mut Context<'_, Process>) -> User {
         let address = |node| Address { host: host(node).into(), port: CLIENT_PORT };
         let servers = (0..setup.servers).map(address).collect();
@@ -51,7 +51,7 @@ impl User {
         user
     }
 
-    /// Something happens.
+    /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         self.client.at(now(context));
         match event {
@@ -70,7 +70,7 @@ impl User {
         self.run(context);
     }
 
-    /// Until nobody has anything to do.
+    /// Runs the session and the workload until no work is left.
     fn run(&mut self, context: &mut Context<'_, Process>) {
         self.told.is_quiet.set(context.is_quiet());
         loop {
@@ -108,9 +108,11 @@ impl User {
                     context.abort(conn);
                 }
             }
-            // No member here is ever content with reads.
+            // Simulated members never enter read-only mode, so there is no need to probe for a writable server.
             Action::Look(_) => {}
-            Action::Answer(..) | Action::Event(_) | Action::Become(_) => unreachable!("these are for whoever asks"),
+            Action::Answer(..) | Action::Event(_) | Action::Become(_) => {
+                unreachable!("the client handle consumes these actions")
+            }
         }
     }
 }
@@ -120,7 +122,7 @@ fn now(context: &Context<'_, Process>) -> Millis {
 }
 
 impl Told {
-    /// Says what is done now.
+    /// Records an event that is happening now.
     pub fn tell(&self, used: Use) {
         self.uses.borrow_mut().push(used);
     }
