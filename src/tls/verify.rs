@@ -241,7 +241,7 @@ pub fn explain(error: &Error, settings: &str) -> String {
 pub fn explain_to_client(error: &Error) -> String {
     match error {
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "it requires a client certificate; give one with --tls-key".to_owned()
+            "the server requires a client certificate; give one with --tls-key".to_owned()
         }
         other => explain(other, "--tls "),
     }
