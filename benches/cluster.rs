@@ -63,7 +63,7 @@ struct Arguments {
     idle: usize,
     /// Programs to measure, in this order. etcd takes part in saturate and latency only.
     #[arg(long, value_delimiter = ',', default_values = ["ringkeeper", "zookeeper", "zookeeper38", "etcd"])]
-    programs: Vec<Name>,
+    programs: Vec<ProgramName>,
     /// Ringkeeper binary to measure; by default, the server compiled into this benchmark.
     #[arg(long)]
     server: Option<PathBuf>,
@@ -85,7 +85,7 @@ struct Arguments {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Name {
+enum ProgramName {
     Ringkeeper,
     /// Ringkeeper with syncs that never block a thread.
     Buffered,
@@ -178,7 +178,7 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     let host = Host::read(Some(&setup.base), Duration::ZERO)?;
     println!("{host}");
     if arguments.bench {
-        let still = probe::standstill(&setup.base)?;
+        let still = probe::stall_time(&setup.base)?;
         println!("\nLongest stall during one second with busy CPUs and a busy disk: {} ms", still.as_millis());
     }
     let programs = programs(arguments)?;
@@ -253,14 +253,14 @@ fn programs(arguments: &Arguments) -> io::Result<Vec<Program>> {
     if !arguments.bench {
         return Ok(vec![ours]);
     }
-    let program = |name: &Name| match name {
-        Name::Ringkeeper => ours.clone(),
-        Name::Buffered => Program::Strategy(binary.clone(), "buffered"),
-        Name::Blocking => Program::Strategy(binary.clone(), "blocking"),
-        Name::Zookeeper => Program::ZooKeeper395,
-        Name::Zookeeper38 => Program::ZooKeeper380,
-        Name::Etcd => Program::Etcd,
-        Name::Echo => Program::Echo,
+    let program = |name: &ProgramName| match name {
+        ProgramName::Ringkeeper => ours.clone(),
+        ProgramName::Buffered => Program::Strategy(binary.clone(), "buffered"),
+        ProgramName::Blocking => Program::Strategy(binary.clone(), "blocking"),
+        ProgramName::Zookeeper => Program::ZooKeeper395,
+        ProgramName::Zookeeper38 => Program::ZooKeeper380,
+        ProgramName::Etcd => Program::Etcd,
+        ProgramName::Echo => Program::Echo,
     };
     let mut programs: Vec<_> = arguments.programs.iter().map(program).collect();
     if let Some(baseline) = &arguments.baseline {

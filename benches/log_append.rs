@@ -32,8 +32,8 @@ struct Size {
 }
 
 /// A log strategy and wait mode, with its name in `ringkeeper.log.strategy`.
-type Way = (&'static str, Strategy, Wait);
-const WAYS: [Way; 5] = [
+type NamedStrategy = (&'static str, Strategy, Wait);
+const STRATEGIES: [NamedStrategy; 5] = [
     ("buffered", Strategy::Buffered, Wait::Async),
     ("blocking", Strategy::Buffered, Wait::Blocking),
     ("direct", Strategy::Direct, Wait::Async),
@@ -82,17 +82,17 @@ fn main() {
 
 /// Measures all strategies in turn and prints their table.
 fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
-    let crowd = Crowd::gather(situation);
-    let mut rounds: Vec<Vec<Vec<u64>>> = vec![Vec::new(); WAYS.len()];
+    let crowd = BusyThreads::start(situation);
+    let mut rounds: Vec<Vec<Vec<u64>>> = vec![Vec::new(); STRATEGIES.len()];
     for _ in 0..size.rounds {
-        for (of_way, way) in rounds.iter_mut().zip(WAYS) {
+        for (of_way, way) in rounds.iter_mut().zip(STRATEGIES) {
             of_way.push(round(dir, way, situation, batch, size));
         }
     }
-    crowd.disperse();
+    crowd.join();
     println!("\n{situation:?}, {batch} records per batch, {} rounds of {}, us:", size.rounds, size.iterations);
     println!("{:>14} {:>9} {:>9} {:>9} {:>9}", "strategy", "min", "median", "max", "p99");
-    for (of_way, (name, ..)) in rounds.iter().zip(WAYS) {
+    for (of_way, (name, ..)) in rounds.iter().zip(STRATEGIES) {
         let mut medians: Vec<u64> = of_way.iter().map(|round| quantile(round, 50)).collect();
         medians.sort_unstable();
         let all: Vec<u64> = of_way.concat();
@@ -103,7 +103,13 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
 }
 
 /// Runs one round on a new log. Returns the time of each iteration after the warm-up, in nanoseconds.
-fn round(dir: &Path, (name, strategy, wait): Way, situation: Situation, batch: usize, size: Size) -> Vec<u64> {
+fn round(
+    dir: &Path,
+    (name, strategy, wait): NamedStrategy,
+    situation: Situation,
+    batch: usize,
+    size: Size,
+) -> Vec<u64> {
     let dir = dir.join(name);
     let (times, dir) = on_executor(move || async move {
         let log = open(&dir, strategy, segment_len(batch)).await;
@@ -174,13 +180,13 @@ fn on_executor<R: Future>(run: impl FnOnce() -> R) -> R::Output {
 }
 
 /// Busy threads that occupy every CPU.
-struct Crowd {
+struct BusyThreads {
     stop: Arc<AtomicBool>,
     threads: Vec<thread::JoinHandle<()>>,
 }
 
-impl Crowd {
-    fn gather(situation: Situation) -> Crowd {
+impl BusyThreads {
+    fn start(situation: Situation) -> BusyThreads {
         let stop = Arc::new(AtomicBool::new(false));
         let cpus = thread::available_parallelism().map_or(1, |cpus| cpus.get());
         let count = if situation == Situation::Crowded { cpus } else { 0 };
@@ -193,10 +199,10 @@ impl Crowd {
             })
         };
         let threads = (0..count).map(busy).collect();
-        Crowd { stop, threads }
+        BusyThreads { stop, threads }
     }
 
-    fn disperse(self) {
+    fn join(self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
             thread.join().expect("a busy thread ends");

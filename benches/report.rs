@@ -27,7 +27,7 @@ pub struct Report {
 impl Report {
     /// Adds one round's value.
     pub fn add(&mut self, program: &Program, row: &str, value: f64) {
-        eprintln!("  {:15} {row}: {}", program.name(), Figure(value));
+        eprintln!("  {:15} {row}: {}", program.name(), Rounded(value));
         if !self.rows.iter().any(|known| known == row) {
             self.rows.push(row.to_owned());
         }
@@ -140,14 +140,14 @@ impl Spread {
 
 impl Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}..{})", Figure(self.median), Figure(self.min), Figure(self.max))
+        write!(f, "{} ({}..{})", Rounded(self.median), Rounded(self.min), Rounded(self.max))
     }
 }
 
 /// A number that is displayed with three or four significant digits.
-struct Figure(f64);
+struct Rounded(f64);
 
-impl Display for Figure {
+impl Display for Rounded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = match self.0.abs() {
             large if large >= 1000.0 => return write!(f, "{}", with_separators(&format!("{large:.0}"))),
@@ -175,10 +175,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spreads_and_figures_are_what_they_say() {
+    fn spreads_and_numbers_are_computed_and_formatted() {
         let spread = Spread::of(&[3.0, 1.0, 2.0, 10.0]);
         assert_eq!(spread, Spread { median: 2.5, min: 1.0, max: 10.0 });
         assert_eq!(spread.to_string(), "2.50 (1.00..10.0)");
-        assert_eq!(Figure(1_234_567.2).to_string(), "1,234,567");
+        assert_eq!(Rounded(1_234_567.2).to_string(), "1,234,567");
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
 use client::connect_string::Address;
-use client::core::Wishes;
+use client::core::SessionConfig;
 use client::sockets;
 use futures_lite::future;
 use rustix::process::{Pid, Signal, kill_process};
@@ -147,8 +147,8 @@ impl Server {
 
     fn is_answering(&self) -> io::Result<bool> {
         let address = Address { host: self.address.ip().to_string().into(), port: self.address.port() };
-        let client = sockets::client(vec![address], Wishes::of_timeout(10_000));
-        let answer = async { client.stat("/", false).await.is_ok() };
+        let client = sockets::client(vec![address], SessionConfig::with_timeout(10_000));
+        let answer = async { client.exists("/", false).await.is_ok() };
         let late = async {
             client.sleep_until(client.now().plus(TRY_MAX_MS)).await;
             false

@@ -80,7 +80,7 @@ fn path(number: u32) -> String {
 }
 
 /// Builds a tree of `count` leaves, with `FANOUT` leaves per parent.
-fn grow(count: u32, longest: &mut Longest) -> Machine {
+fn grow(count: u32, longest: &mut LongestSteps) -> Machine {
     let mut machine = Machine::new();
     machine.create("/bench", &[]);
     for number in 0..count {
@@ -96,9 +96,9 @@ fn grow(count: u32, longest: &mut Longest) -> Machine {
 /// The three longest steps. A single outlier may be caused by the host, but several similar ones are caused by our
 /// code.
 #[derive(Default)]
-struct Longest([Duration; 3]);
+struct LongestSteps([Duration; 3]);
 
-impl Longest {
+impl LongestSteps {
     fn see(&mut self, step: Duration) {
         if step > self.0[2] {
             self.0[2] = step;
@@ -107,7 +107,7 @@ impl Longest {
     }
 }
 
-impl fmt::Display for Longest {
+impl fmt::Display for LongestSteps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.map(us).join(", "))
     }
@@ -121,7 +121,7 @@ fn timed(step: impl FnOnce()) -> Duration {
 }
 
 fn steps(criterion: &mut Criterion, count: u32) {
-    let mut machine = grow(count, &mut Longest::default());
+    let mut machine = grow(count, &mut LongestSteps::default());
     let mut numbers = (0..count).cycle().step_by(7_919);
     let mut any = move || path(numbers.next().expect("a cycle does not end"));
     let mut group = criterion.benchmark_group("prep_and_apply");
@@ -159,7 +159,7 @@ fn by_size(sizes: &Sizes) {
 
 fn one_size(count: u32, copies: u32, rate_steps: u32) {
     let before = resident_bytes();
-    let mut longest = Longest::default();
+    let mut longest = LongestSteps::default();
     let mut machines: Vec<Machine> = (0..copies).map(|_| grow(count, &mut longest)).collect();
     let resident = (resident_bytes() - before) as f64 / f64::from(count) / f64::from(copies);
     // One znode in a thousand is a parent. The parents' memory is included, and their paths are not subtracted.
@@ -192,14 +192,14 @@ fn million_children(count: u32) {
     let mut machine = Machine::new();
     machine.create("/crowd", &[]);
     let child = |number: u32| format!("/crowd/n{number:08}");
-    let mut longest = Longest::default();
+    let mut longest = LongestSteps::default();
     for number in 0..count {
         let path = child(number);
         longest.see(timed(|| machine.create(&path, &DATA)));
     }
     row(&format!("{count} children of one parent, create of each: longest, us"), &longest);
     let (listing, total) = machine.tree.listing_begin("/crowd").expect("it was made");
-    let (mut names, mut whole, mut longest, mut is_going_on) = (0, Duration::ZERO, Longest::default(), true);
+    let (mut names, mut whole, mut longest, mut is_going_on) = (0, Duration::ZERO, LongestSteps::default(), true);
     while is_going_on {
         let step = timed(|| {
             is_going_on =
@@ -211,7 +211,7 @@ fn million_children(count: u32) {
     assert_eq!(names, total);
     row("listing them in steps of 512: longest, us", &longest);
     row("listing them in steps of 512: all together, us", &us(whole));
-    let mut longest = Longest::default();
+    let mut longest = LongestSteps::default();
     for number in 0..count {
         let path = child(number);
         longest.see(timed(|| machine.delete(&path)));
@@ -222,7 +222,7 @@ fn million_children(count: u32) {
 fn many_watchers(count: u32) {
     let mut machine = Machine::new();
     machine.create("/watched", &[]);
-    let mut longest = Longest::default();
+    let mut longest = LongestSteps::default();
     for watcher in 0..count {
         longest.see(timed(|| machine.watches.add(WatcherId(watcher), "/watched", Watch::Data)));
     }
@@ -233,7 +233,7 @@ fn many_watchers(count: u32) {
         machine.watches.add(WatcherId(watcher), "/watched", Watch::Persistent);
     }
     row("a change notifies as many persistent watchers: us", &us(timed(|| machine.set("/watched", &DATA))));
-    let mut longest = Longest::default();
+    let mut longest = LongestSteps::default();
     for watcher in 0..count {
         longest.see(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use load::generator::Progress;
-use load::outcome::Outcome;
+use load::outcome::MixResult;
 use load::plan::Load;
 use load::report::Measurement;
 use load::workload::{Mixes, Pace};
@@ -73,7 +73,7 @@ impl Trial<'_> {
     }
 
     /// Adds a load's latencies in ms, and the load's measurement for the HTML page.
-    pub fn add_latencies(&mut self, name: &str, outcome: &Outcome, quantiles: &[(&str, f64)]) {
+    pub fn add_latencies(&mut self, name: &str, outcome: &MixResult, quantiles: &[(&str, f64)]) {
         for (label, quantile) in quantiles {
             self.add(&format!("{name}: {label} ms"), outcome.quantile(*quantile).as_secs_f64() * 1e3);
         }
@@ -87,7 +87,7 @@ impl Trial<'_> {
     ///
     /// # Panics
     /// Panics if a request was refused or lost, because the result would include a failure.
-    pub fn run(&self, load: &Load, seen: &dyn Fn()) -> io::Result<Vec<Outcome>> {
+    pub fn run(&self, load: &Load, seen: &dyn Fn()) -> io::Result<Vec<MixResult>> {
         let progress = |progress: Progress<'_>| {
             if let Progress::Phase(_) = progress {
                 seen();
@@ -105,7 +105,7 @@ impl Trial<'_> {
     ///
     /// # Errors
     /// The same as for `run`.
-    pub fn run_timed(&self, load: &Load, servers: &[Server]) -> io::Result<Vec<(Outcome, Duration)>> {
+    pub fn run_timed(&self, load: &Load, servers: &[Server]) -> io::Result<Vec<(MixResult, Duration)>> {
         let phases = RefCell::new(Vec::new());
         let cpu_time = || servers.iter().map(Server::cpu_time).sum::<io::Result<Duration>>();
         let outcomes = self.run(load, &|| phases.borrow_mut().push(cpu_time()))?;

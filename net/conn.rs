@@ -38,7 +38,7 @@ use rustix::{
 
 pub use handshake::Handshakes;
 use rustls::pki_types::CertificateDer;
-use sealed::Sealed;
+use sealed::TlsStream;
 
 use crate::{
     buffer::{Blocks, Pool, ReceiveBuffer, ReplyBuffer},
@@ -52,7 +52,7 @@ const SLICES_MAX: usize = 16;
 const SEND_BYTES_MAX: usize = 128 * 1024;
 
 /// How often `finish` checks whether another task's `flush` has completed.
-const OTHERS_FLUSH_PAUSE: Duration = Duration::from_millis(1);
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Socket options. TCP_NODELAY is always set, and SO_LINGER stays off, as in ZooKeeper.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,10 +79,10 @@ pub struct Connection {
     stream: RefCell<TcpStream>,
     outbox: RefCell<ReplyBuffer>,
     /// Set after the TLS handshake.
-    sealed: OnceCell<Box<Sealed>>,
+    tls: OnceCell<Box<TlsStream>>,
     peer: SocketAddr,
     /// The last receive filled its buffer, so the next one first yields to other connections.
-    is_flooded: Cell<bool>,
+    last_receive_was_full: Cell<bool>,
     is_flushing: Cell<bool>,
     is_closed: Cell<bool>,
 }
@@ -102,9 +102,9 @@ impl Connection {
         Ok(Connection {
             stream: RefCell::new(stream),
             outbox: RefCell::new(ReplyBuffer::new(pool)),
-            sealed: OnceCell::new(),
+            tls: OnceCell::new(),
             peer,
-            is_flooded: Cell::new(false),
+            last_receive_was_full: Cell::new(false),
             is_flushing: Cell::new(false),
             is_closed: Cell::new(false),
         })
@@ -148,14 +148,14 @@ impl Connection {
     }
 
     /// Returns whether the connection uses TLS.
-    pub fn is_sealed(&self) -> bool {
-        self.sealed.get().is_some()
+    pub fn is_tls(&self) -> bool {
+        self.tls.get().is_some()
     }
 
     /// Returns the peer's certificate chain, leaf first. Returns `None` without TLS or if the peer presented no
     /// certificate.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
-        self.sealed.get()?.peer_certificates()
+        self.tls.get()?.peer_certificates()
     }
 
     /// Waits for bytes, appends them to `inbox` and returns their count. 0 means the end of the stream: the peer has
@@ -167,28 +167,28 @@ impl Connection {
     /// # Cancel safety
     /// If cancelled, nothing has been received.
     pub async fn receive(&self, inbox: &mut ReceiveBuffer) -> io::Result<usize> {
-        if self.is_flooded.take() {
-            reactor_turn().await;
+        if self.last_receive_was_full.take() {
+            yield_to_reactor().await;
         }
         poll_fn(|cx| self.poll_receive(cx, inbox)).await
     }
 
     fn poll_receive(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
-        let Some(sealed) = self.sealed.get() else { return self.poll_socket(cx, inbox) };
-        let mut rest = sealed.rest.borrow_mut();
+        let Some(sealed) = self.tls.get() else { return self.poll_socket(cx, inbox) };
+        let mut rest = sealed.plaintext.borrow_mut();
         let early = rest.bytes().len();
         if early == 0 {
-            return self.poll_sealed(cx, sealed, inbox);
+            return self.poll_tls(cx, sealed, inbox);
         }
         inbox.append(rest.bytes());
         rest.skip(early);
-        rest.rest_before_wait();
+        rest.release_idle_memory();
         Poll::Ready(Ok(early))
     }
 
-    fn poll_sealed(&self, cx: &mut Context<'_>, sealed: &Sealed, plain: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
+    fn poll_tls(&self, cx: &mut Context<'_>, sealed: &TlsStream, plain: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
         loop {
-            let opened = sealed.open(plain);
+            let opened = sealed.decrypt(plain);
             if sealed.unsent_bytes() > 0 {
                 // TLS produced a response of its own. Any part not sent now goes out before the next data. A broken
                 // connection is detected by the read.
@@ -197,7 +197,7 @@ impl Connection {
             if let Some(count_bytes) = opened? {
                 return Poll::Ready(Ok(count_bytes));
             }
-            plain.rest_before_wait();
+            plain.release_idle_memory();
             if ready!(self.poll_socket(cx, &mut sealed.inbox.borrow_mut()))? == 0 {
                 return Poll::Ready(Ok(0));
             }
@@ -215,9 +215,9 @@ impl Connection {
         match received {
             Poll::Ready(Ok(count_bytes)) if count_bytes > 0 => {
                 inbox.received(count_bytes);
-                self.is_flooded.set(count_bytes == space_len);
+                self.last_receive_was_full.set(count_bytes == space_len);
             }
-            _ => inbox.rest_before_wait(),
+            _ => inbox.release_idle_memory(),
         }
         received
     }
@@ -231,30 +231,30 @@ impl Connection {
     /// # Cancel safety
     /// If cancelled, nothing has been received.
     pub async fn receive_bytes(&self, blocks: &Blocks, len_max_bytes: usize) -> io::Result<Bytes> {
-        if self.is_flooded.take() {
-            reactor_turn().await;
+        if self.last_receive_was_full.take() {
+            yield_to_reactor().await;
         }
         poll_fn(|cx| {
             if self.is_closed() {
                 return Poll::Ready(Ok(Bytes::new()));
             }
-            let received = match self.sealed.get() {
+            let received = match self.tls.get() {
                 None => {
                     let mut stream = self.stream.borrow_mut();
                     blocks.poll_receive(len_max_bytes, |room| Pin::new(&mut *stream).poll_read(cx, room))
                 }
                 Some(sealed) => {
-                    let mut rest = sealed.rest.borrow_mut();
+                    let mut rest = sealed.plaintext.borrow_mut();
                     if rest.bytes().is_empty() {
-                        ready!(self.poll_sealed(cx, sealed, &mut rest))?;
+                        ready!(self.poll_tls(cx, sealed, &mut rest))?;
                     }
                     let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(rest.take(room))));
-                    rest.rest_before_wait();
+                    rest.release_idle_memory();
                     received
                 }
             };
             let (bytes, was_full) = ready!(received)?;
-            self.is_flooded.set(was_full);
+            self.last_receive_was_full.set(was_full);
             Poll::Ready(Ok(bytes))
         })
         .await
@@ -270,7 +270,7 @@ impl Connection {
 
     /// Returns the number of bytes not yet written to the socket.
     pub fn pending_bytes(&self) -> usize {
-        self.outbox.borrow().pending_bytes() + self.sealed.get().map_or(0, |sealed| sealed.unsent_bytes())
+        self.outbox.borrow().pending_bytes() + self.tls.get().map_or(0, |sealed| sealed.unsent_bytes())
     }
 
     /// Closes the connection and discards unsent bytes to free their memory.
@@ -280,7 +280,7 @@ impl Connection {
     pub fn abandon(&self) {
         self.close();
         self.outbox.borrow_mut().clear();
-        if let Some(sealed) = self.sealed.get() {
+        if let Some(sealed) = self.tls.get() {
             sealed.clear();
         }
     }
@@ -318,7 +318,7 @@ impl Connection {
         while self.pending_bytes() > 0 {
             match self.send()? {
                 Ok(_) if self.pending_bytes() == 0 => break,
-                Ok(_) => reactor_turn().await,
+                Ok(_) => yield_to_reactor().await,
                 Err(Errno::AGAIN | Errno::INTR) => poll_fn(|cx| self.poll_until_writable(cx)).await?,
                 Err(error) => return Err(error.into()),
             }
@@ -340,9 +340,9 @@ impl Connection {
     /// Returns the buffer to write to the socket: the outbox or, with TLS, its encrypted form.
     fn outgoing(&self) -> io::Result<RefMut<'_, ReplyBuffer>> {
         let outbox = self.outbox.borrow_mut();
-        match self.sealed.get() {
+        match self.tls.get() {
             None => Ok(outbox),
-            Some(sealed) => sealed.seal(outbox),
+            Some(sealed) => sealed.encrypt(outbox),
         }
     }
 
@@ -392,17 +392,17 @@ impl Connection {
         let farewell = async {
             self.flush().await?;
             while self.is_flushing.get() && !self.is_closed() {
-                glommio::timer::sleep(OTHERS_FLUSH_PAUSE).await;
+                glommio::timer::sleep(FLUSH_POLL_INTERVAL).await;
             }
-            if let Some(sealed) = self.sealed.get() {
+            if let Some(sealed) = self.tls.get() {
                 sealed.end();
                 self.flush().await?;
             }
             rustix::net::shutdown(sys::stream_fd(&self.stream.borrow()), Shutdown::Write).map_err(io::Error::from)?;
             while poll_fn(|cx| self.poll_socket(cx, inbox)).await? > 0 {
                 inbox.skip(inbox.bytes().len());
-                if self.is_flooded.take() {
-                    reactor_turn().await;
+                if self.last_receive_was_full.take() {
+                    yield_to_reactor().await;
                 }
             }
             Ok(())
@@ -423,7 +423,7 @@ impl Drop for Connection {
 
 /// Lets the executor poll I/O and timers before this task continues. glommio polls only when no task can run or when
 /// its preemption timer expires (100 ms by default), so a task that merely wakes itself delays every other socket.
-async fn reactor_turn() {
+async fn yield_to_reactor() {
     glommio::timer::sleep(Duration::from_micros(1)).await;
 }
 

@@ -31,7 +31,7 @@ use crate::{
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The errors for an address or address family that this host does not have.
-const MISSING: [Errno; 2] = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL];
+const ADDRESS_UNAVAILABLE: [Errno; 2] = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL];
 
 /// Where to listen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,9 @@ impl Listener {
         let socket = match address {
             ListenAddress::At(address) => listen_at(address, options)?,
             ListenAddress::Any { port } => match listen_at((Ipv6Addr::UNSPECIFIED, port).into(), options) {
-                Err(error) if MISSING.contains(&error) => listen_at((Ipv4Addr::UNSPECIFIED, port).into(), options)?,
+                Err(error) if ADDRESS_UNAVAILABLE.contains(&error) => {
+                    listen_at((Ipv4Addr::UNSPECIFIED, port).into(), options)?
+                }
                 listening => listening?,
             },
         };
@@ -182,7 +184,7 @@ impl Accepted {
 }
 
 fn is_missing(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|error| MISSING.contains(&Errno::from_raw_os_error(error)))
+    error.raw_os_error().is_some_and(|error| ADDRESS_UNAVAILABLE.contains(&Errno::from_raw_os_error(error)))
 }
 
 fn listen_at(address: SocketAddr, options: &ListenOptions) -> Result<OwnedFd, Errno> {

@@ -49,7 +49,7 @@ enum Side {
 
 /// The result of decrypting received bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Opened {
+pub enum Decrypted {
     /// A record of plaintext was decrypted.
     Bytes,
     /// More input is needed.
@@ -60,7 +60,7 @@ pub enum Opened {
 
 /// The result of one rustls step.
 enum Step {
-    Opened(Opened),
+    Opened(Decrypted),
     Again,
 }
 
@@ -107,19 +107,19 @@ impl Session {
     ///
     /// # Panics
     /// If `received` does not begin with the bytes that the last call left unused.
-    pub fn open(
+    pub fn decrypt(
         &mut self,
         received: &mut [u8],
         outgoing: &mut Vec<u8>,
         take: &mut dyn FnMut(&[u8]),
-    ) -> (usize, Result<Opened, Error>) {
+    ) -> (usize, Result<Decrypted, Error>) {
         let mut used = 0;
         loop {
             if let Some(error) = &self.failure {
                 return (used, Err(error.clone()));
             }
             if self.is_ended {
-                return (used, Ok(Opened::End));
+                return (used, Ok(Decrypted::End));
             }
             // Pass one new record at a time, to track how far rustls has read. For an incomplete record, it checks only
             // the header.
@@ -134,8 +134,8 @@ impl Session {
                 Ok(_) if self.held_bytes > HELD_MAX_BYTES => {
                     self.fail(InvalidMessage::HandshakePayloadTooLarge.into(), outgoing);
                 }
-                Ok(Opened::End) => self.is_ended = true,
-                Ok(Opened::Nothing) if record.is_some() => {}
+                Ok(Decrypted::End) => self.is_ended = true,
+                Ok(Decrypted::Nothing) if record.is_some() => {}
                 Ok(opened) => return (used, Ok(opened)),
             }
         }
@@ -147,7 +147,7 @@ impl Session {
         received: &mut [u8],
         outgoing: &mut Vec<u8>,
         take: &mut dyn FnMut(&[u8]),
-    ) -> (usize, Result<Opened, Error>) {
+    ) -> (usize, Result<Decrypted, Error>) {
         let mut used = 0;
         loop {
             let (count, step) = self.step(&mut received[used..], outgoing, take);
@@ -184,7 +184,7 @@ impl Session {
     ///
     /// # Errors
     /// If the session's keys are exhausted, or the session has failed or is closed.
-    pub fn seal(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
+    pub fn encrypt(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         let room = plain.len() + (plain.len() / RECORD_MAX + 1) * OVERHEAD_MAX;
         self.write(received, outgoing, room, Write::Bytes(plain))
     }
@@ -194,7 +194,7 @@ impl Session {
     ///
     /// # Errors
     /// Same as [`encrypt`](Session::encrypt).
-    pub fn seal_end(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
+    pub fn send_close_notify(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         self.is_ended = true;
         self.write(received, outgoing, OVERHEAD_MAX, Write::End)
     }
@@ -244,8 +244,8 @@ fn write_to<Data>(
     let UnbufferedStatus { state: Ok(ConnectionState::WriteTraffic(mut traffic)), .. } = status else {
         return match handle(status, outgoing, &mut |_| {}).1? {
             Step::Again => Ok(false),
-            Step::Opened(Opened::End) if matches!(write, Write::End) => Ok(true),
-            Step::Opened(Opened::End) => Err(Error::General("the TLS connection is closed".into())),
+            Step::Opened(Decrypted::End) if matches!(write, Write::End) => Ok(true),
+            Step::Opened(Decrypted::End) => Err(Error::General("the TLS connection is closed".into())),
             Step::Opened(_) => Err(Error::HandshakeNotComplete),
         };
     };
@@ -270,7 +270,7 @@ fn handle<Data>(
                 used += record.discard;
                 take(record.payload);
             }
-            Ok(Step::Opened(Opened::Bytes))
+            Ok(Step::Opened(Decrypted::Bytes))
         }
         ConnectionState::EncodeTlsData(mut data) => {
             append(outgoing, RECORD_MAX, |room| data.encode(room))
@@ -282,8 +282,8 @@ fn handle<Data>(
             data.done();
             Ok(Step::Again)
         }
-        ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(Step::Opened(Opened::Nothing)),
-        ConnectionState::PeerClosed | ConnectionState::Closed => Ok(Step::Opened(Opened::End)),
+        ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(Step::Opened(Decrypted::Nothing)),
+        ConnectionState::PeerClosed | ConnectionState::Closed => Ok(Step::Opened(Decrypted::End)),
         // Early data is never allowed, and no other state is known.
         _ => Err(Error::General("unexpected state of a TLS connection".into())),
     });
@@ -291,11 +291,11 @@ fn handle<Data>(
 }
 
 /// An error that may report how much buffer space was required.
-trait Shortage {
+trait RequiredSize {
     fn required(&self) -> Option<usize>;
 }
 
-impl Shortage for EncryptError {
+impl RequiredSize for EncryptError {
     fn required(&self) -> Option<usize> {
         match self {
             EncryptError::InsufficientSize(InsufficientSizeError { required_size }) => Some(*required_size),
@@ -304,7 +304,7 @@ impl Shortage for EncryptError {
     }
 }
 
-impl Shortage for EncodeError {
+impl RequiredSize for EncodeError {
     fn required(&self) -> Option<usize> {
         match self {
             EncodeError::InsufficientSize(InsufficientSizeError { required_size }) => Some(*required_size),
@@ -314,7 +314,7 @@ impl Shortage for EncodeError {
 }
 
 /// Lets `write` append to `outgoing`, and retries with more space if it requires that.
-fn append<E: Shortage>(
+fn append<E: RequiredSize>(
     outgoing: &mut Vec<u8>,
     mut room: usize,
     mut write: impl FnMut(&mut [u8]) -> Result<usize, E>,

@@ -58,7 +58,7 @@ pub enum Wait {
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Open {
+pub enum OpenMode {
     /// The file must exist.
     Existing,
     /// The file is created, or emptied if it exists.
@@ -97,7 +97,7 @@ impl DiskMap for &[u8] {
 
 /// The free space of a disk, as returned by [`Disk::free`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Free {
+pub struct FreeSpace {
     /// Bytes that can still be written.
     pub bytes: u64,
     /// Whether overwriting existing blocks needs free space (copy-on-write).
@@ -118,7 +118,7 @@ pub trait Disk: Clone + 'static {
     /// Lists the files in `dir`, sorted by name. Subdirectories are left out.
     fn list(&self, dir: &Path) -> impl Future<Output = io::Result<Vec<Entry>>>;
     /// Opens a file for writing with `strategy`, or with the closest strategy that the file system supports.
-    fn open(&self, path: &Path, open: Open, strategy: Strategy) -> impl Future<Output = io::Result<Self::File>>;
+    fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> impl Future<Output = io::Result<Self::File>>;
     /// Renames a file, replacing any file at `to`. Durable after [`sync_dir`](Disk::sync_dir).
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
     /// Removes a file. Durable after [`sync_dir`](Disk::sync_dir).
@@ -131,7 +131,7 @@ pub trait Disk: Clone + 'static {
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> impl Future<Output = io::Result<()>>;
     /// Returns the free space of the file system that holds `dir`, or `None` if it is unknown or unlimited.
-    fn free(&self, _dir: &Path) -> Option<Free> {
+    fn free(&self, _dir: &Path) -> Option<FreeSpace> {
         None
     }
     /// Sleeps, so that other tasks can use the disk.
@@ -239,7 +239,7 @@ pub async fn write_zeros_while<F: DiskFile>(
 
 /// Treats a missing file as successfully removed. An earlier attempt may have removed it and still failed, which must
 /// not block later purges.
-pub(crate) fn or_gone(removed: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 

@@ -271,7 +271,7 @@ impl Error for PurgeError {
 #[non_exhaustive]
 pub enum RepairError {
     /// The log is not damaged, so there is nothing to repair.
-    Sound,
+    NotDamaged,
     /// Truncation cannot fix this problem. The cause explains what can.
     Hopeless(OpenError),
     /// A system call failed.
@@ -288,7 +288,7 @@ pub enum RepairError {
 impl fmt::Display for RepairError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RepairError::Sound => f.write_str("the log is not damaged: nothing was changed"),
+            RepairError::NotDamaged => f.write_str("the log is not damaged: nothing was changed"),
             RepairError::Hopeless(_) => f.write_str("the log cannot be repaired by truncating it: nothing was changed"),
             RepairError::Io { doing, path, source } => write_io(f, doing, path, source),
         }
@@ -298,7 +298,7 @@ impl fmt::Display for RepairError {
 impl Error for RepairError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            RepairError::Sound => None,
+            RepairError::NotDamaged => None,
             RepairError::Hopeless(cause) => Some(cause),
             RepairError::Io { source, .. } => Some(source),
         }

@@ -46,10 +46,10 @@ pub use error::{
 pub use generation::{generation_dir, prepare_generation, remove_generation};
 pub use lock::DirLock;
 pub use log::{Located, Log, LogCursor, LogOptions, Truncated};
-pub use look::{LogLook, LogSign};
+pub use look::{LogPresence, LogSummary};
 pub use mem::MemDisk;
 pub use os::OsDisk;
-pub use recover::{Cut, Exam, LogReader, Recovered};
+pub use recover::{LogReader, LogScan, Recovered, TornTail};
 pub use register::Register;
 pub use repair::{Repaired, repair};
 pub use snapshot::{LoadError, Loaded, SnapshotReader, SnapshotWriter, Snapshots};

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn second_server_is_told_who_has_the_directory() {
+    fn second_server_gets_the_pid_of_the_lock_holder() {
         let dir = tempfile::tempdir().unwrap();
         let first = DirLock::take(dir.path()).unwrap();
         let error = DirLock::take(dir.path()).unwrap_err();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_that_cannot_be_made_is_named() {
+    fn error_names_the_directory_that_cannot_be_created() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();

@@ -34,12 +34,12 @@ use std::rc::Rc;
 use crate::disk::{BLOCK, Disk, DiskFile, Strategy, Wait, block_up, join};
 use crate::error::{AppendError, OpenError, SyncError, VisitError};
 use crate::record::{self, BATCH_HEADER_LEN, Position};
-use crate::recover::{self, Exam, LogReader, Recovered};
+use crate::recover::{self, LogReader, LogScan, Recovered};
 use crate::segment::{self, BATCHES_AT, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 
 pub use read::{Located, LogCursor};
-use state::Take;
-pub(crate) use state::{Active, Part, Prepared, State};
+use state::ChunkKind;
+pub(crate) use state::{Active, Prepared, SegmentInfo, State};
 pub use truncate::Truncated;
 
 /// The options of a log.
@@ -142,7 +142,7 @@ pub struct Log<D: Disk> {
     /// The free bytes needed in addition to the allocated ones, as of the last check. The next field records whether
     /// they were lacking.
     free_wanted: Cell<u64>,
-    is_short: Cell<bool>,
+    is_low_on_space: Cell<bool>,
 }
 
 impl<D: Disk> Log<D> {
@@ -174,7 +174,7 @@ impl<D: Disk> Log<D> {
         disk: D,
         options: LogOptions,
         from_seq: u64,
-        read: impl FnOnce(LogReader<D::Map>) -> Result<Exam, OpenError>,
+        read: impl FnOnce(LogReader<D::Map>) -> Result<LogScan, OpenError>,
     ) -> Result<(Log<D>, Recovered), OpenError> {
         options.check()?;
         let (state, recovered) = recover::open(&disk, &options, from_seq, read).await?;
@@ -183,7 +183,7 @@ impl<D: Disk> Log<D> {
             next_len: Cell::new(options.segment_len),
             wanted_len: Cell::new(0),
             free_wanted: Cell::new(0),
-            is_short: Cell::new(false),
+            is_low_on_space: Cell::new(false),
             options,
             state: Rc::new(RefCell::new(state)),
             syncing: Cell::new(false),
@@ -192,7 +192,7 @@ impl<D: Disk> Log<D> {
             truncating: Cell::new(false),
             is_urgent: Cell::new(false),
         };
-        log.look_at_disk();
+        log.check_free_space();
         Ok((log, recovered))
     }
 
@@ -227,10 +227,10 @@ impl<D: Disk> Log<D> {
             return Err(AppendError::Failed);
         }
         let len = record::record_len(payload_len);
-        if !self.may_wait(state, len) {
+        if !self.fits_pending_limit(state, len) {
             return Err(AppendError::Busy);
         }
-        if !state.fits(len) && !self.go_on(state, len) {
+        if !state.fits(len) && !self.try_roll(state, len) {
             return Err(AppendError::NoSpace);
         }
         state.push(seq, parts, len);
@@ -239,14 +239,14 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether a record of `len` bytes fits within `pending_len_max`. If nothing else is pending, it may exceed
     /// the limit; further appends then fail until its write has started.
-    fn may_wait(&self, state: &State<D::File>, len: usize) -> bool {
+    fn fits_pending_limit(&self, state: &State<D::File>, len: usize) -> bool {
         let is_alone = state.pending_len == 0 && state.sealed_count() == 0;
         is_alone || state.pending_len + len <= self.options.pending_len_max
     }
 
     /// Rolls over to the next segment if that is ready and holds a record of `len` bytes. If the record needs a longer
     /// segment, requests one.
-    fn go_on(&self, state: &mut State<D::File>, len: usize) -> bool {
+    fn try_roll(&self, state: &mut State<D::File>, len: usize) -> bool {
         let needed = segment_len_for(len);
         if state.next.is_some() && needed <= self.next_len.get() {
             self.wanted_len.set(0);
@@ -294,11 +294,11 @@ impl<D: Disk> Log<D> {
         let guard = SyncGuard { log: self };
         let sealed = self.state.borrow().sealed_count();
         for _ in 0..sealed {
-            self.write_chunk(Take::Sealed, wait).await?;
+            self.write_chunk(ChunkKind::Sealed, wait).await?;
         }
         // At most half a segment can be pending, so the open chunk cannot have filled its segment in the meantime.
         assert_eq!(self.state.borrow().sealed_count(), 0, "sealed chunks are written before the open one");
-        self.write_chunk(Take::Open, wait).await?;
+        self.write_chunk(ChunkKind::Open, wait).await?;
         std::mem::forget(guard);
         self.syncing.set(false);
         Ok(self.state.borrow().durable_seq)
@@ -336,7 +336,7 @@ impl<D: Disk> Log<D> {
     ///
     /// A record longer than a quarter of a segment may still have to wait, because its space is allocated on demand.
     pub fn has_room(&self) -> bool {
-        !self.is_short.get() && self.has_room_for(self.options.usual_len_max())
+        !self.is_low_on_space.get() && self.has_room_for(self.options.usual_len_max())
     }
 
     /// Returns whether [`append`](Log::append) would accept a payload of this length now.
@@ -345,13 +345,13 @@ impl<D: Disk> Log<D> {
         let len = record::record_len(payload_len);
         payload_len <= self.options.record_len_max
             && state.failed.is_none()
-            && self.may_wait(&state, len)
+            && self.fits_pending_limit(&state, len)
             && (state.fits(len) || (state.next.is_some() && segment_len_for(len) <= self.next_len.get()))
     }
 
     /// Returns whether the disk was low on free space at the last [check](Log::check_free_space).
-    pub fn is_short(&self) -> bool {
-        self.is_short.get()
+    pub fn is_low_on_space(&self) -> bool {
+        self.is_low_on_space.get()
     }
 
     /// Checks whether the disk has the space that cannot be allocated in advance: a dedicated segment for the longest
@@ -359,13 +359,13 @@ impl<D: Disk> Log<D> {
     ///
     /// Call this periodically, because other processes also fill the disk. It returns false if the free space is
     /// unknown or unlimited, in which case further calls are pointless.
-    pub fn look_at_disk(&self) -> bool {
+    pub fn check_free_space(&self) -> bool {
         let Some(free) = self.disk.free(&self.options.dir) else { return false };
         let longest = segment_len_for(record::record_len(self.options.record_len_max));
         let for_longest = if longest > self.options.segment_len { longest } else { 0 };
         let for_copies = if free.is_copied { self.options.pending_len_max as u64 } else { 0 };
         self.free_wanted.set(for_longest + for_copies);
-        self.is_short.set(free.bytes < self.free_wanted.get());
+        self.is_low_on_space.set(free.bytes < self.free_wanted.get());
         true
     }
 
@@ -385,7 +385,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes the next chunk of the given kind, if there is one.
-    async fn write_chunk(&self, take: Take, wait: Wait) -> Result<(), SyncError> {
+    async fn write_chunk(&self, take: ChunkKind, wait: Wait) -> Result<(), SyncError> {
         let taken = {
             let state = &mut *self.state.borrow_mut();
             if let Some(failed) = &state.failed {
@@ -402,7 +402,7 @@ impl<D: Disk> Log<D> {
             Err(source) => return Err(self.fail("write and sync", done.index, source)),
         }
         if self.free_wanted.get() > 0 {
-            self.look_at_disk();
+            self.check_free_space();
         }
         Ok(())
     }
@@ -424,17 +424,17 @@ impl<D: Disk> Log<D> {
 }
 
 /// Marks an operation as in progress until it is dropped.
-pub(crate) struct Doing<'a>(&'a Cell<bool>);
+pub(crate) struct InProgress<'a>(&'a Cell<bool>);
 
-impl<'a> Doing<'a> {
+impl<'a> InProgress<'a> {
     /// Sets `flag`. Panics with the message `rule` if it is already set.
-    pub(crate) fn begin(flag: &'a Cell<bool>, rule: &str) -> Doing<'a> {
+    pub(crate) fn begin(flag: &'a Cell<bool>, rule: &str) -> InProgress<'a> {
         assert!(!flag.replace(true), "{rule}");
-        Doing(flag)
+        InProgress(flag)
     }
 }
 
-impl Drop for Doing<'_> {
+impl Drop for InProgress<'_> {
     fn drop(&mut self) {
         self.0.set(false);
     }

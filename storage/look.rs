@@ -10,22 +10,22 @@ use crate::disk::{Disk, join};
 use crate::error::OpenError;
 use crate::log::LogOptions;
 use crate::recover;
-use crate::segment::{self, Found};
+use crate::segment::{self, HeaderStatus};
 
 /// Whether a directory holds a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogLook {
+pub enum LogPresence {
     /// No log, or no directory.
     Nothing,
     /// A log whose creation was interrupted. It never had a record.
     Unfinished,
     /// A log, with `None` if no segment has a valid header.
-    Log(Option<LogSign>),
+    Log(Option<LogSummary>),
 }
 
 /// The identifying fields of a log's newest valid segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogSign {
+pub struct LogSummary {
     /// The log's random salt.
     pub salt: u64,
     /// The highest seq before that segment.
@@ -36,24 +36,24 @@ pub struct LogSign {
 ///
 /// # Errors
 /// If a system call fails.
-pub async fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogLook> {
+pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
     let entries = match disk.list(dir).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LogLook::Nothing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LogPresence::Nothing),
         entries => entries?,
     };
     let mut indices: Vec<u64> = entries.iter().filter_map(|entry| segment::index_of(&entry.name)).collect();
     indices.sort_unstable();
     if indices.is_empty() {
         let is_begun = entries.iter().any(|entry| segment::new_number_of(&entry.name).is_some());
-        return Ok(if is_begun { LogLook::Unfinished } else { LogLook::Nothing });
+        return Ok(if is_begun { LogPresence::Unfinished } else { LogPresence::Nothing });
     }
     // The newest segment may be prepared but unused, and then has no header yet.
     for index in indices.into_iter().rev() {
-        if let Found::Header(header) = segment::mapped_header(&disk.map(&join(dir, &segment::name(index)))?) {
-            return Ok(LogLook::Log(Some(LogSign { salt: header.home.salt, prev_seq: header.prev_seq })));
+        if let HeaderStatus::Header(header) = segment::mapped_header(&disk.map(&join(dir, &segment::name(index)))?) {
+            return Ok(LogPresence::Log(Some(LogSummary { salt: header.home.salt, prev_seq: header.prev_seq })));
         }
     }
-    Ok(LogLook::Log(None))
+    Ok(LogPresence::Log(None))
 }
 
 /// Returns the last seq of the log in `dir`, by reading the records above `from_seq`. Changes nothing.
@@ -74,13 +74,13 @@ mod tests {
     use crate::mem::MemDisk;
 
     #[test]
-    fn a_log_is_known_by_its_newest_header() {
+    fn a_log_is_identified_by_its_newest_header() {
         let disk = MemDisk::new();
         let dir = Path::new("/log");
-        assert_eq!(block_on(look(&disk, dir)).unwrap(), LogLook::Nothing);
+        assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Nothing);
         let (log, ..) = open(&disk);
         write(&log, 1..=400);
-        let LogLook::Log(Some(sign)) = block_on(look(&disk, dir)).unwrap() else { panic!("there is a log") };
+        let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, dir)).unwrap() else { panic!("there is a log") };
         assert_eq!(sign.salt, options().salt);
         assert!((1..400).contains(&sign.prev_seq), "{sign:?}");
         assert_eq!(block_on(last_seq(&disk, dir, sign.prev_seq)).unwrap(), 400);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_without_a_header_are_a_log_and_a_file_in_the_making_is_none() {
+    fn segments_without_a_header_are_a_log_but_an_unfinished_segment_is_not() {
         let disk = MemDisk::new();
         let dir = Path::new("/log");
         let (log, ..) = open(&disk);
@@ -96,10 +96,10 @@ mod tests {
         for path in disk.paths() {
             disk.corrupt(&path, |bytes| bytes[20] ^= 1);
         }
-        assert_eq!(block_on(look(&disk, dir)).unwrap(), LogLook::Log(None));
+        assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Log(None));
         for path in disk.paths() {
             block_on(disk.rename(&path, &dir.join("new.0000000000000001"))).unwrap();
         }
-        assert_eq!(block_on(look(&disk, dir)).unwrap(), LogLook::Unfinished);
+        assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Unfinished);
     }
 }

@@ -12,12 +12,12 @@ use crate::disk::{BLOCK, Disk, Strategy, UNREADABLE};
 use crate::error::{OpenError, ReadError, RegisterError, RepairError, SnapshotError, TruncateError};
 use crate::log::tests::{SEGMENT_LEN, expected, open, open_from, options, write};
 use crate::log::{Log, LogOptions};
-use crate::look::{LogLook, look};
+use crate::look::{LogPresence, inspect};
 use crate::mem::{Call, MemDisk};
 use crate::os::OsDisk;
 use crate::register::Register;
 use crate::repair::repair;
-use crate::segment::{self, Found};
+use crate::segment::{self, HeaderStatus};
 use crate::snapshot::{SnapshotWriter, Snapshots};
 
 const LAST: u64 = 400;
@@ -42,13 +42,13 @@ fn files(disk: &MemDisk) -> Vec<Option<Vec<u8>>> {
 /// Returns the last seq before a segment.
 fn prev_seq(disk: &MemDisk, index: u64) -> u64 {
     match segment::header(&disk.bytes(&path(index)).unwrap()) {
-        Found::Header(header) => header.prev_seq,
+        HeaderStatus::Header(header) => header.prev_seq,
         _ => LAST,
     }
 }
 
 #[test]
-fn no_page_of_the_log_is_taken_for_its_end_and_each_is_cut_by_a_repair() {
+fn lost_page_is_never_mistaken_for_the_end_of_the_log_and_is_repairable() {
     let whole = written();
     for (index, page) in
         (1..=whole.paths().len() as u64).flat_map(|index| (0..SEGMENT_LEN / 4096).map(move |page| (index, page)))
@@ -74,7 +74,7 @@ fn no_page_of_the_log_is_taken_for_its_end_and_each_is_cut_by_a_repair() {
 }
 
 #[test]
-fn what_can_be_read_behind_a_lost_page_is_kept_by_a_repair() {
+fn repair_saves_the_readable_data_after_a_lost_page() {
     let disk = written();
     let whole = disk.bytes(&path(2)).unwrap();
     disk.lose_page(&path(2), 5 * 4096);
@@ -98,7 +98,7 @@ fn pages_below_the_snapshot_do_not_matter() {
 }
 
 #[test]
-fn a_log_that_is_open_goes_on_and_is_read_up_to_the_page_and_behind_it() {
+fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
     let disk = written();
     let (log, ..) = open(&disk);
     let (second, third) = (prev_seq(&disk, 2), prev_seq(&disk, 3));
@@ -128,16 +128,18 @@ fn a_log_that_is_open_goes_on_and_is_read_up_to_the_page_and_behind_it() {
 }
 
 #[test]
-fn a_log_is_known_by_the_newest_header_that_can_be_read() {
+fn a_log_is_identified_by_its_newest_readable_header() {
     let disk = written();
     let newest = disk.paths().len() as u64 - 1;
     disk.lose_page(&path(newest), 0);
-    let LogLook::Log(Some(sign)) = block_on(look(&disk, Path::new("/log"))).unwrap() else { panic!("there is a log") };
+    let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, Path::new("/log"))).unwrap() else {
+        panic!("there is a log")
+    };
     assert_eq!((sign.salt, sign.prev_seq), (options().salt, prev_seq(&disk, newest - 1)));
 }
 
 #[test]
-fn a_snapshot_with_a_lost_page_means_the_one_before() {
+fn a_snapshot_with_a_lost_page_falls_back_to_the_previous_one() {
     let (disk, dir) = (MemDisk::new(), Path::new("/snap"));
     block_on(disk.create_dir(dir)).unwrap();
     for seq in [1, 2] {
@@ -195,7 +197,7 @@ fn on_disk(dir: &Path, strategy: Strategy) -> LogOptions {
 }
 
 #[test]
-fn a_file_that_is_cut_while_it_is_read_is_a_damage() {
+fn a_file_truncated_during_a_read_is_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
     LocalExecutor::default().run(async {
         let options = on_disk(dir.path(), Strategy::Buffered);
@@ -226,7 +228,7 @@ fn a_file_that_is_cut_while_it_is_read_is_a_damage() {
 }
 
 #[test]
-fn a_record_that_reaches_no_page_is_not_acknowledged() {
+fn a_record_stored_into_a_lost_page_is_not_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     LocalExecutor::default().run(async {
         let options = on_disk(dir.path(), Strategy::Mapped);
@@ -243,7 +245,7 @@ fn a_record_that_reaches_no_page_is_not_acknowledged() {
 }
 
 #[test]
-fn a_repair_of_a_disk_that_stays_bad_says_so() {
+fn a_repair_that_cannot_write_fails_and_can_be_retried() {
     let disk = written();
     disk.lose_page(&path(1), 8192);
     disk.fail(Call::Write, 1, 1, std::io::ErrorKind::Other);

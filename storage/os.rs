@@ -33,20 +33,20 @@ use std::time::Duration;
 use glommio::GlommioError;
 use glommio::io::{BufferedFile, Directory, DmaBuffer, DmaFile, OpenOptions};
 
-use crate::disk::{BLOCK, Disk, DiskFile, Entry, Free, Open, Strategy, Wait, write_zeros};
+use crate::disk::{BLOCK, Disk, DiskFile, Entry, FreeSpace, OpenMode, Strategy, Wait, write_zeros};
 use crate::error::is_no_space;
 use crate::sys::map::{ReadMap, WriteMap};
-use room::Room;
+use room::SpaceTracker;
 
 /// The space of a removed large file is freed in steps of this size, at the interval below: 400 MB/s.
-const GIVEN_BACK_BYTES: u64 = 4 << 20;
-const GIVEN_BACK_EVERY: Duration = Duration::from_millis(10);
+const RECLAIM_STEP_BYTES: u64 = 4 << 20;
+const RECLAIM_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The operating system's file system, accessed through io_uring.
 #[derive(Clone, Default)]
 pub struct OsDisk {
     warned: Rc<Cell<bool>>,
-    room: Rc<Room>,
+    space: Rc<SpaceTracker>,
 }
 
 impl OsDisk {
@@ -55,21 +55,21 @@ impl OsDisk {
         OsDisk::default()
     }
 
-    async fn open_direct(&self, path: &Path, open: Open, flags: i32) -> io::Result<Option<DmaFile>> {
+    async fn open_direct(&self, path: &Path, open: OpenMode, flags: i32) -> io::Result<Option<DmaFile>> {
         if !sysfs_knows_queue(path) {
             return Ok(None);
         }
         // Open write-only, which keeps the file off the polled ring. glommio 0.9 polls a disk permanently if one polled
         // read of its first file succeeds, and a read of an empty file succeeds on any disk. The executor would then
         // spin during each write, and a disk without poll queues may reject the write (EOPNOTSUPP).
-        match options(open).read(false).custom_flags(flags).dma_open(path).await.map_err(plain) {
+        match options(open).read(false).custom_flags(flags).dma_open(path).await.map_err(into_io_error) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn open_by(&self, path: &Path, open: Open, strategy: Strategy) -> io::Result<Access> {
+    async fn open_by(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<Access> {
         let flags = match strategy {
             Strategy::Direct => Some(0),
             Strategy::DirectDsync => Some(rustix::fs::OFlags::DSYNC.bits() as i32),
@@ -81,7 +81,7 @@ impl OsDisk {
             }
             self.warn_indirect(path);
         }
-        let file = options(open).buffered_open(path).await.map_err(plain)?;
+        let file = options(open).buffered_open(path).await.map_err(into_io_error)?;
         Ok(match strategy {
             Strategy::Mapped => Access::Mapped { file, path: path.to_owned(), map: RefCell::new(None) },
             _ => Access::Buffered {
@@ -131,25 +131,25 @@ impl Disk for OsDisk {
         Ok(entries)
     }
 
-    async fn open(&self, path: &Path, open: Open, strategy: Strategy) -> io::Result<OsFile> {
+    async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<OsFile> {
         let strategy = match strategy {
-            Strategy::DirectDsync if room::copies(path) => Strategy::Direct,
-            Strategy::Mapped if room::copies(path) => Strategy::Buffered,
+            Strategy::DirectDsync if room::is_copy_on_write(path) => Strategy::Direct,
+            Strategy::Mapped if room::is_copy_on_write(path) => Strategy::Buffered,
             strategy => strategy,
         };
-        Ok(OsFile { access: self.open_by(path, open, strategy).await?, room: Rc::clone(&self.room) })
+        Ok(OsFile { access: self.open_by(path, open, strategy).await?, space: Rc::clone(&self.space) })
     }
 
-    fn free(&self, dir: &Path) -> Option<Free> {
-        self.room.free(dir)
+    fn free(&self, dir: &Path) -> Option<FreeSpace> {
+        self.space.free(dir)
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        glommio::io::rename(from, to).await.map_err(plain)
+        glommio::io::rename(from, to).await.map_err(into_io_error)
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        glommio::io::remove(path).await.map_err(plain)
+        glommio::io::remove(path).await.map_err(into_io_error)
     }
 
     async fn remove_large(&self, path: &Path) -> io::Result<()> {
@@ -159,14 +159,14 @@ impl Disk for OsDisk {
         // Otherwise a crash could bring the file back with only part of its content.
         self.sync_dir(path.parent().unwrap_or(path)).await?;
         // If the thread is unavailable or its queue is full, closing the file frees all its space at once.
-        let _ = GIVER_BACK.try_send(file);
+        let _ = RECLAIM_QUEUE.try_send(file);
         Ok(())
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let dir = Directory::open(dir).await.map_err(plain)?;
-        dir.sync().await.map_err(plain)?;
-        dir.close().await.map_err(plain)
+        let dir = Directory::open(dir).await.map_err(into_io_error)?;
+        dir.sync().await.map_err(into_io_error)?;
+        dir.close().await.map_err(into_io_error)
     }
 
     async fn rest(&self, time: Duration) {
@@ -179,33 +179,34 @@ impl Disk for OsDisk {
 }
 
 /// The maximum number of files queued for the thread that frees their space. Further files are freed at once.
-const GIVING_BACK_MAX: usize = 64;
+const RECLAIM_QUEUE_LEN_MAX: usize = 64;
 
 /// The queue of the thread that frees the space of removed files.
-static GIVER_BACK: LazyLock<mpsc::SyncSender<fs::File>> = LazyLock::new(|| {
-    let (sender, files) = mpsc::sync_channel(GIVING_BACK_MAX);
-    let _ =
-        thread::Builder::new().name("room".to_owned()).spawn(move || files.iter().for_each(|file| give_back(&file)));
+static RECLAIM_QUEUE: LazyLock<mpsc::SyncSender<fs::File>> = LazyLock::new(|| {
+    let (sender, files) = mpsc::sync_channel(RECLAIM_QUEUE_LEN_MAX);
+    let _ = thread::Builder::new()
+        .name("room".to_owned())
+        .spawn(move || files.iter().for_each(|file| reclaim_gradually(&file)));
     sender
 });
 
 /// Shrinks an unlinked file step by step. With the `discard` mount option, freeing a whole snapshot or several segments
 /// at once delayed the log's syncs by 30 to 60 ms.
-fn give_back(file: &fs::File) {
+fn reclaim_gradually(file: &fs::File) {
     let mut len = file.metadata().map_or(0, |metadata| metadata.len());
     while len > 0 {
-        len = len.saturating_sub(GIVEN_BACK_BYTES);
+        len = len.saturating_sub(RECLAIM_STEP_BYTES);
         if file.set_len(len).is_err() {
             return;
         }
-        thread::sleep(GIVEN_BACK_EVERY);
+        thread::sleep(RECLAIM_INTERVAL);
     }
 }
 
 /// An open file.
 pub struct OsFile {
     access: Access,
-    room: Rc<Room>,
+    space: Rc<SpaceTracker>,
 }
 
 /// The handles of a file, by the strategy that it was opened with.
@@ -285,7 +286,7 @@ impl OsFile {
     async fn put(&self, filled: &Filled, len: usize, offset: u64) -> io::Result<()> {
         let written = match (&self.access, filled) {
             (Access::Direct { file, .. }, Filled::Direct(buffer)) => {
-                file.write_rc_at(Rc::clone(buffer), offset).await.map_err(plain)?
+                file.write_rc_at(Rc::clone(buffer), offset).await.map_err(into_io_error)?
             }
             (Access::Buffered { direct, .. }, Filled::Heap(bytes)) => direct.write_at(&bytes[..len], offset)?,
             (Access::Mapped { path, map, .. }, Filled::Heap(bytes)) => store(path, map, &bytes[..len], offset)?,
@@ -344,7 +345,7 @@ impl DiskFile for OsFile {
             if !is_no_space(&error) {
                 return Err(error);
             }
-            self.room.wait(&mut waiting, &self.path().unwrap_or_default(), &error).await;
+            self.space.wait(&mut waiting, &self.path().unwrap_or_default(), &error).await;
         }
         drop(waiting);
         self.keep(filled);
@@ -362,7 +363,7 @@ impl DiskFile for OsFile {
             Access::Direct { file, .. } => file.file_size().await,
             Access::Buffered { file, .. } | Access::Mapped { file, .. } => file.file_size().await,
         };
-        write_zeros(self, has_len.map_err(plain)?.next_multiple_of(BLOCK as u64), len).await
+        write_zeros(self, has_len.map_err(into_io_error)?.next_multiple_of(BLOCK as u64), len).await
     }
 
     async fn reserve(&self, len: u64) -> io::Result<bool> {
@@ -373,7 +374,7 @@ impl DiskFile for OsFile {
             Access::Direct { file, .. } => file.pre_allocate(len, false).await,
             Access::Buffered { file, .. } | Access::Mapped { file, .. } => file.pre_allocate(len, false).await,
         };
-        match reserved.map_err(plain) {
+        match reserved.map_err(into_io_error) {
             // The arguments are valid, so either error means that the file system does not support `fallocate`.
             Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) => Ok(false),
             reserved => reserved.map(|()| true),
@@ -382,15 +383,17 @@ impl DiskFile for OsFile {
 
     async fn sync(&self) -> io::Result<()> {
         match &self.access {
-            Access::Direct { file, .. } => file.fdatasync().await.map_err(plain),
-            Access::Buffered { file, .. } | Access::Mapped { file, .. } => file.fdatasync().await.map_err(plain),
+            Access::Direct { file, .. } => file.fdatasync().await.map_err(into_io_error),
+            Access::Buffered { file, .. } | Access::Mapped { file, .. } => {
+                file.fdatasync().await.map_err(into_io_error)
+            }
         }
     }
 
     async fn close(self) -> io::Result<()> {
         match self.access {
-            Access::Direct { file, .. } => file.close().await.map_err(plain),
-            Access::Buffered { file, .. } | Access::Mapped { file, .. } => file.close().await.map_err(plain),
+            Access::Direct { file, .. } => file.close().await.map_err(into_io_error),
+            Access::Buffered { file, .. } | Access::Mapped { file, .. } => file.close().await.map_err(into_io_error),
         }
     }
 }
@@ -418,17 +421,17 @@ fn store(path: &Path, map: &RefCell<Option<WriteMap>>, bytes: &[u8], offset: u64
     Ok(bytes.len())
 }
 
-fn options(open: Open) -> OpenOptions {
+fn options(open: OpenMode) -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o640);
-    if open == Open::Fresh {
+    if open == OpenMode::Fresh {
         options.create(true).truncate(true);
     }
     options
 }
 
 /// Extracts the I/O error from a glommio error, preserving the OS error code.
-fn plain<T>(error: GlommioError<T>) -> io::Error {
+fn into_io_error<T>(error: GlommioError<T>) -> io::Error {
     match error {
         GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. } => source,
         other => other.into(),

@@ -21,9 +21,11 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::disk::{BLOCK, Disk, DiskFile, Open, Strategy, join, or_gone, write_padded, write_zeros, write_zeros_while};
+use crate::disk::{
+    BLOCK, Disk, DiskFile, OpenMode, Strategy, ignore_not_found, join, write_padded, write_zeros, write_zeros_while,
+};
 use crate::error::{PrepareError, PurgeError, is_no_space};
-use crate::log::{Doing, Log, LogOptions, Part, Prepared, State};
+use crate::log::{InProgress, Log, LogOptions, Prepared, SegmentInfo, State};
 use crate::segment;
 
 /// The number of purged segments kept for reuse. One is enough, because the next segment is prepared while the active
@@ -31,14 +33,14 @@ use crate::segment;
 pub const SPARES_MAX: usize = 1;
 
 /// The pause between two 64 KiB slices while a segment is filled with zeros: 25 MB/s.
-const FILL_REST: Duration = Duration::from_micros(2_500);
+const FILL_PAUSE: Duration = Duration::from_micros(2_500);
 
 /// The pause while filling is well ahead of the log: 1.6 MB/s, so that fewer than one sync in a hundred waits for a
 /// slice.
-const FILL_REST_AHEAD: Duration = Duration::from_millis(40);
+const FILL_PAUSE_AHEAD: Duration = Duration::from_millis(40);
 
 /// A failed step: the operation as a verb, and the underlying error.
-pub(crate) type Step = (&'static str, io::Error);
+pub(crate) type FailedStep = (&'static str, io::Error);
 
 impl<D: Disk> Log<D> {
     /// Prepares the next segment, unless it is already prepared.
@@ -55,7 +57,7 @@ impl<D: Disk> Log<D> {
     /// # Cancel safety
     /// Cancel safe: the next call or the next start reuses or removes a partly prepared file.
     pub async fn prepare_next(&self) -> Result<(), PrepareError> {
-        let _doing = Doing::begin(&self.preparing, "one segment is made at a time");
+        let _doing = InProgress::begin(&self.preparing, "one segment is made at a time");
         let options = LogOptions { segment_len: self.next_len_wanted(), ..self.options.clone() };
         let (index, spare) = {
             let state = &mut *self.state.borrow_mut();
@@ -71,9 +73,9 @@ impl<D: Disk> Log<D> {
         };
         let made = match spare {
             Some(number) => reuse(&self.disk, &options, number, index).await,
-            None => make(&self.disk, &options, index, &[], async |filled| self.goes_on_filling(filled).await).await,
+            None => make(&self.disk, &options, index, &[], async |filled| self.pace_filling(filled).await).await,
         };
-        self.look_at_disk();
+        self.check_free_space();
         let file = made.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
         let state = &mut *self.state.borrow_mut();
         assert_eq!(state.active.home.index + 1, index, "the log cannot roll over without a next segment");
@@ -128,7 +130,7 @@ impl<D: Disk> Log<D> {
     /// If another purge or a truncation is in progress.
     pub async fn purge_before(&self, seq: u64) -> Result<usize, PurgeError> {
         assert!(!self.truncating.get(), "nothing is purged while the log is truncated");
-        let _doing = Doing::begin(&self.purging, "one purge at a time");
+        let _doing = InProgress::begin(&self.purging, "one purge at a time");
         self.remove_dead().await?;
         let mut purged = 0;
         while let Some(index) = self.purgeable(seq) {
@@ -138,7 +140,7 @@ impl<D: Disk> Log<D> {
                 move |source| PurgeError { doing, path, source }
             };
             // Remove the segment from the table before the first await, so that no new cursor can start to read it.
-            let leaving = Leaving { log: self, part: self.state.borrow_mut().segments.pop_front() };
+            let leaving = PurgeGuard { log: self, part: self.state.borrow_mut().segments.pop_front() };
             // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
             let free = !self.state.borrow().is_pinned(index);
             let keep = free && self.state.borrow().spares.len() < SPARES_MAX && self.reusable(&path);
@@ -146,11 +148,11 @@ impl<D: Disk> Log<D> {
                 let spare = join(self.dir(), &segment::spare_name(index));
                 self.disk.rename(&path, &spare).await.map_err(fail("rename"))?;
             } else if free {
-                or_gone(self.disk.remove_large(&path).await).map_err(fail("remove"))?;
+                ignore_not_found(self.disk.remove_large(&path).await).map_err(fail("remove"))?;
             } else {
-                or_gone(self.disk.remove(&path).await).map_err(fail("remove"))?;
+                ignore_not_found(self.disk.remove(&path).await).map_err(fail("remove"))?;
             }
-            leaving.has_left();
+            leaving.commit();
             if keep {
                 self.state.borrow_mut().spares.push(index);
             }
@@ -165,7 +167,7 @@ impl<D: Disk> Log<D> {
     /// far as the active segment is used, and crawls beyond that. It stops when the segment is needed soon: the active
     /// one is half full, `hurry` was called, or a long record is waiting. The rest stays allocated and reads as zero;
     /// only the first write to each block is slower.
-    async fn goes_on_filling(&self, filled: u64) -> bool {
+    async fn pace_filling(&self, filled: u64) -> bool {
         let (used, segment_len) = {
             let active = &self.state.borrow().active;
             (active.cursor.offset, active.segment_len)
@@ -173,7 +175,7 @@ impl<D: Disk> Log<D> {
         if used > segment_len / 2 || self.is_urgent.get() || self.wanted_len.get() > self.options.segment_len {
             return false;
         }
-        self.disk.rest(if filled > 2 * used { FILL_REST_AHEAD } else { FILL_REST }).await;
+        self.disk.rest(if filled > 2 * used { FILL_PAUSE_AHEAD } else { FILL_PAUSE }).await;
         true
     }
 
@@ -196,7 +198,7 @@ impl<D: Disk> Log<D> {
         self.disk.map(path).is_ok_and(|map| map.len() as u64 == self.options.segment_len)
     }
 
-    fn prepare_error(&self, index: u64, wanted: u64, (doing, source): Step) -> PrepareError {
+    fn prepare_error(&self, index: u64, wanted: u64, (doing, source): FailedStep) -> PrepareError {
         if is_no_space(&source) {
             return PrepareError::NoSpace { dir: self.dir().to_owned(), wanted, source };
         }
@@ -205,18 +207,18 @@ impl<D: Disk> Log<D> {
 }
 
 /// A segment that is being purged. It is put back into the table if the purge fails or is cancelled.
-struct Leaving<'a, D: Disk> {
+struct PurgeGuard<'a, D: Disk> {
     log: &'a Log<D>,
-    part: Option<Part>,
+    part: Option<SegmentInfo>,
 }
 
-impl<D: Disk> Leaving<'_, D> {
-    fn has_left(mut self) {
+impl<D: Disk> PurgeGuard<'_, D> {
+    fn commit(mut self) {
         self.part = None;
     }
 }
 
-impl<D: Disk> Drop for Leaving<'_, D> {
+impl<D: Disk> Drop for PurgeGuard<'_, D> {
     fn drop(&mut self) {
         if let Some(part) = self.part {
             self.log.state.borrow_mut().segments.push_front(part);
@@ -234,10 +236,10 @@ pub(crate) async fn make<D: Disk>(
     index: u64,
     head: &[u8],
     goes_on: impl AsyncFn(u64) -> bool,
-) -> Result<D::File, Step> {
+) -> Result<D::File, FailedStep> {
     let path = join(&options.dir, &segment::new_name(index));
     // Do not use the log's strategy, which may sync every write.
-    let file = disk.open(&path, Open::Fresh, Strategy::Direct).await.map_err(|source| ("create", source))?;
+    let file = disk.open(&path, OpenMode::Fresh, Strategy::Direct).await.map_err(|source| ("create", source))?;
     let filled = fill(&file, options, head, goes_on).await;
     drop(file);
     if let Err(step) = filled {
@@ -253,7 +255,7 @@ async fn fill<F: DiskFile>(
     options: &LogOptions,
     head: &[u8],
     goes_on: impl AsyncFn(u64) -> bool,
-) -> Result<(), Step> {
+) -> Result<(), FailedStep> {
     let is_reserved = file.reserve(options.segment_len).await.map_err(|source| ("allocate", source))?;
     write_padded(file, head, 0).await.map_err(|source| ("write", source))?;
     // Without a reservation, the file only grows by writing, so it must be filled to its full length.
@@ -264,12 +266,12 @@ async fn fill<F: DiskFile>(
 }
 
 /// Turns a spare into segment `index`. Once its header is wiped, nothing in it can be mistaken for log data.
-async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, Step> {
+async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
     let path = join(&options.dir, &segment::spare_name(number));
     // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a
     // file that is in use.
     disk.sync_dir(&options.dir).await.map_err(|source| ("sync the directory of", source))?;
-    let file = disk.open(&path, Open::Existing, Strategy::Direct).await.map_err(|source| ("open", source))?;
+    let file = disk.open(&path, OpenMode::Existing, Strategy::Direct).await.map_err(|source| ("open", source))?;
     write_zeros(&file, 0, BLOCK as u64).await.map_err(|source| ("wipe the header of", source))?;
     file.sync().await.map_err(|source| ("sync", source))?;
     drop(file);
@@ -277,11 +279,11 @@ async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64)
 }
 
 /// Renames a finished segment into the log, and opens it for appending.
-async fn install<D: Disk>(disk: &D, options: &LogOptions, from: &Path, index: u64) -> Result<D::File, Step> {
+async fn install<D: Disk>(disk: &D, options: &LogOptions, from: &Path, index: u64) -> Result<D::File, FailedStep> {
     let path = join(&options.dir, &segment::name(index));
     disk.rename(from, &path).await.map_err(|source| ("rename", source))?;
     disk.sync_dir(&options.dir).await.map_err(|source| ("sync the directory of", source))?;
-    disk.open(&path, Open::Existing, options.strategy).await.map_err(|source| ("open", source))
+    disk.open(&path, OpenMode::Existing, options.strategy).await.map_err(|source| ("open", source))
 }
 
 #[cfg(test)]

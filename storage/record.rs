@@ -41,7 +41,7 @@ pub struct Position {
 
 /// Identifies one segment of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Home {
+pub struct SegmentId {
     /// The log's random salt, so that no payload can be crafted to look like a batch.
     pub salt: u64,
     /// The segment's index, so that the old content of a recycled file is not mistaken for new content.
@@ -52,7 +52,7 @@ pub struct Home {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The segment that the batch belongs to.
-    pub home: Home,
+    pub home: SegmentId,
     /// Everything before this position was durable when the batch was written.
     pub durable: Position,
     /// Length of the records, in bytes.
@@ -94,7 +94,7 @@ impl Batch {
             return None;
         }
         Some(Batch {
-            home: Home { salt: u64_at(bytes, 8), index: u64_at(bytes, 16) },
+            home: SegmentId { salt: u64_at(bytes, 8), index: u64_at(bytes, 16) },
             durable: Position { index: u64_at(bytes, 24), offset: u64_at(bytes, 32) },
             len: u32_at(bytes, 48),
             count: u32_at(bytes, 52),
@@ -255,7 +255,7 @@ pub fn fuzz_record(bytes: &[u8]) {
     let Some((count, bytes)) = bytes.split_first() else { return };
     let mut sealed = bytes.to_vec();
     let end_chain = fuzz_seal(0, &mut sealed);
-    let home = Home { salt: 1, index: 1 };
+    let home = SegmentId { salt: 1, index: 1 };
     let (len, count) = (bytes.len() as u32, u32::from(*count));
     let batch = Batch { home, durable: Position::default(), len, count, flags: 0, chain: 0, end_chain };
     let _ = check_records(&batch, bytes, 0);

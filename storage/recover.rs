@@ -55,11 +55,11 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, DiskMap, UNREADABLE, block_down, join};
 use crate::error::{OpenError, VisitError};
-use crate::log::{LogOptions, Part, State};
-use crate::record::{self, FLAG_CLOSES, Home, Position};
-use crate::segment::{self, Cursor, Found, Header, Next};
+use crate::log::{LogOptions, SegmentInfo, State};
+use crate::record::{self, FLAG_CLOSES, Position, SegmentId};
+use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
 
-use settle::settle;
+use settle::make_writable;
 pub(crate) use settle::{create, wipe};
 
 /// Bytes read between two calls of the progress callback.
@@ -86,12 +86,12 @@ pub struct Recovered {
     /// Whether a new log was created.
     pub created: bool,
     /// The torn tail that was discarded, if any.
-    pub cut: Option<Cut>,
+    pub cut: Option<TornTail>,
 }
 
 /// A torn tail: a partly written batch that no sync acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     /// The segment.
     pub path: PathBuf,
     /// The offset at which the torn tail began.
@@ -113,12 +113,12 @@ pub(crate) struct Damage {
 
 /// The result of reading the log, before anything is changed.
 #[derive(Debug)]
-pub struct Exam {
+pub struct LogScan {
     pub(crate) recovered: Recovered,
     /// Where the log ends, or `None` if there is no log.
     pub(crate) end: Option<End>,
     /// The segment table, as in [`State`].
-    pub(crate) segments: VecDeque<Part>,
+    pub(crate) segments: VecDeque<SegmentInfo>,
 }
 
 /// The end of the log.
@@ -136,35 +136,35 @@ pub(crate) struct End {
 
 /// Why reading the log failed.
 #[derive(Debug)]
-pub(crate) enum ExamError {
+pub(crate) enum LogScanError {
     /// Damage at which a repair can truncate the log.
     Damage(Damage),
     /// An error that a repair cannot fix.
     Other(OpenError),
 }
 
-impl From<ExamError> for OpenError {
-    fn from(error: ExamError) -> OpenError {
+impl From<LogScanError> for OpenError {
+    fn from(error: LogScanError) -> OpenError {
         match error {
-            ExamError::Damage(damage) => damage.error,
-            ExamError::Other(error) => error,
+            LogScanError::Damage(damage) => damage.error,
+            LogScanError::Other(error) => error,
         }
     }
 }
 
-impl From<OpenError> for ExamError {
-    fn from(error: OpenError) -> ExamError {
-        ExamError::Other(error)
+impl From<OpenError> for LogScanError {
+    fn from(error: OpenError) -> LogScanError {
+        LogScanError::Other(error)
     }
 }
 
 /// A segment file and the status of its header.
 #[derive(Debug)]
-struct Facts {
+struct SegmentFile {
     index: u64,
     path: PathBuf,
     len: u64,
-    found: Found,
+    header: HeaderStatus,
 }
 
 /// Finds the log, lets `read` read it, and prepares it for appending.
@@ -172,7 +172,7 @@ pub(crate) async fn open<D: Disk>(
     disk: &D,
     options: &LogOptions,
     from_seq: u64,
-    read: impl FnOnce(LogReader<D::Map>) -> Result<Exam, OpenError>,
+    read: impl FnOnce(LogReader<D::Map>) -> Result<LogScan, OpenError>,
 ) -> Result<(State<D::File>, Recovered), OpenError> {
     let dir = &options.dir;
     disk.create_dir(dir).await.map_err(OpenError::io("create the directory", dir))?;
@@ -183,19 +183,19 @@ pub(crate) async fn open<D: Disk>(
         exam.recovered.created = true;
     }
     let end = exam.end.take().expect("a log was found or made");
-    let state = settle(disk, options, end, exam.segments).await?;
+    let state = make_writable(disk, options, end, exam.segments).await?;
     Ok((state, exam.recovered))
 }
 
 /// Reads and verifies the log without returning records or changing anything.
-pub(crate) async fn examine<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<Exam, ExamError> {
+pub(crate) async fn examine<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogScan, LogScanError> {
     find(disk, options, from_seq).await?.examine(|_, _| Ok(()), |_, _| ())
 }
 
 /// Applies the first table, and maps the segments that must be read.
-async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogReader<D::Map>, ExamError> {
+async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogReader<D::Map>, LogScanError> {
     let dir = options.dir.clone();
-    let Chosen { lower, used, unused } = choose(disk, gather(disk, &dir).await?, from_seq)?;
+    let SegmentGroups { lower, used, unused } = group_segments(disk, list_segments(disk, &dir).await?, from_seq)?;
     let Some((_, first)) = used.first() else {
         if from_seq > 0 && !options.may_create_after_snapshot {
             return Err(OpenError::NoLog { dir, from_seq }.into());
@@ -204,10 +204,10 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
     };
     if first.prev_seq > from_seq {
         let error = OpenError::Gap { dir, from_seq, log_after_seq: first.prev_seq };
-        return Err(ExamError::Damage(Damage { index: first.home.index, keep: 0, error }));
+        return Err(LogScanError::Damage(Damage { index: first.home.index, keep: 0, error }));
     }
-    let map = |(facts, header): (Facts, Header)| match disk.map(&facts.path) {
-        Ok(map) => Ok(Used { facts, header, map }),
+    let map = |(facts, header): (SegmentFile, Header)| match disk.map(&facts.path) {
+        Ok(map) => Ok(MappedSegment { file: facts, header, map }),
         Err(source) => Err(OpenError::io("map", &facts.path)(source)),
     };
     let used = used.into_iter().map(map).collect::<Result<_, OpenError>>()?;
@@ -216,8 +216,8 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
 
 /// A mapped segment that must be read.
 #[derive(Debug)]
-struct Used<M> {
-    facts: Facts,
+struct MappedSegment<M> {
+    file: SegmentFile,
     header: Header,
     map: M,
 }
@@ -228,11 +228,11 @@ pub struct LogReader<M> {
     dir: PathBuf,
     from_seq: u64,
     /// The segments before the first one to read, oldest first.
-    lower: Vec<Facts>,
+    lower: Vec<SegmentFile>,
     /// The segments to read, oldest first. Empty if there is no log.
-    used: Vec<Used<M>>,
+    used: Vec<MappedSegment<M>>,
     /// The segments after the last one in use.
-    unused: Vec<Facts>,
+    unused: Vec<SegmentFile>,
 }
 
 impl<M: DiskMap> LogReader<M> {
@@ -248,7 +248,7 @@ impl<M: DiskMap> LogReader<M> {
         self,
         visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
         progress: impl FnMut(u64, u64),
-    ) -> Result<Exam, OpenError> {
+    ) -> Result<LogScan, OpenError> {
         Ok(self.examine(visit, progress)?)
     }
 
@@ -256,19 +256,19 @@ impl<M: DiskMap> LogReader<M> {
         self,
         visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
         progress: impl FnMut(u64, u64),
-    ) -> Result<Exam, ExamError> {
+    ) -> Result<LogScan, LogScanError> {
         let LogReader { dir, from_seq, lower, used, unused } = self;
         if used.is_empty() {
             let recovered = Recovered { last_seq: from_seq, records: 0, bytes: 0, created: false, cut: None };
-            return Ok(Exam { recovered, end: None, segments: VecDeque::new() });
+            return Ok(LogScan { recovered, end: None, segments: VecDeque::new() });
         }
         let segments = known_segments(&lower, &used);
-        let total = used.iter().map(|used| used.facts.len).sum();
+        let total = used.iter().map(|used| used.file.len).sum();
         let mut walk = Walk { from_seq, visit, progress, done: 0, reported: 0, total, records: 0 };
         let end = walk.segments(used)?;
         let after = unused.iter().any(|facts| facts.index == end.header.home.index + 1);
         let recovered = conclude(&dir, from_seq, &end, after, walk.records, total)?;
-        Ok(Exam { recovered, segments, end: Some(end) })
+        Ok(LogScan { recovered, segments, end: Some(end) })
     }
 }
 
@@ -280,30 +280,30 @@ fn conclude(
     file_after: bool,
     records: u64,
     bytes: u64,
-) -> Result<Recovered, ExamError> {
+) -> Result<Recovered, LogScanError> {
     let index = end.header.home.index;
     let path = join(dir, &segment::name(index));
     if end.cursor.last_seq < from_seq {
         let error = OpenError::Corrupt { path, offset: end.cursor.offset, reason: ENDS_BEFORE_SNAPSHOT };
-        return Err(ExamError::Damage(Damage { index, keep: 0, error }));
+        return Err(LogScanError::Damage(Damage { index, keep: 0, error }));
     }
     if end.closed && !file_after {
         let error = OpenError::Missing { path: join(dir, &segment::name(index + 1)) };
-        return Err(ExamError::Damage(Damage { index: index + 1, keep: 0, error }));
+        return Err(LogScanError::Damage(Damage { index: index + 1, keep: 0, error }));
     }
     let offset = end.cursor.offset;
-    let cut = end.torn_end.map(|torn_end| Cut { path, offset, len: torn_end - offset });
+    let cut = end.torn_end.map(|torn_end| TornTail { path, offset, len: torn_end - offset });
     Ok(Recovered { last_seq: end.cursor.last_seq, records, bytes, created: false, cut })
 }
 
-async fn gather<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<Facts>, OpenError> {
+async fn list_segments<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SegmentFile>, OpenError> {
     let entries = disk.list(dir).await.map_err(OpenError::io("list", dir))?;
     let mut facts = Vec::new();
     for entry in entries {
         let Some(index) = segment::index_of(&entry.name) else { continue };
         let path = join(dir, &entry.name);
         let found = segment::mapped_header(&disk.map(&path).map_err(OpenError::io("map", &path))?);
-        facts.push(Facts { index, path, len: entry.len, found });
+        facts.push(SegmentFile { index, path, len: entry.len, header: found });
     }
     // Names have a fixed width, but do not rely on the order in which the disk lists them.
     facts.sort_by_key(|facts| facts.index);
@@ -311,17 +311,21 @@ async fn gather<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<Facts>, OpenError> 
 }
 
 /// The segments of a directory, grouped by how recovery treats them.
-struct Chosen {
+struct SegmentGroups {
     /// The segments before the first one to read, oldest first.
-    lower: Vec<Facts>,
+    lower: Vec<SegmentFile>,
     /// The segments to read, oldest first.
-    used: Vec<(Facts, Header)>,
+    used: Vec<(SegmentFile, Header)>,
     /// The segments after the last one in use.
-    unused: Vec<Facts>,
+    unused: Vec<SegmentFile>,
 }
 
-fn choose<D: Disk>(disk: &D, mut facts: Vec<Facts>, from_seq: u64) -> Result<Chosen, ExamError> {
-    let (mut used, mut unused): (Vec<(Facts, Header)>, _) = (Vec::new(), Vec::new());
+fn group_segments<D: Disk>(
+    disk: &D,
+    mut facts: Vec<SegmentFile>,
+    from_seq: u64,
+) -> Result<SegmentGroups, LogScanError> {
+    let (mut used, mut unused): (Vec<(SegmentFile, Header)>, _) = (Vec::new(), Vec::new());
     while let Some(candidate) = facts.pop() {
         if let Some((_, newer)) = used.last() {
             if newer.prev_seq <= from_seq {
@@ -333,7 +337,7 @@ fn choose<D: Disk>(disk: &D, mut facts: Vec<Facts>, from_seq: u64) -> Result<Cho
             }
             missing_between(&candidate, newer)?;
         }
-        match judge(disk, &candidate, !used.is_empty())? {
+        match header_if_used(disk, &candidate, !used.is_empty())? {
             Some(header) => used.push((candidate, header)),
             None => unused.push(candidate),
         }
@@ -342,49 +346,49 @@ fn choose<D: Disk>(disk: &D, mut facts: Vec<Facts>, from_seq: u64) -> Result<Cho
         return Err(corrupt(first, 0, 0, "the segment header is missing or corrupt"));
     }
     used.reverse();
-    Ok(Chosen { lower: facts, used, unused })
+    Ok(SegmentGroups { lower: facts, used, unused })
 }
 
-fn missing_between(candidate: &Facts, newer: &Header) -> Result<(), ExamError> {
+fn missing_between(candidate: &SegmentFile, newer: &Header) -> Result<(), LogScanError> {
     let wanted = newer.prev_index();
     if candidate.index == wanted {
         return Ok(());
     }
     let error = OpenError::Missing { path: candidate.path.with_file_name(segment::name(wanted)) };
-    Err(ExamError::Damage(Damage { index: wanted, keep: 0, error }))
+    Err(LogScanError::Damage(Damage { index: wanted, keep: 0, error }))
 }
 
 /// Applies the first table to one segment. Returns its header if it is in use, or `None` if it is unused.
-fn judge<D: Disk>(disk: &D, facts: &Facts, newer_used: bool) -> Result<Option<Header>, ExamError> {
-    match facts.found {
-        Found::Header(header) if header.home.index != facts.index => {
+fn header_if_used<D: Disk>(disk: &D, facts: &SegmentFile, newer_used: bool) -> Result<Option<Header>, LogScanError> {
+    match facts.header {
+        HeaderStatus::Header(header) if header.home.index != facts.index => {
             Err(corrupt(facts, 0, 0, "the header belongs to another segment: files were swapped or renamed"))
         }
-        Found::Header(header) if facts.len < header.segment_len => {
+        HeaderStatus::Header(header) if facts.len < header.segment_len => {
             Err(corrupt(facts, facts.len, 0, "the file is shorter than expected"))
         }
-        Found::Header(header) => Ok(Some(header)),
-        Found::Version(version) => Err(OpenError::Version { path: facts.path.clone(), version }.into()),
-        Found::Unreadable => Err(corrupt(facts, 0, 0, UNREADABLE)),
-        Found::Empty | Found::Damaged => {
+        HeaderStatus::Header(header) => Ok(Some(header)),
+        HeaderStatus::Version(version) => Err(OpenError::Version { path: facts.path.clone(), version }.into()),
+        HeaderStatus::Unreadable => Err(corrupt(facts, 0, 0, UNREADABLE)),
+        HeaderStatus::Empty | HeaderStatus::Damaged => {
             let map = disk.map(&facts.path).map_err(OpenError::io("map", &facts.path))?;
             let start = Position { index: facts.index, offset: 0 };
             if newer_used || segment::proof_of_loss(&map, None, start).is_some() {
                 return Err(corrupt(facts, 0, 0, "the segment header is missing or corrupt"));
             }
-            all_read(facts, &map, 0)?;
+            check_readable(facts, &map, 0)?;
             Ok(None)
         }
     }
 }
 
-fn corrupt(facts: &Facts, offset: u64, keep: u64, reason: &'static str) -> ExamError {
+fn corrupt(facts: &SegmentFile, offset: u64, keep: u64, reason: &'static str) -> LogScanError {
     let error = OpenError::Corrupt { path: facts.path.clone(), offset, reason };
-    ExamError::Damage(Damage { index: facts.index, keep, error })
+    LogScanError::Damage(Damage { index: facts.index, keep, error })
 }
 
 /// Checks that all pages of a segment accessed so far were readable. `keep` is as in [`Damage`].
-fn all_read(facts: &Facts, map: &impl DiskMap, keep: u64) -> Result<(), ExamError> {
+fn check_readable(facts: &SegmentFile, map: &impl DiskMap, keep: u64) -> Result<(), LogScanError> {
     match map.lost() {
         None => Ok(()),
         Some(offset) => Err(corrupt(facts, offset, keep, UNREADABLE)),
@@ -403,12 +407,12 @@ struct Walk<V, P> {
 }
 
 impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V, P> {
-    fn segments<M: DiskMap>(&mut self, used: Vec<Used<M>>) -> Result<End, ExamError> {
+    fn segments<M: DiskMap>(&mut self, used: Vec<MappedSegment<M>>) -> Result<End, LogScanError> {
         let mut end: Option<End> = None;
         let newer: Vec<Header> = used.iter().skip(1).map(|used| used.header).collect();
-        for (at, Used { facts, header, map }) in used.into_iter().enumerate() {
+        for (at, MappedSegment { file: facts, header, map }) in used.into_iter().enumerate() {
             if let Some(before) = &end {
-                linked(&facts, &header, before)?;
+                check_link(&facts, &header, before)?;
             }
             end = Some(self.segment(&facts, &header, &map, newer.get(at))?);
             self.report(facts.len - self.done.min(facts.len), true);
@@ -421,11 +425,11 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
     /// Applies the second table to one segment.
     fn segment(
         &mut self,
-        facts: &Facts,
+        facts: &SegmentFile,
         header: &Header,
         bytes: &impl DiskMap,
         newer: Option<&Header>,
-    ) -> Result<End, ExamError> {
+    ) -> Result<End, LogScanError> {
         let mut cursor = Cursor::start(header);
         let mut last = (0, 0);
         let cut_at = newer.and_then(Header::cut_at);
@@ -435,7 +439,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             }
             match segment::next(header.home, bytes, &cursor, cut_at) {
                 Next::Batch { batch, records, behind } => {
-                    self.show(facts, records, || all_read(facts, bytes, cursor.offset))?;
+                    self.visit_records(facts, records, || check_readable(facts, bytes, cursor.offset))?;
                     self.report(behind.offset, false);
                     cursor = behind;
                     last = (batch.count, batch.flags);
@@ -454,19 +458,19 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             !ends_here && (newer.is_some() || segment::proof_of_loss(bytes, Some(header.home.salt), place).is_some());
         let tail = bytes[block_down(cursor.offset) as usize..cursor.offset as usize].to_vec();
         // Check after all reads above, because a lost page looks like the end of the log.
-        all_read(facts, bytes, cursor.offset)?;
+        check_readable(facts, bytes, cursor.offset)?;
         if is_loss {
             return Err(corrupt(facts, bad_offset, cursor.offset, "corrupt batch"));
         }
         Ok(End { header: *header, cursor, tail, closed, unproven: last.0 > 0, torn_end })
     }
 
-    fn show(
+    fn visit_records(
         &mut self,
-        facts: &Facts,
+        facts: &SegmentFile,
         records: &[u8],
-        all_read: impl Fn() -> Result<(), ExamError>,
-    ) -> Result<(), ExamError> {
+        all_read: impl Fn() -> Result<(), LogScanError>,
+    ) -> Result<(), LogScanError> {
         for (seq, payload) in record::records(records).filter(|(seq, _)| *seq > self.from_seq) {
             self.records += 1;
             let visited = (self.visit)(seq, payload);
@@ -489,7 +493,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
 }
 
 /// Checks that a segment's header matches the end of the previous segment.
-fn linked(facts: &Facts, header: &Header, before: &End) -> Result<(), ExamError> {
+fn check_link(facts: &SegmentFile, header: &Header, before: &End) -> Result<(), LogScanError> {
     let found = (before.cursor.offset, before.cursor.chain, before.cursor.last_seq, before.header.home.salt);
     let said = (header.prev_end, header.link, header.prev_seq, header.home.salt);
     if found == said { Ok(()) } else { Err(corrupt(facts, 0, 0, "it does not follow the segment before it")) }
@@ -497,11 +501,11 @@ fn linked(facts: &Facts, header: &Header, before: &End) -> Result<(), ExamError>
 
 /// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
 /// successor, so that no segment is purged too early.
-fn known_segments<M>(lower: &[Facts], used: &[Used<M>]) -> VecDeque<Part> {
-    let mut known = VecDeque::<Part>::new();
-    for (at, Used { facts, header, .. }) in used.iter().enumerate() {
+fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
+    let mut known = VecDeque::<SegmentInfo>::new();
+    for (at, MappedSegment { file: facts, header, .. }) in used.iter().enumerate() {
         let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
-        known.push_back(Part { index: facts.index, prev_seq: header.prev_seq, cut_at, linked: true });
+        known.push_back(SegmentInfo { index: facts.index, prev_seq: header.prev_seq, cut_at, linked: true });
     }
     let oldest = &used[0].header;
     let salt = oldest.home.salt;
@@ -510,14 +514,14 @@ fn known_segments<M>(lower: &[Facts], used: &[Used<M>]) -> VecDeque<Part> {
         if facts.index > prev_index {
             continue; // Dropped by a truncation.
         }
-        let header = match facts.found {
-            Found::Header(header) if header.home == (Home { salt, index: facts.index }) => Some(header),
+        let header = match facts.header {
+            HeaderStatus::Header(header) if header.home == (SegmentId { salt, index: facts.index }) => Some(header),
             _ => None,
         };
         let newer = known.front_mut().expect("a segment is in use");
         newer.linked = header.is_some() && facts.index == prev_index;
         prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
-        known.push_front(Part { index: facts.index, prev_seq, cut_at, linked: true });
+        known.push_front(SegmentInfo { index: facts.index, prev_seq, cut_at, linked: true });
         prev_index = header.map_or(facts.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }

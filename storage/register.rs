@@ -23,7 +23,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, Open, Strategy, Wait, write_padded};
+use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, OpenMode, Strategy, Wait, write_padded};
 use crate::error::RegisterError;
 use crate::record::{u32_at, u64_at};
 
@@ -70,7 +70,7 @@ impl<D: Disk> Register<D> {
         let slot = newest(&map, path)?;
         drop(map);
         let file =
-            disk.open(path, Open::Existing, Strategy::Buffered).await.map_err(RegisterError::io("open", path))?;
+            disk.open(path, OpenMode::Existing, Strategy::Buffered).await.map_err(RegisterError::io("open", path))?;
         file.sync().await.map_err(RegisterError::io("sync", path))?;
         // The previous process may have died between its rename and the directory sync.
         disk.sync_dir(dir_of(path)).await.map_err(RegisterError::io("sync the directory of", path))?;
@@ -98,7 +98,7 @@ impl<D: Disk> Register<D> {
     pub async fn save(&self, value: &[u8]) -> Result<(), RegisterError> {
         assert!(value.len() <= VALUE_LEN_MAX, "a value of {} bytes", value.len());
         assert!(!self.saving.replace(true), "one save at a time");
-        let _guard = Saving(&self.saving);
+        let _guard = SaveGuard(&self.saving);
         if self.closed.replace(true) {
             return Err(RegisterError::Closed);
         }
@@ -130,9 +130,9 @@ pub fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Option<Vec<u8>>, RegisterE
 }
 
 /// Clears the `saving` flag when a save ends or is cancelled.
-struct Saving<'a>(&'a Cell<bool>);
+struct SaveGuard<'a>(&'a Cell<bool>);
 
-impl Drop for Saving<'_> {
+impl Drop for SaveGuard<'_> {
     fn drop(&mut self) {
         self.0.set(false);
     }
@@ -159,7 +159,7 @@ async fn make<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
     let dir = dir_of(path);
     let name = path.file_name().expect("a register has a name").to_string_lossy();
     let tmp = dir.join(format!("{name}{TMP_SUFFIX}"));
-    let file = disk.open(&tmp, Open::Fresh, Strategy::Buffered).await.map_err(RegisterError::io("create", &tmp))?;
+    let file = disk.open(&tmp, OpenMode::Fresh, Strategy::Buffered).await.map_err(RegisterError::io("create", &tmp))?;
     let mut bytes = vec![0; 2 * BLOCK];
     encode(0, None, &mut bytes[..BLOCK]);
     file.allocate(bytes.len() as u64).await.map_err(RegisterError::io("allocate", &tmp))?;
@@ -189,28 +189,28 @@ fn slot_crc(slot: &[u8]) -> u32 {
 }
 
 /// The result of decoding a slot.
-enum Found {
+enum SlotStatus {
     Slot(Slot),
     Version(u32),
     Nothing,
 }
 
-fn decode(bytes: &[u8], place: usize) -> Found {
-    let Some(slot) = bytes.get(place * BLOCK..place * BLOCK + SLOT_LEN) else { return Found::Nothing };
+fn decode(bytes: &[u8], place: usize) -> SlotStatus {
+    let Some(slot) = bytes.get(place * BLOCK..place * BLOCK + SLOT_LEN) else { return SlotStatus::Nothing };
     if &slot[0..8] != MAGIC || u32_at(slot, 12) != slot_crc(slot) {
-        return Found::Nothing;
+        return SlotStatus::Nothing;
     }
     if u32_at(slot, 8) != VERSION {
-        return Found::Version(u32_at(slot, 8));
+        return SlotStatus::Version(u32_at(slot, 8));
     }
     let (number, len) = (u64_at(slot, 16), u32_at(slot, 24) as usize);
     let Some(value) = slot.get(VALUE_AT..VALUE_AT + len).filter(|_| len <= VALUE_LEN_MAX) else {
-        return Found::Nothing;
+        return SlotStatus::Nothing;
     };
     if number % 2 != place as u64 {
-        return Found::Nothing;
+        return SlotStatus::Nothing;
     }
-    Found::Slot(Slot { number, value: (number > 0).then(|| value.to_vec()) })
+    SlotStatus::Slot(Slot { number, value: (number > 0).then(|| value.to_vec()) })
 }
 
 /// Returns the valid slot with the highest number.
@@ -222,9 +222,9 @@ fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     }
     for slot in slots {
         match slot {
-            Found::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
-            Found::Slot(_) | Found::Nothing => {}
-            Found::Version(version) => return Err(RegisterError::Version { path: path.to_owned(), version }),
+            SlotStatus::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
+            SlotStatus::Slot(_) | SlotStatus::Nothing => {}
+            SlotStatus::Version(version) => return Err(RegisterError::Version { path: path.to_owned(), version }),
         }
     }
     best.ok_or_else(|| RegisterError::Damaged { path: path.to_owned(), unreadable: None })

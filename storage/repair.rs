@@ -14,11 +14,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, Open, Strategy, UNREADABLE, block_down, join, write_padded};
+use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, OpenMode, Strategy, UNREADABLE, block_down, join, write_padded};
 use crate::error::{OpenError, RepairError};
 use crate::log::LogOptions;
 use crate::prepare;
-use crate::recover::{self, Damage, ExamError, wipe};
+use crate::recover::{self, Damage, LogScanError, wipe};
 use crate::segment;
 
 /// Bytes copied at a time.
@@ -44,22 +44,22 @@ pub struct Repaired {
 /// retried.
 pub async fn repair<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<Repaired, RepairError> {
     let damage = match recover::examine(disk, options, from_seq).await {
-        Ok(_) => return Err(RepairError::Sound),
-        Err(ExamError::Other(error)) => return Err(RepairError::Hopeless(error)),
-        Err(ExamError::Damage(damage)) => damage,
+        Ok(_) => return Err(RepairError::NotDamaged),
+        Err(LogScanError::Other(error)) => return Err(RepairError::Hopeless(error)),
+        Err(LogScanError::Damage(damage)) => damage,
     };
-    let knife = Knife { disk, options };
+    let knife = Repairer { disk, options };
     let saved = knife.cut(&damage).await?;
     let last_seq = knife.finish(from_seq).await?;
     Ok(Repaired { damage: damage.error, last_seq, saved })
 }
 
-struct Knife<'a, D: Disk> {
+struct Repairer<'a, D: Disk> {
     disk: &'a D,
     options: &'a LogOptions,
 }
 
-impl<D: Disk> Knife<'_, D> {
+impl<D: Disk> Repairer<'_, D> {
     async fn cut(&self, damage: &Damage) -> Result<Vec<PathBuf>, RepairError> {
         let mut saved = Vec::new();
         let names = self.indices().await?;
@@ -80,9 +80,9 @@ impl<D: Disk> Knife<'_, D> {
         for _ in 0..2 {
             match recover::examine(self.disk, self.options, from_seq).await {
                 Ok(exam) if exam.end.is_some() => return Ok(exam.recovered.last_seq),
-                Ok(_) => self.begin_anew(from_seq).await?,
-                Err(ExamError::Other(OpenError::NoLog { .. })) => self.begin_anew(from_seq).await?,
-                Err(ExamError::Damage(Damage { index, error: OpenError::Missing { .. }, .. })) => {
+                Ok(_) => self.recreate_log(from_seq).await?,
+                Err(LogScanError::Other(OpenError::NoLog { .. })) => self.recreate_log(from_seq).await?,
+                Err(LogScanError::Damage(Damage { index, error: OpenError::Missing { .. }, .. })) => {
                     self.add(index).await?
                 }
                 Err(error) => return Err(RepairError::Hopeless(error.into())),
@@ -111,7 +111,7 @@ impl<D: Disk> Knife<'_, D> {
             // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
             return Err(io("read", &path)(std::io::Error::other(UNREADABLE)));
         }
-        let copy = self.disk.open(&saved, Open::Fresh, Strategy::Buffered).await.map_err(io("create", &saved))?;
+        let copy = self.disk.open(&saved, OpenMode::Fresh, Strategy::Buffered).await.map_err(io("create", &saved))?;
         for (number, piece) in map[keep as usize..].chunks(COPY_LEN).enumerate() {
             write_padded(&copy, piece, (number * COPY_LEN) as u64).await.map_err(io("write", &saved))?;
         }
@@ -121,7 +121,7 @@ impl<D: Disk> Knife<'_, D> {
         copy.sync().await.map_err(io("sync", &saved))?;
         self.sync_dir().await?;
         drop(map);
-        let file = self.disk.open(&path, Open::Existing, self.options.strategy).await.map_err(io("open", &path))?;
+        let file = self.disk.open(&path, OpenMode::Existing, self.options.strategy).await.map_err(io("open", &path))?;
         wipe(&file, &tail, keep, block_down(len)).await.map_err(io("wipe", &path))?;
         file.sync().await.map_err(io("sync", &path))?;
         Ok(saved)
@@ -129,7 +129,7 @@ impl<D: Disk> Knife<'_, D> {
 
     /// Creates a new first segment. Its index is above all earlier ones, so that a saved segment cannot be mistaken for
     /// it.
-    async fn begin_anew(&self, from_seq: u64) -> Result<(), RepairError> {
+    async fn recreate_log(&self, from_seq: u64) -> Result<(), RepairError> {
         let names = self.disk.list(&self.options.dir).await.map_err(io("list", &self.options.dir))?;
         let highest = names.iter().filter_map(|entry| saved_index(&entry.name)).max().unwrap_or(0);
         recover::create(self.disk, self.options, highest + 1, from_seq).await.map_err(RepairError::Hopeless)

@@ -25,7 +25,7 @@
 
 use crate::disk::{BLOCK, DiskMap};
 pub use crate::record::fuzz_record;
-use crate::record::{self, BATCH_HEADER_LEN, Batch, Home, Position};
+use crate::record::{self, BATCH_HEADER_LEN, Batch, Position, SegmentId};
 
 const MAGIC: &[u8; 8] = b"ringklog";
 const VERSION: u32 = 1;
@@ -43,7 +43,7 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The log's salt and this segment's index.
-    pub home: Home,
+    pub home: SegmentId,
     /// Length of the file, in bytes.
     pub segment_len: u64,
     /// The highest seq before this segment.
@@ -95,7 +95,7 @@ fn header_crc(block: &[u8]) -> u32 {
 
 /// The result of decoding a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum HeaderStatus {
     /// A header with a valid CRC.
     Header(Header),
     /// A header with an unknown format version.
@@ -109,30 +109,30 @@ pub enum Found {
 }
 
 /// Reads the header of a segment file that is mapped.
-pub fn mapped_header(map: &impl DiskMap) -> Found {
+pub fn mapped_header(map: &impl DiskMap) -> HeaderStatus {
     let found = header(map);
-    if map.lost().is_some() { Found::Unreadable } else { found }
+    if map.lost().is_some() { HeaderStatus::Unreadable } else { found }
 }
 
 /// Reads the header of a segment file.
-pub fn header(bytes: &[u8]) -> Found {
-    let Some(block) = bytes.get(..BLOCK) else { return Found::Empty };
+pub fn header(bytes: &[u8]) -> HeaderStatus {
+    let Some(block) = bytes.get(..BLOCK) else { return HeaderStatus::Empty };
     if block.iter().all(|&byte| byte == 0) {
-        return Found::Empty;
+        return HeaderStatus::Empty;
     }
     if &block[0..8] != MAGIC || record::u32_at(block, 12) != header_crc(block) {
-        return Found::Damaged;
+        return HeaderStatus::Damaged;
     }
     match record::u32_at(block, 8) {
-        VERSION => Found::Header(Header {
-            home: Home { salt: record::u64_at(block, 32), index: record::u64_at(block, 16) },
+        VERSION => HeaderStatus::Header(Header {
+            home: SegmentId { salt: record::u64_at(block, 32), index: record::u64_at(block, 16) },
             segment_len: record::u64_at(block, 24),
             prev_seq: record::u64_at(block, 40),
             prev_end: record::u64_at(block, 48),
             link: record::u32_at(block, 56),
             cut: record::u32_at(block, 60),
         }),
-        version => Found::Version(version),
+        version => HeaderStatus::Version(version),
     }
 }
 
@@ -179,7 +179,7 @@ pub enum Next<'a> {
 
 /// Reads the batch at `cursor`. If the segment was truncated at `cut_at`, only the records before that offset are
 /// checked and returned.
-pub fn next<'a>(home: Home, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
+pub fn next<'a>(home: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
     let Some(rest) = bytes.get(at..) else { return Next::Nothing };
     let Some(batch) = Batch::decode(cursor.offset, rest).filter(|batch| batch.home == home) else {
@@ -268,7 +268,7 @@ pub(crate) fn number_after(name: &str, prefix: &str) -> Option<u64> {
 /// without panicking.
 pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
-    let home = Home { salt: 1, index: 1 };
+    let home = SegmentId { salt: 1, index: 1 };
     let mut image = vec![0; BLOCK];
     Header { home, segment_len: bytes.len() as u64, prev_seq: 0, prev_end: 0, link: 0, cut: 0 }.encode(&mut image);
     image.extend_from_slice(bytes);
@@ -286,7 +286,7 @@ pub fn fuzz_segment(bytes: &[u8]) {
 }
 
 fn fuzz_walk(bytes: &[u8]) {
-    let Found::Header(head) = header(bytes) else {
+    let HeaderStatus::Header(head) = header(bytes) else {
         proof_of_loss(bytes, None, Position { index: 1, offset: 0 });
         return;
     };

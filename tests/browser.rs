@@ -17,7 +17,7 @@ use std::time::Duration;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::{Value, json};
 
-use crate::command::without_habits;
+use crate::command::without_host_env;
 use crate::peers;
 
 /// The response timeout. Only a hang reaches it.
@@ -32,7 +32,7 @@ pub struct Browser {
     last: u64,
     session: Option<String>,
     is_loaded: bool,
-    complaints: VecDeque<String>,
+    errors: VecDeque<String>,
 }
 
 impl Browser {
@@ -56,7 +56,7 @@ impl Browser {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        let child = without_habits(&mut shell).spawn().expect("there is a shell");
+        let child = without_host_env(&mut shell).spawn().expect("there is a shell");
         // Open for reading and writing, so that the call does not block until the other end is opened.
         let requests = File::options().read(true).write(true).open(&pipes[0]).expect("the pipe was created above");
         let (sender, answers) = mpsc::channel();
@@ -71,31 +71,31 @@ impl Browser {
             }
         });
         let mut browser =
-            Browser { child, requests, answers, last: 0, session: None, is_loaded: false, complaints: VecDeque::new() };
-        let target = browser.ask("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].clone();
-        let attached = browser.ask("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
+            Browser { child, requests, answers, last: 0, session: None, is_loaded: false, errors: VecDeque::new() };
+        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].clone();
+        let attached = browser.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
         browser.session = attached["sessionId"].as_str().map(str::to_owned);
-        browser.ask("Runtime.enable", json!({}));
-        browser.ask("Log.enable", json!({}));
-        browser.ask("Page.enable", json!({}));
-        browser.ask("Page.navigate", json!({ "url": url }));
+        browser.call("Runtime.enable", json!({}));
+        browser.call("Log.enable", json!({}));
+        browser.call("Page.enable", json!({}));
+        browser.call("Page.navigate", json!({ "url": url }));
         while !browser.is_loaded {
-            let message = browser.hear("the page");
-            browser.note(&message);
+            let message = browser.receive("the page");
+            browser.on_event(&message);
         }
         browser
     }
 
-    fn hear(&self, about: &str) -> Value {
+    fn receive(&self, about: &str) -> Value {
         self.answers.recv_timeout(LIMIT).unwrap_or_else(|_| panic!("timed out waiting for the browser: {about}"))
     }
 
     /// Handles an unsolicited event from the browser.
-    fn note(&mut self, message: &Value) {
+    fn on_event(&mut self, message: &Value) {
         match message["method"].as_str() {
             Some("Page.loadEventFired") => self.is_loaded = true,
             Some("Runtime.exceptionThrown" | "Log.entryAdded") => {
-                self.complaints.push_back(message["params"].to_string());
+                self.errors.push_back(message["params"].to_string());
             }
             _ => {}
         }
@@ -105,7 +105,7 @@ impl Browser {
     ///
     /// # Panics
     /// If the browser returns an error or does not respond.
-    pub fn ask(&mut self, method: &str, params: Value) -> Value {
+    pub fn call(&mut self, method: &str, params: Value) -> Value {
         self.last += 1;
         let mut request = json!({ "id": self.last, "method": method, "params": params });
         if let Some(session) = &self.session {
@@ -113,12 +113,12 @@ impl Browser {
         }
         self.requests.write_all(format!("{request}\0").as_bytes()).expect("the pipe is open on both sides");
         loop {
-            let message = self.hear(method);
+            let message = self.receive(method);
             if message["id"] == self.last {
                 assert!(message["error"].is_null(), "{request}: {message}");
                 return message["result"].clone();
             }
-            self.note(&message);
+            self.on_event(&message);
         }
     }
 
@@ -128,7 +128,7 @@ impl Browser {
     /// If the expression throws.
     pub fn value(&mut self, expression: &str) -> Value {
         let params = json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
-        let answer = self.ask("Runtime.evaluate", params);
+        let answer = self.call("Runtime.evaluate", params);
         assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
         answer["result"]["value"].clone()
     }
@@ -167,13 +167,13 @@ impl Browser {
             if key == "Enter" && kind == "keyDown" {
                 event["text"] = json!("\r");
             }
-            self.ask("Input.dispatchKeyEvent", event);
+            self.call("Input.dispatchKeyEvent", event);
         }
     }
 
     /// Returns the errors reported since the last call: script exceptions and content security policy violations.
-    pub fn complaints(&mut self) -> Vec<String> {
-        self.complaints.drain(..).collect()
+    pub fn take_errors(&mut self) -> Vec<String> {
+        self.errors.drain(..).collect()
     }
 }
 

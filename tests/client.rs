@@ -165,7 +165,7 @@ impl Handshake {
 
 /// A `ConnectResponse`, the server's first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Granted {
+pub struct ConnectResponse {
     /// Always 0.
     pub protocol_version: i32,
     /// The negotiated timeout, or 0 if the session was refused.
@@ -178,7 +178,7 @@ pub struct Granted {
     pub read_only: Option<u8>,
 }
 
-impl Granted {
+impl ConnectResponse {
     /// Decodes a frame. Returns `None` if bytes are missing or left over.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
@@ -245,7 +245,7 @@ impl Reply {
 pub struct Session {
     connection: Connection,
     /// The server's response to the handshake.
-    pub granted: Granted,
+    pub granted: ConnectResponse,
     /// The watch notifications received, in order of arrival.
     pub events: VecDeque<Event>,
     /// The highest zxid in any reply.
@@ -291,7 +291,8 @@ impl Session {
         match connection.receive() {
             Received::Frame(bytes) => Ok(Self {
                 connection,
-                granted: Granted::decode(&bytes).unwrap_or_else(|| panic!("invalid ConnectResponse: {bytes:02x?}")),
+                granted: ConnectResponse::decode(&bytes)
+                    .unwrap_or_else(|| panic!("invalid ConnectResponse: {bytes:02x?}")),
                 events: VecDeque::new(),
                 last_zxid: handshake.last_zxid_seen,
                 xid: 0,
@@ -301,7 +302,7 @@ impl Session {
     }
 
     /// Returns the handshake that resumes this session on another connection.
-    pub fn again(&self) -> Handshake {
+    pub fn resume_handshake(&self) -> Handshake {
         Handshake {
             session_id: self.granted.session_id,
             password: Some(self.granted.password.clone()),
@@ -316,7 +317,7 @@ impl Session {
     /// # Errors
     /// If the connection closes or times out before the server's first frame.
     pub fn reattach(&self, address: SocketAddr) -> Result<Self, Received> {
-        Self::handshake(address, &self.again())
+        Self::handshake(address, &self.resume_handshake())
     }
 
     /// Returns the session id.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Environment variables that affect logging, colours, locale, time zone, search paths or JVMs in the programs under
 /// test.
-const HABITS: [&str; 17] = [
+const HOST_ENV_VARS: [&str; 17] = [
     "RINGKEEPER_LOG",
     "RINGKEEPER_LOG_FORMAT",
     "RUST_LOG",
@@ -30,9 +30,9 @@ const HABITS: [&str; 17] = [
 
 /// Stops a command from inheriting the variables in `HOST_ENV_VARS`. Variables that the test has set explicitly are
 /// kept.
-pub fn without_habits(command: &mut Command) -> &mut Command {
+pub fn without_host_env(command: &mut Command) -> &mut Command {
     let own: Vec<OsString> = command.get_envs().map(|(name, _)| name.to_owned()).collect();
-    for habit in HABITS.iter().filter(|habit| own.iter().all(|name| name != **habit)) {
+    for habit in HOST_ENV_VARS.iter().filter(|habit| own.iter().all(|name| name != **habit)) {
         command.env_remove(habit);
     }
     command
@@ -68,15 +68,15 @@ impl Finished {
 /// # Panics
 /// If the program cannot start or times out.
 pub fn run(command: &mut Command, limit: Duration) -> Finished {
-    run_fed(command, Stdio::null(), limit)
+    run_with_stdin(command, Stdio::null(), limit)
 }
 
 /// Like `run`, with the given standard input.
 ///
 /// # Panics
 /// See `run`.
-pub fn run_fed(command: &mut Command, stdin: impl Into<Stdio>, limit: Duration) -> Finished {
-    let mut child = without_habits(command)
+pub fn run_with_stdin(command: &mut Command, stdin: impl Into<Stdio>, limit: Duration) -> Finished {
+    let mut child = without_host_env(command)
         .stdin(stdin)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

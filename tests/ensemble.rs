@@ -45,7 +45,7 @@ pub struct Settings {
     each: server::Settings,
     observers: usize,
     hosts: Vec<Arc<Host>>,
-    has_operators: bool,
+    has_admin_port: bool,
 }
 
 impl Settings {
@@ -92,8 +92,8 @@ impl Settings {
 
     /// Enables the admin port of every member.
     #[must_use]
-    pub fn operators(mut self) -> Self {
-        self.has_operators = true;
+    pub fn admin_port(mut self) -> Self {
+        self.has_admin_port = true;
         self
     }
 
@@ -127,7 +127,7 @@ pub struct Ensemble {
     /// The `server.N` configuration line of each member.
     lines: Vec<String>,
     /// The admin addresses, if the admin port is enabled.
-    operators: Vec<SocketAddr>,
+    admin_addresses: Vec<SocketAddr>,
 }
 
 impl Ensemble {
@@ -161,11 +161,11 @@ impl Ensemble {
             each = each.line(&format!("server.{}", index + 1), value);
         }
         let operators: Vec<SocketAddr> =
-            kinds.iter().filter(|_| settings.has_operators).map(|_| free_address()).collect();
+            kinds.iter().filter(|_| settings.has_admin_port).map(|_| free_address()).collect();
         let members = kinds.iter().enumerate().map(|(index, kind)| {
             let mut own = if is_observer(index) { each.clone().line("peerType", "observer") } else { each.clone() };
             if let Some(address) = operators.get(index) {
-                own = own.operators(*address);
+                own = own.admin_port(*address);
             }
             if let Some(host) = settings.hosts.get(index) {
                 own = own.host(host);
@@ -175,7 +175,14 @@ impl Ensemble {
         let members: Vec<Server> = members.collect();
         let count = members.len();
         let logs_at_start = vec![vec![0; count]; count];
-        Self { members, stopped: vec![false; count], logs_at_start, observers: settings.observers, lines, operators }
+        Self {
+            members,
+            stopped: vec![false; count],
+            logs_at_start,
+            observers: settings.observers,
+            lines,
+            admin_addresses: operators,
+        }
     }
 
     /// Returns the number of members.
@@ -194,8 +201,8 @@ impl Ensemble {
     }
 
     /// Returns a member's admin address.
-    pub fn operators_address(&self, index: usize) -> SocketAddr {
-        self.operators[index]
+    pub fn admin_address(&self, index: usize) -> SocketAddr {
+        self.admin_addresses[index]
     }
 
     /// Returns the client addresses of all members.
@@ -230,7 +237,7 @@ impl Ensemble {
     }
 
     /// Returns whether a member has a process that is not stopped by SIGSTOP.
-    pub fn runs(&self, index: usize) -> bool {
+    pub fn is_running(&self, index: usize) -> bool {
         self.members[index].process_id().is_some() && !self.stopped[index]
     }
 
@@ -238,7 +245,7 @@ impl Ensemble {
     ///
     /// # Panics
     /// On timeout.
-    pub fn wait_for_end(&mut self, index: usize) -> Option<i32> {
+    pub fn wait_for_exit(&mut self, index: usize) -> Option<i32> {
         let deadline = Instant::now() + LIMIT;
         loop {
             if let Some(status) = self.members[index].ended() {
@@ -298,7 +305,7 @@ impl Ensemble {
         self.members[index].send_signal("STOP");
         self.stopped[index] = true;
         let process_id = self.members[index].process_id().expect("the process has just received a signal");
-        self.wait_for("standstill", |_| stands(process_id).then_some(()));
+        self.wait_for("standstill", |_| is_stopped(process_id).then_some(()));
     }
 
     /// Resumes a stopped member with SIGCONT. The member sees a jump in its clock.
@@ -330,8 +337,8 @@ impl Ensemble {
     ///
     /// # Panics
     /// If the member is running.
-    pub fn become_kind(&mut self, index: usize, kind: &Kind) {
-        self.members[index].become_kind(kind);
+    pub fn set_kind(&mut self, index: usize, kind: &Kind) {
+        self.members[index].set_kind(kind);
     }
 
     /// Replaces a member with one of `kind` that has the same server id and ports, and waits until it serves. The data
@@ -345,7 +352,7 @@ impl Ensemble {
         }
         if self.members[index].kind() != kind {
             self.wipe(index);
-            self.members[index].become_kind(kind);
+            self.members[index].set_kind(kind);
         }
         self.restart(index);
     }
@@ -372,7 +379,7 @@ impl Ensemble {
 
     /// Returns the role that a member reports, or `None` if it is not serving.
     pub fn mode(&self, index: usize) -> Option<Mode> {
-        if !self.runs(index) {
+        if !self.is_running(index) {
             return None;
         }
         let answer = four_letter::ask_bytes(self.address(index), b"srvr", PROBE_LIMIT).ok()?;
@@ -463,7 +470,7 @@ impl Ensemble {
 }
 
 /// Returns whether all threads of a process are stopped. Each thread stops only when it is next scheduled.
-fn stands(process_id: u32) -> bool {
+fn is_stopped(process_id: u32) -> bool {
     let threads = fs::read_dir(format!("/proc/{process_id}/task")).expect("the child process is alive");
     threads.flatten().all(|thread| {
         // The state follows the name, which is in parentheses and may contain any character.

@@ -44,7 +44,7 @@ pub enum Request {
         path: String,
     },
     /// Sets two znodes to the same data in one multi.
-    Both {
+    SetBoth {
         /// The paths of the two znodes.
         paths: [String; 2],
         /// A unique value.

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn names_round_trip() {
         let path = Path::new("here");
         let kinds = Kind::parse_list("zookeeper395, ringkeeper,zookeeper380", path).expect("known names");
         assert_eq!(kinds, [Kind::ZooKeeper395, Kind::Ringkeeper(path.to_owned()), Kind::ZooKeeper380]);

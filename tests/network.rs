@@ -31,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const SWITCH: &str = "ip link set lo up && ip link add switch type bridge && ip link set switch up &&
                       ip address add 10.77.0.254/24 dev switch";
 /// An Ethernet address that no interface has.
-const NOBODY: &str = "02:00:00:00:ff:ff";
+const UNUSED_MAC: &str = "02:00:00:00:ff:ff";
 
 /// A host connected to the switch.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Network {
 
     /// Drops all packets from host `from` to host `to`.
     pub fn cut(&self, from: usize, to: usize) {
-        self.hosts[from].reach(&self.hosts[to], NOBODY);
+        self.hosts[from].reach(&self.hosts[to], UNUSED_MAC);
     }
 
     /// Restores all links.
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_takes_one_direction_and_leaves_the_other() {
+    fn a_cut_affects_only_one_direction() {
         within(2, |network| {
             let hosts = network.hosts();
             let (one, other) = (socket(&hosts[0]), socket(&hosts[1]));

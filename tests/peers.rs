@@ -73,7 +73,7 @@ pub fn java(heap_mib: u32, first: Option<&Path>) -> Command {
 pub fn java_of(heap_mib: u32, class_path: &OsStr) -> Command {
     let mut command = Command::new("java");
     // The caller may spawn the command without `run`, so clean the environment here.
-    command::without_habits(&mut command)
+    command::without_host_env(&mut command)
         .arg(format!("-Xmx{heap_mib}m"))
         .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"])
         // Force English and UTC regardless of the host's settings, because tests compare the output.

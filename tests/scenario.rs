@@ -24,7 +24,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::{Promises, assert_kept};
+use crate::history::check::{Guarantees, assert_consistent};
 use crate::history::load::Load;
 use crate::server::Kind;
 
@@ -52,15 +52,15 @@ pub struct Run {
 struct Witness(Child);
 
 impl Witness {
-    fn call(run: &Run, ensemble: &Ensemble) -> Option<Self> {
+    fn start(run: &Run, ensemble: &Ensemble) -> Option<Self> {
         let mut command = run.witness?(&ensemble.addresses());
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the witness starts");
         let mut witness = Self(child);
-        witness.says("ready");
+        witness.expect_line("ready");
         Some(witness)
     }
 
-    fn says(&mut self, expected: &str) {
+    fn expect_line(&mut self, expected: &str) {
         let mut line = String::new();
         let stdout = self.0.stdout.as_mut().expect("stdout is piped");
         // Read one byte at a time, so that later lines remain for the next call.
@@ -75,7 +75,7 @@ impl Witness {
 
     fn end(mut self) {
         drop(self.0.stdin.take());
-        self.says("the same");
+        self.expect_line("the same");
         assert!(self.0.wait().expect("waiting for a child process succeeds").success());
     }
 }
@@ -138,7 +138,7 @@ fn load(ensemble: &Ensemble, run: &Run) -> Load {
 
 /// Stops the load and checks the result: all members have the same state, it matches the history, and closing the
 /// sessions removes their ephemerals.
-fn conclude(ensemble: &mut Ensemble, load: Load, promises: Promises) {
+fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
     ensemble.wait_until_all_serve();
     let mismatches = ensemble.digest_mismatch_counts();
     load.wait_for_writes(WRITES_TOGETHER);
@@ -151,7 +151,7 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Promises) {
         ensemble.logs()
     );
     let has_java = (0..ensemble.size()).any(|index| ensemble.member(index).kind().is_java());
-    assert_kept(&history, &end, Promises { sync_is_strict: promises.sync_is_strict && !has_java });
+    assert_consistent(&history, &end, Guarantees { sync_is_strict: promises.sync_is_strict && !has_java });
     sessions.close(ensemble.address(0));
     let left = ensemble.check_equal().owned();
     assert!(left.is_empty(), "ephemerals remain after their sessions were closed: {left:?}");
@@ -160,15 +160,15 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Promises) {
 }
 
 /// Prints how long a step took when dropped, to show the progress of these long runs.
-struct Step(&'static str, Instant);
+struct StepTimer(&'static str, Instant);
 
-impl Step {
+impl StepTimer {
     fn begin(what: &'static str) -> Self {
         Self(what, Instant::now())
     }
 }
 
-impl Drop for Step {
+impl Drop for StepTimer {
     fn drop(&mut self) {
         println!("  {}: {:.1} s", self.0, self.1.elapsed().as_secs_f64());
     }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::command::without_habits;
+use crate::command::without_host_env;
 use crate::disk::{FileSystem, SmallDisk};
 use crate::four_letter;
 pub use crate::kind::Kind;
@@ -78,7 +78,7 @@ impl Settings {
 
     /// Enables the admin port at `address`.
     #[must_use]
-    pub fn operators(self, address: SocketAddr) -> Self {
+    pub fn admin_port(self, address: SocketAddr) -> Self {
         let settings = self.property("zookeeper.admin.serverAddress", address.ip());
         settings.line("admin.enableServer", true).line("admin.serverPort", address.port())
     }
@@ -187,7 +187,7 @@ impl Server {
     }
 
     /// Changes the server's kind from its next start on. The data is kept; the caller must remove it if necessary.
-    pub fn become_kind(&mut self, kind: &Kind) {
+    pub fn set_kind(&mut self, kind: &Kind) {
         assert!(self.child.is_none(), "cannot change the kind of a running server");
         self.kind = kind.clone();
     }
@@ -242,7 +242,7 @@ impl Server {
             .stdout(log.try_clone().expect("the descriptor can be duplicated"))
             .stderr(log);
         let child =
-            without_habits(&mut command).spawn().map_err(|error| format!("cannot start {command:?}: {error}"))?;
+            without_host_env(&mut command).spawn().map_err(|error| format!("cannot start {command:?}: {error}"))?;
         self.child = Some(child);
         Ok(())
     }

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::sys;
-pub use directory::{Directory, DirectoryFault};
+pub use directory::{Directory, DirectoryProblem};
 
 /// The minimum locked memory, in bytes, that glommio 0.9 requires to create an executor.
 pub const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
@@ -27,7 +27,7 @@ pub const KERNEL_MIN: (u32, u32) = (5, 8);
 /// From this kernel version on, rings are charged to the cgroup instead of the locked-memory limit.
 const KERNEL_RINGS_UNCHARGED: (u32, u32) = (5, 12);
 /// How to allow io_uring under seccomp. The profile is in the packages, the container image and `tuning/package`.
-const SECCOMP_MEND: &str = "with docker or podman, use run --security-opt seccomp=/usr/share/ringkeeper/seccomp.json; the package installs \
+const SECCOMP_FIX: &str = "with docker or podman, use run --security-opt seccomp=/usr/share/ringkeeper/seccomp.json; the package installs \
      this file (to extract it from an image: docker run --rm IMAGE cat /usr/share/ringkeeper/seccomp.json); in \
      Kubernetes, copy it to /var/lib/kubelet/seccomp/ringkeeper.json on each node, and set \
      securityContext.seccompProfile to {type: Localhost, localhostProfile: ringkeeper.json}; in a systemd unit, set \
@@ -43,7 +43,7 @@ const CONNECTIONS_MIN: u64 = 16;
 
 /// The resources that the server will need.
 #[derive(Clone, Debug)]
-pub struct Needs {
+pub struct HostRequirements {
     /// The number of executors in the plan.
     pub executors: usize,
     /// `maxCnxns`, if it is set.
@@ -65,7 +65,7 @@ pub enum Severity {
 
 /// What a finding is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub enum FindingSubject {
     /// The kernel's version.
     Kernel,
     /// io_uring is unavailable or not permitted.
@@ -78,19 +78,24 @@ pub enum Subject {
     Directory,
 }
 
-impl Subject {
+impl FindingSubject {
     /// All subjects that are checked.
-    pub const ALL: [Subject; 5] =
-        [Subject::Kernel, Subject::IoUring, Subject::LockedMemory, Subject::Descriptors, Subject::Directory];
+    pub const ALL: [FindingSubject; 5] = [
+        FindingSubject::Kernel,
+        FindingSubject::IoUring,
+        FindingSubject::LockedMemory,
+        FindingSubject::Descriptors,
+        FindingSubject::Directory,
+    ];
 
     /// Returns the name shown to operators.
     pub fn name(self) -> &'static str {
         match self {
-            Subject::Kernel => "kernel",
-            Subject::IoUring => "io_uring",
-            Subject::LockedMemory => "locked memory",
-            Subject::Descriptors => "descriptors",
-            Subject::Directory => "data directories",
+            FindingSubject::Kernel => "kernel",
+            FindingSubject::IoUring => "io_uring",
+            FindingSubject::LockedMemory => "locked memory",
+            FindingSubject::Descriptors => "descriptors",
+            FindingSubject::Directory => "data directories",
         }
     }
 }
@@ -101,7 +106,7 @@ pub struct Finding {
     /// Whether the server can still start.
     pub severity: Severity,
     /// What the finding is about.
-    pub subject: Subject,
+    pub subject: FindingSubject,
     /// The problem, in one line.
     pub wrong: String,
     /// The command or steps that fix it.
@@ -130,24 +135,24 @@ pub struct HostFacts {
     /// The file descriptor limit. `None` means unlimited.
     pub descriptors: Option<u64>,
     /// Each required directory, with its problem if it has one.
-    pub directories: Vec<(Directory, Option<DirectoryFault>)>,
+    pub directories: Vec<(Directory, Option<DirectoryProblem>)>,
 }
 
 /// Raises the resource limits as far as permitted, and returns the requirements that are still not met.
-pub fn check(needs: &Needs) -> Vec<Finding> {
+pub fn check(needs: &HostRequirements) -> Vec<Finding> {
     raise(Resource::Memlock, MEMLOCK_MIN_BYTES * needs.executors.max(1) as u64);
     raise(Resource::Nofile, descriptors_wanted(needs));
-    judge(&HostFacts::read(needs), needs)
+    evaluate(&HostFacts::read(needs), needs)
 }
 
 /// Returns the requirements that `facts` do not meet.
-pub fn judge(facts: &HostFacts, needs: &Needs) -> Vec<Finding> {
+pub fn evaluate(facts: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(judge_kernel(facts));
-    findings.extend(judge_memlock(facts, needs));
-    findings.extend(judge_io_uring(facts));
-    findings.extend(judge_descriptors(facts, needs));
-    findings.extend(facts.directories.iter().filter_map(judge_directory));
+    findings.extend(check_kernel(facts));
+    findings.extend(check_memlock(facts, needs));
+    findings.extend(check_io_uring(facts));
+    findings.extend(check_descriptors(facts, needs));
+    findings.extend(facts.directories.iter().filter_map(check_directory));
     findings
 }
 
@@ -163,20 +168,20 @@ fn raise(resource: Resource, wanted: u64) {
     }
 }
 
-fn descriptors_reserved(needs: &Needs) -> u64 {
+fn descriptors_reserved(needs: &HostRequirements) -> u64 {
     DESCRIPTORS_BASE + DESCRIPTORS_PER_EXECUTOR * needs.executors as u64
 }
 
 /// Returns the number of file descriptors needed for the server and all expected connections.
-pub fn descriptors_wanted(needs: &Needs) -> u64 {
+pub fn descriptors_wanted(needs: &HostRequirements) -> u64 {
     needs.connections_max.map_or(CONNECTIONS_EXPECTED, u64::from) + descriptors_reserved(needs)
 }
 
-fn judge_kernel(facts: &HostFacts) -> Option<Finding> {
+fn check_kernel(facts: &HostFacts) -> Option<Finding> {
     let version = kernel_version(&facts.kernel)?;
     (version < KERNEL_MIN).then(|| Finding {
         severity: Severity::Stops,
-        subject: Subject::Kernel,
+        subject: FindingSubject::Kernel,
         wrong: format!("kernel {} is older than {}.{}", facts.kernel, KERNEL_MIN.0, KERNEL_MIN.1),
         mend: "install a newer kernel and reboot, on Ubuntu: sudo apt-get install linux-image-generic".to_owned(),
     })
@@ -189,13 +194,13 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-fn judge_memlock(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
+fn check_memlock(facts: &HostFacts, needs: &HostRequirements) -> Option<Finding> {
     let allowed = facts.memlock_bytes?;
     let charged = kernel_version(&facts.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
     let needed = if charged { MEMLOCK_MIN_BYTES * needs.executors.max(1) as u64 } else { MEMLOCK_MIN_BYTES };
     (allowed < needed).then(|| Finding {
         severity: Severity::Stops,
-        subject: Subject::LockedMemory,
+        subject: FindingSubject::LockedMemory,
         wrong: format!("locked memory is limited to {} KiB, {} KiB are needed", allowed / 1024, needed / 1024),
         mend: "in a systemd unit, set LimitMEMLOCK=infinity; with docker or podman, use run --ulimit memlock=-1:-1; \
              in Kubernetes, set LimitMEMLOCK=infinity in the unit of the node's containerd or cri-o; for this shell: \
@@ -204,7 +209,7 @@ fn judge_memlock(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
     })
 }
 
-fn judge_io_uring(facts: &HostFacts) -> Option<Finding> {
+fn check_io_uring(facts: &HostFacts) -> Option<Finding> {
     let errno = facts.io_uring_error?;
     let (wrong, mend) = match (errno, facts.io_uring_disabled) {
         (Errno::PERM, Some(value @ 1..)) => (
@@ -212,7 +217,7 @@ fn judge_io_uring(facts: &HostFacts) -> Option<Finding> {
             "sudo sysctl -w kernel.io_uring_disabled=0",
         ),
         (Errno::PERM | Errno::NOSYS | Errno::ACCESS, _) if facts.seccomp => {
-            (format!("io_uring is blocked by a seccomp filter ({errno})"), SECCOMP_MEND)
+            (format!("io_uring is blocked by a seccomp filter ({errno})"), SECCOMP_FIX)
         }
         (Errno::NOSYS, _) => (
             "this kernel is built without io_uring".to_owned(),
@@ -228,10 +233,10 @@ fn judge_io_uring(facts: &HostFacts) -> Option<Finding> {
         ),
         _ => (format!("io_uring cannot be set up ({errno})"), "check the kernel log: sudo dmesg | tail"),
     };
-    Some(Finding { severity: Severity::Stops, subject: Subject::IoUring, wrong, mend: mend.to_owned() })
+    Some(Finding { severity: Severity::Stops, subject: FindingSubject::IoUring, wrong, mend: mend.to_owned() })
 }
 
-fn judge_descriptors(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
+fn check_descriptors(facts: &HostFacts, needs: &HostRequirements) -> Option<Finding> {
     let allowed = facts.descriptors?;
     let wanted = descriptors_wanted(needs);
     if allowed >= wanted {
@@ -243,7 +248,7 @@ fn judge_descriptors(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
     let expected = wanted - reserved;
     Some(Finding {
         severity,
-        subject: Subject::Descriptors,
+        subject: FindingSubject::Descriptors,
         wrong: format!(
             "open files are limited to {allowed}, enough for {connections} connections; {wanted} are needed for \
                  {expected} connections"
@@ -255,19 +260,19 @@ fn judge_descriptors(facts: &HostFacts, needs: &Needs) -> Option<Finding> {
     })
 }
 
-fn judge_directory((directory, fault): &(Directory, Option<DirectoryFault>)) -> Option<Finding> {
+fn check_directory((directory, fault): &(Directory, Option<DirectoryProblem>)) -> Option<Finding> {
     let (wrong, mend) = fault.as_ref()?.explain(directory);
-    Some(Finding { severity: Severity::Stops, subject: Subject::Directory, wrong, mend })
+    Some(Finding { severity: Severity::Stops, subject: FindingSubject::Directory, wrong, mend })
 }
 
 impl HostFacts {
     /// Reads the current state from the kernel.
-    pub fn read(needs: &Needs) -> HostFacts {
+    pub fn read(needs: &HostRequirements) -> HostFacts {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let seccomp = text("/proc/self/status");
         let seccomp = seccomp.lines().find_map(|line| line.strip_prefix("Seccomp:")).unwrap_or("0");
         let directories = needs.directories.iter();
-        let directories = directories.map(|place| (place.clone(), place.fault(needs.create_directories)));
+        let directories = directories.map(|place| (place.clone(), place.problem(needs.create_directories)));
         HostFacts {
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             io_uring_error: sys::ring::probe().err(),

@@ -26,29 +26,29 @@ pub struct Knob {
     /// The value found, and where.
     pub found: String,
     /// Whether that value suits the server.
-    pub verdict: Verdict,
+    pub verdict: KnobStatus,
 }
 
 /// The result of checking a knob.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum KnobStatus {
     /// The value suits this server.
     Right,
     /// The value could not be determined.
     Unknown,
     /// The value should be changed.
-    Wrong(Fault),
+    Wrong(KnobProblem),
 }
 
 /// Why a knob is wrong, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct KnobProblem {
     /// What the setting puts at risk.
     pub risk: Risk,
     /// How the setting affects the server.
     pub why: String,
     /// The measurement that the setting makes slower, if there is one.
-    pub shows_in: Option<Figure>,
+    pub shows_in: Option<ProbeMetric>,
     /// The command that fixes it, or the alternative to choose.
     pub mend: String,
 }
@@ -64,7 +64,7 @@ pub enum Risk {
 
 /// A latency that [`crate::probe`] measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Figure {
+pub enum ProbeMetric {
     /// A small write and its fsync.
     Sync,
     /// How late a sleeping thread wakes up.
@@ -77,33 +77,33 @@ pub enum Figure {
 
 impl Knob {
     fn right(name: &'static str, found: impl Into<String>) -> Knob {
-        Knob { name, found: found.into(), verdict: Verdict::Right }
+        Knob { name, found: found.into(), verdict: KnobStatus::Right }
     }
 
     fn unknown(name: &'static str, found: impl Into<String>) -> Knob {
-        Knob { name, found: found.into(), verdict: Verdict::Unknown }
+        Knob { name, found: found.into(), verdict: KnobStatus::Unknown }
     }
 
-    fn wrong(name: &'static str, found: impl Into<String>, fault: Fault) -> Knob {
-        Knob { name, found: found.into(), verdict: Verdict::Wrong(fault) }
+    fn wrong(name: &'static str, found: impl Into<String>, fault: KnobProblem) -> Knob {
+        Knob { name, found: found.into(), verdict: KnobStatus::Wrong(fault) }
     }
 }
 
-impl Fault {
-    fn of_data(why: &str, mend: impl Into<String>) -> Fault {
-        Fault { risk: Risk::Data, why: why.to_owned(), shows_in: None, mend: mend.into() }
+impl KnobProblem {
+    fn of_data(why: &str, mend: impl Into<String>) -> KnobProblem {
+        KnobProblem { risk: Risk::Data, why: why.to_owned(), shows_in: None, mend: mend.into() }
     }
 
-    fn of_latency(why: &str, shows_in: impl Into<Option<Figure>>, mend: impl Into<String>) -> Fault {
-        Fault { risk: Risk::Latency, why: why.to_owned(), shows_in: shows_in.into(), mend: mend.into() }
+    fn of_latency(why: &str, shows_in: impl Into<Option<ProbeMetric>>, mend: impl Into<String>) -> KnobProblem {
+        KnobProblem { risk: Risk::Latency, why: why.to_owned(), shows_in: shows_in.into(), mend: mend.into() }
     }
 }
 
 /// Checks all knobs for a server with this plan and a listen backlog of `accept_queue`.
-pub fn judge(setup: &Setup, machine: &Machine, plan: &Plan, accept_queue: u32) -> Vec<Knob> {
-    let mut knobs = cpu::judge(setup, machine, plan);
-    knobs.extend(setup.volumes.iter().flat_map(disk::judge));
-    knobs.extend(kernel::judge(setup, accept_queue));
+pub fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan, accept_queue: u32) -> Vec<Knob> {
+    let mut knobs = cpu::evaluate(setup, machine, plan);
+    knobs.extend(setup.volumes.iter().flat_map(disk::evaluate));
+    knobs.extend(kernel::evaluate(setup, accept_queue));
     knobs
 }
 

@@ -23,6 +23,6 @@ pub mod systemd;
 pub mod topology;
 
 pub use layout::{Group, Layout, LayoutParseError};
-pub use placement::{Executor, Pin, Plan, PlanError, Role, Wishes, plan};
+pub use placement::{Executor, Pin, Plan, PlanError, PlanOptions, Role, plan};
 pub use sys::ring::{Cooperation, cooperation, set_cooperative};
 pub use topology::{Cpu, Machine};

@@ -57,7 +57,7 @@ impl fmt::Display for Role {
 
 /// The configuration that a plan must satisfy.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Wishes {
+pub struct PlanOptions {
     /// Whether the server is a member of an ensemble. If not, the plan has no link role.
     pub has_peers: bool,
     /// Which roles share an executor.
@@ -149,7 +149,7 @@ impl Plan {
     }
 
     /// Disables polling for executors that share a CPU, because they would take each other's time.
-    fn calm_shared_cpus(&mut self) {
+    fn disable_polling_on_shared_cpus(&mut self) {
         let cpus: Vec<usize> = self.executors.iter().filter_map(Executor::own_cpu).collect();
         for executor in &mut self.executors {
             if executor.own_cpu().is_some_and(|cpu| cpus.iter().filter(|&&other| other == cpu).count() > 1) {
@@ -230,7 +230,7 @@ impl std::error::Error for PlanError {}
 ///
 /// # Errors
 /// The layout is not possible on this machine. `auto` and `single` always are.
-pub fn plan(machine: &Machine, wishes: &Wishes) -> Result<Plan, PlanError> {
+pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
     let limit = if machine.limited_by_quota() { "allowed by the control group's quota" } else { "allowed" };
     let counted = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
@@ -253,19 +253,19 @@ pub fn plan(machine: &Machine, wishes: &Wishes) -> Result<Plan, PlanError> {
     if let Some(spin_us) = wishes.spin_us {
         plan.executors.iter_mut().for_each(|executor| executor.spin_us = spin_us);
     }
-    plan.calm_shared_cpus();
+    plan.disable_polling_on_shared_cpus();
     plan.check(machine, wishes.has_peers);
     Ok(plan)
 }
 
 /// Returns the roles that the server needs.
-fn roles(wishes: &Wishes) -> Vec<Role> {
+fn roles(wishes: &PlanOptions) -> Vec<Role> {
     Role::ALL.into_iter().filter(|&role| role != Role::Link || wishes.has_peers).collect()
 }
 
 /// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
 /// is idle, because polling would take a core from clients on the same host.
-fn single(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
+fn single(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
     let pin = match wishes.spin_us {
         None | Some(0) => Pin::Anywhere,
         Some(_) => Pin::Among(machine.cpus().iter().map(|cpu| cpu.id).collect()),
@@ -275,14 +275,14 @@ fn single(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
 
 /// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
 /// local client, on the remaining CPUs.
-fn bound(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
-    Plan { executors: vec![pinned(roles(wishes), by_nearness(machine)[0].id, 0)], reason }
+fn bound(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
+    Plan { executors: vec![pinned(roles(wishes), by_preference(machine)[0].id, 0)], reason }
 }
 
 /// Plans dedicated cores for replica, link and log. They share a cache if one spans enough cores, since they exchange
 /// the most messages.
-fn dedicated(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
-    let cores = by_nearness(machine);
+fn dedicated(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
+    let cores = by_preference(machine);
     let roles: Vec<Role> = roles(wishes).into_iter().filter(|&role| role != Role::Serve).collect();
     let own: Vec<Cpu> = cores.iter().take(roles.len()).copied().collect();
     let others = machine.cpus().iter().filter(|cpu| !own.iter().any(|taken| taken.id == cpu.id));
@@ -300,7 +300,7 @@ fn dedicated(machine: &Machine, wishes: &Wishes, reason: String) -> Plan {
 
 /// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
 /// cache groups come first. CPU 0 is last in its group, because interrupts and kernel threads favour it.
-fn by_nearness(machine: &Machine) -> Vec<Cpu> {
+fn by_preference(machine: &Machine) -> Vec<Cpu> {
     let first_threads = |cache: usize| -> usize {
         machine.cpus().iter().filter(|cpu| cpu.cache == cache && is_first_thread(machine, cpu)).count()
     };
@@ -322,7 +322,7 @@ fn pinned(roles: Vec<Role>, cpu: usize, spin_us: u32) -> Executor {
     Executor { roles, pin: Pin::To(cpu), spin_us }
 }
 
-fn explicit(machine: &Machine, wishes: &Wishes, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
+fn explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
     let mut executors = Vec::new();
     for group in groups {
         let serve_alone = group.roles == [Role::Serve];
@@ -343,7 +343,7 @@ fn explicit(machine: &Machine, wishes: &Wishes, groups: &[Group], reason: String
     Ok(Plan { executors, reason })
 }
 
-fn check_explicit(machine: &Machine, wishes: &Wishes, groups: &[Group]) -> Result<(), PlanError> {
+fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> Result<(), PlanError> {
     let mut cpus = groups.iter().flat_map(|group| &group.cpus).copied();
     if let Some(cpu) = cpus.find(|&cpu| machine.cpu(cpu).is_none()) {
         return Err(PlanError::CpuNotAllowed { cpu });

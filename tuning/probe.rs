@@ -37,26 +37,26 @@ const CLOCK_READINGS: u32 = 100_000;
 /// How long the machine is kept busy to detect stalls.
 const BUSY: Duration = Duration::from_secs(1);
 /// A gap this long between two clock reads is a stall by the hypervisor, not an interrupt.
-const STILL_MIN: Duration = Duration::from_millis(5);
+const STALL_MIN: Duration = Duration::from_millis(5);
 
 /// The percentiles of a series of measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Times {
+pub struct Percentiles {
     /// The median.
     pub p50: Duration,
     /// The 99th percentile.
     pub p99: Duration,
 }
 
-impl Times {
+impl Percentiles {
     /// Computes the percentiles of `times`.
     ///
     /// # Panics
     /// If `times` is empty.
-    pub fn of(mut times: Vec<Duration>) -> Times {
+    pub fn of(mut times: Vec<Duration>) -> Percentiles {
         times.sort_unstable();
         let last = times.len().checked_sub(1).expect("something was timed");
-        Times { p50: times[last / 2], p99: times[last * 99 / 100] }
+        Percentiles { p50: times[last / 2], p99: times[last * 99 / 100] }
     }
 }
 
@@ -73,7 +73,7 @@ fn paced(count: usize, rest: Duration) -> usize {
 ///
 /// # Errors
 /// A file cannot be created, written or synced.
-pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Times> {
+pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Percentiles> {
     let (together, rest) = (Barrier::new(files), rest.min(REST_MAX));
     thread::scope(|scope| {
         let others: Vec<_> = (1..files).map(|_| scope.spawn(|| sync_one(directory, &together, rest))).collect();
@@ -83,7 +83,7 @@ pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Times>
     })
 }
 
-fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<Times> {
+fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<Percentiles> {
     let syncs = paced(SYNCS, rest);
     let offset = |sync: usize| (sync * SYNC_BYTES) as u64;
     let mut file = tempfile::tempfile_in(directory).and_then(|file| {
@@ -104,7 +104,7 @@ fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<
         });
         times.push(begin.elapsed());
     }
-    file.map(|_| Times::of(times))
+    file.map(|_| Percentiles::of(times))
 }
 
 /// Sleeps unless `time` is zero, for which `thread::sleep` would still make a system call.
@@ -119,7 +119,7 @@ fn sleep(time: Duration) {
 ///
 /// # Errors
 /// A socket operation fails.
-pub fn round_trip(rest: Duration) -> io::Result<Times> {
+pub fn round_trip(rest: Duration) -> io::Result<Percentiles> {
     let rest = rest.min(REST_MAX);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut near = TcpStream::connect(listener.local_addr()?)?;
@@ -142,7 +142,7 @@ pub fn round_trip(rest: Duration) -> io::Result<Times> {
     let times = times.collect::<io::Result<Vec<_>>>();
     drop(near);
     echo.join().expect("it does not panic");
-    times.map(Times::of)
+    times.map(Percentiles::of)
 }
 
 /// Measures sending a small message to each of `sockets` connections in turn, which is a lower bound for notifying that
@@ -152,7 +152,7 @@ pub fn round_trip(rest: Duration) -> io::Result<Times> {
 ///
 /// # Errors
 /// A socket operation fails.
-pub fn fan_out(sockets: usize) -> io::Result<Times> {
+pub fn fan_out(sockets: usize) -> io::Result<Percentiles> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let connect = |_| {
         let far = TcpStream::connect(listener.local_addr()?)?;
@@ -166,16 +166,16 @@ pub fn fan_out(sockets: usize) -> io::Result<Times> {
         connections.iter_mut().try_for_each(|(near, _)| near.write_all(&[0; MESSAGE_BYTES]))?;
         Ok(begin.elapsed())
     });
-    times.collect::<io::Result<Vec<_>>>().map(Times::of)
+    times.collect::<io::Result<Vec<_>>>().map(Percentiles::of)
 }
 
 /// The scheduling latencies of threads that become runnable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WakeUps {
     /// How much longer than requested a sleep takes. Linux may deliberately add up to 50 µs of timer slack.
-    pub sleep_late: Times,
+    pub sleep_late: Percentiles,
     /// The time from sending a message until the sleeping receiver runs.
-    pub thread: Times,
+    pub thread: Percentiles,
 }
 
 /// Measures wake-up latencies by repeatedly sleeping and then waking another thread.
@@ -189,9 +189,9 @@ pub fn wake_ups() -> WakeUps {
         sender.send(Instant::now()).expect("the receiver runs until the sender is dropped");
         late
     });
-    let sleep_late = Times::of(late.collect());
+    let sleep_late = Percentiles::of(late.collect());
     drop(sender);
-    WakeUps { sleep_late, thread: Times::of(other.join().expect("it does not panic")) }
+    WakeUps { sleep_late, thread: Percentiles::of(other.join().expect("it does not panic")) }
 }
 
 /// Measures how long the whole machine is paused during one second in which all CPUs and the disk of `directory` are
@@ -202,14 +202,14 @@ pub fn wake_ups() -> WakeUps {
 ///
 /// # Errors
 /// A file cannot be created, written or synced.
-pub fn standstill(directory: &Path) -> io::Result<Duration> {
+pub fn stall_time(directory: &Path) -> io::Result<Duration> {
     let file = tempfile::tempfile_in(directory)?;
     let begin = Instant::now();
     let is_over = || begin.elapsed() >= BUSY;
     // Leave one CPU for the disk writer. With more threads than CPUs, they would stall each other.
     let watching = thread::available_parallelism()?.get().saturating_sub(1).max(1);
     thread::scope(|scope| {
-        let watch = || still(iter::from_fn(|| (!is_over()).then(Instant::now)));
+        let watch = || sum_of_stalls(iter::from_fn(|| (!is_over()).then(Instant::now)));
         let watchers: Vec<_> = (0..watching).map(|_| scope.spawn(watch)).collect();
         while !is_over() {
             file.write_all_at(&[1; SYNC_BYTES], 0)?;
@@ -222,10 +222,10 @@ pub fn standstill(directory: &Path) -> io::Result<Duration> {
 }
 
 /// Returns the sum of the long gaps between clock readings.
-fn still(readings: impl Iterator<Item = Instant>) -> Duration {
+fn sum_of_stalls(readings: impl Iterator<Item = Instant>) -> Duration {
     let mut last = None;
     let gaps = readings.map(|now| now.duration_since(last.replace(now).unwrap_or(now)));
-    gaps.filter(|gap| *gap >= STILL_MIN).sum()
+    gaps.filter(|gap| *gap >= STALL_MIN).sum()
 }
 
 /// Measures the average time to read the clock.
@@ -242,24 +242,27 @@ mod tests {
     #[test]
     fn quantiles_are_of_what_was_timed() {
         let times = (1..=100).rev().map(Duration::from_millis).collect();
-        assert_eq!(Times::of(times), Times { p50: Duration::from_millis(50), p99: Duration::from_millis(99) });
+        assert_eq!(
+            Percentiles::of(times),
+            Percentiles { p50: Duration::from_millis(50), p99: Duration::from_millis(99) }
+        );
     }
 
     #[test]
-    fn only_long_gaps_are_standstill() {
+    fn only_long_gaps_are_stalls() {
         let begin = Instant::now();
         let readings = [0, 1, 5, 25, 26, 31, 31].map(|ms| begin + Duration::from_millis(ms));
-        assert_eq!(still(readings.into_iter()), Duration::from_millis(20 + 5));
+        assert_eq!(sum_of_stalls(readings.into_iter()), Duration::from_millis(20 + 5));
     }
 
     #[test]
     fn a_directory_that_is_not_there_is_an_error() {
         assert!(sync(Path::new("/nowhere/at/all"), 2, Duration::ZERO).is_err());
-        assert!(standstill(Path::new("/nowhere/at/all")).is_err());
+        assert!(stall_time(Path::new("/nowhere/at/all")).is_err());
     }
 
     #[test]
-    fn what_rests_is_timed_less_often() {
+    fn longer_pauses_mean_fewer_samples() {
         assert_eq!(paced(SYNCS, Duration::ZERO), SYNCS);
         assert_eq!(paced(SYNCS, Duration::from_millis(1)), SYNCS);
         assert_eq!(paced(SYNCS, Duration::from_millis(10)), 100);
@@ -267,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn every_probe_gives_figures() {
+    fn every_probe_returns_measurements() {
         let rest = Duration::from_micros(100);
         let (sync, round_trip) = (sync(&std::env::temp_dir(), 2, rest).unwrap(), round_trip(rest).unwrap());
         let WakeUps { sleep_late, thread } = wake_ups();

@@ -36,7 +36,7 @@ pub struct Service {
 
 /// A file to be installed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct File {
+pub struct ProfileFile {
     /// The file name.
     pub name: &'static str,
     /// The directory to install it in.
@@ -51,25 +51,25 @@ pub struct File {
 const DESCRIPTORS_ANYWHERE: u64 = 524_288;
 
 /// Returns the sysctl settings, udev rules and systemd unit, in installation order.
-pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [File; 3] {
+pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [ProfileFile; 3] {
     let mut cpus: Vec<usize> = machine.cpus().iter().map(|cpu| cpu.id).collect();
     cpus.extend(setup.isolated.iter().flatten());
     cpus.sort_unstable();
     cpus.dedup();
     [
-        File {
+        ProfileFile {
             name: "90-ringkeeper.conf",
             folder: "/etc/sysctl.d",
             text: sysctl(service.accept_queue, setup),
             activation: "sysctl --system",
         },
-        File {
+        ProfileFile {
             name: "90-ringkeeper.rules",
             folder: "/etc/udev/rules.d",
             text: filled(include_str!("profiles/ringkeeper.rules"), &[("@disks@", disk_rules(setup))]),
             activation: "udevadm control --reload && sudo udevadm trigger",
         },
-        File {
+        ProfileFile {
             name: "ringkeeper.service",
             folder: "/etc/systemd/system",
             text: unit(service, &affinity(&cpus)),
@@ -80,7 +80,7 @@ pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [File; 3] {
 
 /// Returns the host-independent files that a package installs: sysctl settings and a systemd unit. The sysctl file's
 /// name sorts early, so the host's own settings override it.
-pub fn packaged(accept_queue: u32) -> [File; 2] {
+pub fn packaged(accept_queue: u32) -> [ProfileFile; 2] {
     let zoo_cfg = "/etc/ringkeeper/zoo.cfg";
     let service = Service {
         program: PathBuf::from("/usr/bin/ringkeeper"),
@@ -92,13 +92,13 @@ pub fn packaged(accept_queue: u32) -> [File; 2] {
         accept_queue,
     };
     [
-        File {
+        ProfileFile {
             name: "10-ringkeeper.conf",
             folder: "/usr/lib/sysctl.d",
             text: sysctl(accept_queue, &Setup::default()),
             activation: "sysctl --system",
         },
-        File {
+        ProfileFile {
             name: "ringkeeper.service",
             folder: "/usr/lib/systemd/system",
             text: unit(&service, ""),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_below_a_home_or_a_temporary_directory_still_finds_itself() {
+    fn home_and_temporary_directories_stay_accessible_if_used() {
         let service =
             Service { program: PathBuf::from("/run/user/1/ringkeeper"), folder: PathBuf::from("/tmp"), ..service() };
         let [.., unit] = files(&service, &Setup::default(), &Machine::uniform(2));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_packaged_knows_no_host() {
+    fn packaged_files_are_host_independent() {
         let [sysctl, unit] = packaged(4096);
         assert!(sysctl.text.contains("somaxconn = 4096\n"), "{}", sysctl.text);
         assert!(unit.text.contains("ExecStart=/usr/bin/ringkeeper server /etc/ringkeeper/zoo.cfg\n"), "{}", unit.text);

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_host_kept_is_a_part_of_the_busy_time() {
+    fn stolen_time_is_a_share_of_the_busy_time() {
         let text = "cpu  500 100 200 9000 700 50 50 100 0 0\ncpu0 500 100 200 9000 700 50 50 100 0 0\nintr 1\n";
         assert_eq!(parse_stolen(text), Some(100));
         assert_eq!(parse_stolen("cpu  0 0 0 0 0 0 0 0 0 0\n"), Some(0));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn this_host_is_read_without_a_trace() {
+    fn reading_this_host_creates_no_files() {
         let missing = std::env::temp_dir().join("ringkeeper-not-there/data");
         let setup = Setup::read(&[missing.clone(), missing.clone()]);
         assert!(!setup.online.is_empty() && !missing.exists());

@@ -11,11 +11,11 @@ use std::path::Path;
 
 /// The unparsed contents of the kernel's topology files. A missing file is an empty string.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct TopologyFiles {
     /// CPUs that this process may run on, from sched_getaffinity.
     pub allowed: Vec<usize>,
     /// One entry per allowed CPU, in the order of `allowed`.
-    pub cpus: Vec<CpuFacts>,
+    pub cpus: Vec<CpuFiles>,
     /// Each NUMA node's id and the contents of its `cpulist`.
     pub nodes: Vec<(usize, String)>,
     /// The cgroup's `cpu.max`: quota and period in µs. A quota of `max` or -1 means unlimited.
@@ -24,7 +24,7 @@ pub struct Facts {
 
 /// The unparsed topology files of one CPU.
 #[derive(Clone, Debug, Default)]
-pub struct CpuFacts {
+pub struct CpuFiles {
     /// `topology/thread_siblings_list`: the CPUs of the same physical core.
     pub siblings: String,
     /// `cache/index3/shared_cpu_list`: the CPUs that share the last-level cache.
@@ -54,12 +54,12 @@ pub struct Machine {
 impl Machine {
     /// Reads the topology of the current machine.
     pub fn read() -> Machine {
-        Machine::from_facts(&Facts::read())
+        Machine::from_facts(&TopologyFiles::read())
     }
 
     /// Parses the kernel's files. Missing or invalid data falls back to the simplest topology: one core per CPU, one
     /// cache, one node and no quota.
-    pub fn from_facts(facts: &Facts) -> Machine {
+    pub fn from_facts(facts: &TopologyFiles) -> Machine {
         let mut allowed = facts.allowed.clone();
         if allowed.is_empty() {
             allowed.push(0);
@@ -118,19 +118,19 @@ impl Machine {
     }
 }
 
-impl Facts {
+impl TopologyFiles {
     /// Reads the kernel's files. Those that are missing are left empty.
-    pub fn read() -> Facts {
+    pub fn read() -> TopologyFiles {
         let allowed = allowed_cpus();
-        let cpus = allowed.iter().map(|&id| CpuFacts::read(id)).collect();
-        Facts { cpus, nodes: read_nodes(), cpu_max: read_cpu_max(), allowed }
+        let cpus = allowed.iter().map(|&id| CpuFiles::read(id)).collect();
+        TopologyFiles { cpus, nodes: read_nodes(), cpu_max: read_cpu_max(), allowed }
     }
 }
 
-impl CpuFacts {
-    fn read(id: usize) -> CpuFacts {
+impl CpuFiles {
+    fn read(id: usize) -> CpuFiles {
         let folder = Path::new("/sys/devices/system/cpu").join(format!("cpu{id}"));
-        CpuFacts {
+        CpuFiles {
             siblings: read_text(&folder.join("topology/thread_siblings_list")),
             last_cache: read_text(&folder.join("cache/index3/shared_cpu_list")),
         }
@@ -247,8 +247,8 @@ mod tests {
 
     #[test]
     fn texts_become_cores_caches_and_nodes() {
-        let cpu = |siblings: &str, cache: &str| CpuFacts { siblings: siblings.into(), last_cache: cache.into() };
-        let machine = Machine::from_facts(&Facts {
+        let cpu = |siblings: &str, cache: &str| CpuFiles { siblings: siblings.into(), last_cache: cache.into() };
+        let machine = Machine::from_facts(&TopologyFiles {
             allowed: vec![1, 3, 5],
             cpus: vec![cpu("1,5", "0-3"), cpu("3,7", "0-3"), cpu("1,5", "4-7")],
             nodes: vec![(0, "0-3".into()), (1, "4-7".into())],
@@ -267,8 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_kernel_gives_one_plain_cpu() {
-        let machine = Machine::from_facts(&Facts::default());
+    fn missing_topology_files_give_one_cpu() {
+        let machine = Machine::from_facts(&TopologyFiles::default());
         assert_eq!(machine.cpus(), [Cpu { id: 0, core: 0, cache: 0, node: 0 }]);
     }
 

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{fs, io};
 
-use load::outcome::Outcome;
+use load::outcome::MixResult;
 use load::plan::Load;
 use load::workload::Pace;
 
@@ -67,7 +67,7 @@ fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option
 }
 
 /// Runs a load and returns how much `count` grew between the first measured request and the last.
-fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) -> io::Result<(Outcome, f64)> {
+fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) -> io::Result<(MixResult, f64)> {
     let (phase, before) = (Cell::new(0), OnceCell::new());
     let outcomes = trial.run(load, &|| {
         phase.set(phase.get() + 1);
@@ -81,7 +81,7 @@ fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) 
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn answers(outcome: &Outcome) -> f64 {
+fn answers(outcome: &MixResult) -> f64 {
     outcome.answered() as f64
 }
 

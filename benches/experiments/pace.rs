@@ -8,7 +8,7 @@
 use std::io;
 use std::time::Duration;
 
-use load::outcome::Outcome;
+use load::outcome::MixResult;
 use load::plan::Load;
 use load::workload::{Operation, Pace};
 use tuning::probe;
@@ -49,14 +49,14 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn one(trial: &Trial<'_>, servers: &[Server], sessions: usize, pace: Pace, mix: &str) -> io::Result<Outcome> {
+fn one(trial: &Trial<'_>, servers: &[Server], sessions: usize, pace: Pace, mix: &str) -> io::Result<MixResult> {
     let warm_up = trial.setup.warm_up / SETTLE_PART;
     let load = Load { sessions, pace, warm_up, ..trial.load(servers, mix) };
     Ok(trial.run(&load, &|| {})?.remove(0))
 }
 
 /// Records p50 and p99 in microseconds, and returns p50.
-fn add(trial: &mut Trial<'_>, name: &str, outcome: &Outcome, operation: Operation) -> f64 {
+fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, operation: Operation) -> f64 {
     let latencies = &outcome.of(operation).latencies;
     let [p50, p99] = [0.5, 0.99].map(|quantile| us(Duration::from_nanos(latencies.value_at_quantile(quantile))));
     trial.add(&format!("{name}: p50 us"), p50);
@@ -64,8 +64,8 @@ fn add(trial: &mut Trial<'_>, name: &str, outcome: &Outcome, operation: Operatio
     p50
 }
 
-fn add_beside_floor(trial: &mut Trial<'_>, name: &str, outcome: &Outcome) -> io::Result<()> {
-    let rest = outcome.pace.rest();
+fn add_beside_floor(trial: &mut Trial<'_>, name: &str, outcome: &MixResult) -> io::Result<()> {
+    let rest = outcome.pace.mean_interval();
     let round_trips = if trial.members > 1 { 2.0 } else { 1.0 };
     let sync = probe::sync(&trial.setup.base, 1, rest)?;
     let floor = us(sync.p50) + round_trips * us(probe::round_trip(rest)?.p50);
@@ -80,6 +80,6 @@ fn us(time: Duration) -> f64 {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn per_second(outcome: &Outcome) -> f64 {
+fn per_second(outcome: &MixResult) -> f64 {
     outcome.answered() as f64 / outcome.elapsed().as_secs_f64()
 }

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use client::connect_string::Address;
-use client::core::Wishes;
+use client::core::SessionConfig;
 use client::error::ClientError;
 use client::handle::Client;
 use client::sockets;
@@ -23,7 +23,7 @@ use crate::server::Server;
 use crate::trial::Trial;
 
 /// The measured recipes, by the names that the Curator and kazoo programs use.
-const USES: [&str; 3] = ["lock", "queue", "topic"];
+const RECIPES: [&str; 3] = ["lock", "queue", "topic"];
 const SESSION_MS: i32 = 10_000;
 
 /// Runs one round on one server.
@@ -39,7 +39,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     python.arg(peers::sources().join("kazoo_recipes.py"));
     let mut curator = Peer::start(java, &servers[0])?;
     let mut kazoo = Peer::start(python, &servers[0])?;
-    for used in USES {
+    for used in RECIPES {
         // The first pass lets the JVM compile its hot code.
         for time in [trial.setup.warm_up, trial.setup.time] {
             let done = [
@@ -59,7 +59,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
     let address = server.address();
     let address = Address { host: address.ip().to_string().into(), port: address.port() };
-    let client = sockets::client(vec![address], Wishes::of_timeout(SESSION_MS));
+    let client = sockets::client(vec![address], SessionConfig::with_timeout(SESSION_MS));
     let (begin, path) = (Instant::now(), format!("/bench/ours/{used}"));
     let count = sockets::run(&client, async {
         let count = repeat(&client, used, &path, time).await;

@@ -19,7 +19,7 @@ use crate::server::LIMIT;
 use crate::trial::Trial;
 
 /// The number of sessions that measure latency on the other members.
-const FEELERS: usize = 16;
+const PROBE_SESSIONS: usize = 16;
 /// The fraction of the moderate rate to use. The members share two CPUs with everything else here.
 const RATE_SHARE: f64 = 0.25;
 const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99), ("max", 1.0)];
@@ -35,7 +35,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     trial.run(&fill, &|| {})?;
     let mut away = members.swap_remove(find(&members, "follower")?);
     let pace = Pace::Random(trial.setup.rate * RATE_SHARE);
-    let feel = Load { sessions: FEELERS, pace, warm_up: Duration::ZERO, ..trial.load(&members, "set") };
+    let feel = Load { sessions: PROBE_SESSIONS, pace, warm_up: Duration::ZERO, ..trial.load(&members, "set") };
     let quiet = trial.run(&feel, &|| {})?.remove(0);
     trial.add_latencies("others' set, all members up", &quiet, QUANTILES);
     for name in ["behind", "wiped"] {

@@ -5,7 +5,7 @@
 use std::io;
 use std::time::Duration;
 
-use load::outcome::Outcome;
+use load::outcome::MixResult;
 use load::plan::Load;
 
 use super::etcd;
@@ -32,7 +32,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn add(trial: &mut Trial<'_>, name: &str, outcome: &Outcome, cpu: Duration) {
+fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: Duration) {
     let (answered, elapsed) = (outcome.answered() as f64, outcome.elapsed().as_secs_f64());
     trial.add(&format!("{name}: 1/s"), answered / elapsed);
     trial.add_latencies(name, outcome, &[("p99", 0.99)]);

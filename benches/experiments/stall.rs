@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use load::generator::{Phase, Progress};
-use load::outcome::Outcome;
+use load::outcome::MixResult;
 use load::plan::Load;
 use load::workload::Pace;
 
@@ -45,7 +45,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 }
 
 /// Runs the `getting` load during the measuring phase of `disturbance`.
-fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Result<Outcome> {
+fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Result<MixResult> {
     let stop = Arc::new(AtomicBool::new(false));
     let getting = Load { time: LIMIT, warm_up: Duration::ZERO, stop: Arc::clone(&stop), ..getting.clone() };
     let (begun, begins) = channel();

@@ -14,7 +14,7 @@ use load::plan::Load;
 use load::workload::Pace;
 use support::certificates::{Authority, LOOPBACK};
 use support::four_letter;
-use tls::settings::{ClientAuth, Contents, Rules, client, identities};
+use tls::settings::{ClientAuth, StoreContents, TlsRules, client, identities};
 use tls::store;
 
 use crate::report::mebibytes;
@@ -22,7 +22,7 @@ use crate::server::free_ports;
 use crate::trial::Trial;
 
 /// The timeout for 10,000 handshakes.
-const PATIENCE: Duration = Duration::from_secs(300);
+const HANDSHAKES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs one round for one program.
 ///
@@ -40,11 +40,11 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         stores.collect::<String>()
     );
     let read = |name: &str| store::open(&fs::read(authority.path(name))?, "").map_err(io::Error::other);
-    let contents = Contents {
+    let contents = StoreContents {
         identities: identities(read("client.pem")?).map_err(io::Error::other)?,
         trusted: read("ca.pem")?.trusted,
     };
-    let rules = Rules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
+    let rules = TlsRules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
     let settings = Arc::new(client(&contents, &rules, false).map_err(io::Error::other)?);
 
     let mut servers = trial.start(&lines)?;
@@ -70,7 +70,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     for port in ["plain", "TLS"] {
         servers[0].restart()?;
         let idle = trial.setup.idle;
-        let load = Load { sessions: 1, idle, pace: Pace::Random(10.0), time: PATIENCE, ..trial.load(&servers, "get") };
+        let load = Load {
+            sessions: 1,
+            idle,
+            pace: Pace::Random(10.0),
+            time: HANDSHAKES_TIMEOUT,
+            ..trial.load(&servers, "get")
+        };
         let load = if port == "TLS" { by_tls(load) } else { load };
         let (stop, address, before) = (Arc::clone(&load.stop), servers[0].address(), servers[0].resident_bytes()?);
         let measures = Arc::new(AtomicBool::new(false));
@@ -111,7 +117,7 @@ fn sessions(address: SocketAddr) -> usize {
 fn wait(is_so: &dyn Fn() -> bool, has_given_up: &dyn Fn() -> bool) -> io::Result<Duration> {
     let begun = Instant::now();
     while !is_so() {
-        if has_given_up() || begun.elapsed() > PATIENCE {
+        if has_given_up() || begun.elapsed() > HANDSHAKES_TIMEOUT {
             return Err(io::Error::other("not all idle sessions connected"));
         }
         thread::sleep(Duration::from_millis(50));

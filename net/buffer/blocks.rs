@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn small_slices_share_a_block_and_keep_what_they_hold() {
+    fn small_slices_share_a_block_and_keep_their_contents() {
         let blocks = Blocks::new();
         let slices: Vec<Bytes> = (0..=255).map(|with| take(&blocks, 1 << 20, with, 100).0).collect();
         for (with, slice) in slices.iter().enumerate() {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_offered_than_is_wanted_or_one_receive_may_take() {
+    fn offered_space_is_limited_by_the_request_and_the_receive_maximum() {
         let blocks = Blocks::new();
         assert_eq!(take(&blocks, 10, 1, 10).1, 10);
         assert_eq!(take(&blocks, 1 << 20, 2, RECEIVE_MAX_BYTES).1, RECEIVE_MAX_BYTES);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_changes_nothing() {
+    fn a_pending_receive_consumes_no_space() {
         let blocks = Blocks::new();
         let first = take(&blocks, 1 << 20, 1, 5).0;
         assert!(blocks.poll_receive(1 << 20, |_| Poll::Pending).is_pending());

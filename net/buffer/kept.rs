@@ -11,18 +11,18 @@ use bytes::Bytes;
 use super::Frame;
 
 /// Maximum size of a shared copy. A longer frame gets its own copy.
-pub const TOGETHER_MAX_BYTES: usize = 16 * 1024;
+pub const SHARED_COPY_MAX_BYTES: usize = 16 * 1024;
 
 /// Copies request bodies out of a receive buffer. The requests of one turn share one allocation.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct RequestCopier {
     copy: Bytes,
     /// Distance in bytes from the start of `copy` to the end of the received data. Positions are measured from that
     /// end.
-    behind: usize,
+    distance_to_end: usize,
 }
 
-impl Kept {
+impl RequestCopier {
     /// Returns an owned copy of the frame's bytes, starting at `from`.
     ///
     /// All frames between two calls of [`clear`](RequestCopier::clear) must come from one receive buffer, in order,
@@ -32,14 +32,14 @@ impl Kept {
     /// If the frame is shorter than `from`.
     pub fn body(&mut self, frame: Frame<'_>, from: usize) -> Bytes {
         let body = &frame.bytes()[from..];
-        if body.is_empty() || body.len() > TOGETHER_MAX_BYTES {
+        if body.is_empty() || body.len() > SHARED_COPY_MAX_BYTES {
             return Bytes::copy_from_slice(body);
         }
         let from_here = &frame.with_rest()[from..];
-        let at = self.behind.checked_sub(from_here.len()).filter(|at| at + body.len() <= self.copy.len());
+        let at = self.distance_to_end.checked_sub(from_here.len()).filter(|at| at + body.len() <= self.copy.len());
         let at = at.unwrap_or_else(|| {
-            self.copy = Bytes::copy_from_slice(&from_here[..from_here.len().min(TOGETHER_MAX_BYTES)]);
-            self.behind = from_here.len();
+            self.copy = Bytes::copy_from_slice(&from_here[..from_here.len().min(SHARED_COPY_MAX_BYTES)]);
+            self.distance_to_end = from_here.len();
             0
         });
         self.copy.slice(at..at + body.len())
@@ -47,7 +47,7 @@ impl Kept {
 
     /// Drops the shared copy. Call this before receiving more, which invalidates the positions.
     pub fn clear(&mut self) {
-        *self = Kept::default();
+        *self = RequestCopier::default();
     }
 }
 
@@ -79,13 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_what_was_received() {
+    fn copies_equal_the_received_bytes() {
         let lens = [8, 9, 100, 8, 5_000, 9_000, 3_000, 20_000, 30, 16_392, 17];
         let bodies: Vec<Vec<u8>> = lens.iter().enumerate().map(|(nr, &len)| vec![nr as u8; len]).collect();
         // Try every subset of the frames.
         for chosen in 0..1_u32 << lens.len() {
             let mut buffer = received(&frames_of(&bodies));
-            let mut kept = Kept::default();
+            let mut kept = RequestCopier::default();
             for (nr, body) in bodies.iter().enumerate() {
                 let frame = buffer.next_frame(100_000).unwrap().unwrap();
                 if chosen & (1 << nr) != 0 {
@@ -97,13 +97,13 @@ mod tests {
 
     #[test]
     fn small_requests_share_and_large_ones_do_not() {
-        let bodies = [vec![1; 100], vec![2; 200], vec![3; TOGETHER_MAX_BYTES + 1]];
+        let bodies = [vec![1; 100], vec![2; 200], vec![3; SHARED_COPY_MAX_BYTES + 1]];
         let mut buffer = received(&frames_of(&bodies));
-        let mut kept = Kept::default();
+        let mut kept = RequestCopier::default();
         let mut next = || kept.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
         let (first, second, large) = (next(), next(), next());
         assert_eq!(second.as_ptr() as usize - first.as_ptr() as usize, 100 + 4, "one copy");
-        assert_eq!(large.len(), TOGETHER_MAX_BYTES + 1);
+        assert_eq!(large.len(), SHARED_COPY_MAX_BYTES + 1);
         assert!(large.is_unique(), "a large request has its own allocation");
     }
 }

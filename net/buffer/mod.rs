@@ -10,7 +10,7 @@ mod receive;
 mod reply;
 
 pub use blocks::Blocks;
-pub use kept::Kept;
+pub use kept::RequestCopier;
 pub use pool::{BLOCK_BYTES, Pool};
 pub use receive::{Frame, ReceiveBuffer};
 pub use reply::{ReplyBuffer, ReplyFrame, ReplyTooLarge, SHARED_MIN_BYTES};

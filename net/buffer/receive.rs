@@ -14,7 +14,7 @@ use proto::frame::{self, FrameError, HEADER_LEN, Split};
 use super::pool::Pool;
 
 /// If the leftover bytes fill at most 1/N of a block, they are copied out so that the block can return to the pool.
-const STOW_FRACTION: usize = 8;
+const COPY_OUT_DIVISOR: usize = 8;
 
 /// The body of a frame, borrowed from the receive buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -187,10 +187,10 @@ impl ReceiveBuffer {
     }
 
     /// Releases all memory except for the bytes of an incomplete frame. Called when the socket has nothing to read.
-    pub(crate) fn rest_before_wait(&mut self) {
+    pub(crate) fn release_idle_memory(&mut self) {
         let waiting = self.tail - self.head;
         let usual = self.pool.receive_len_bytes();
-        if self.block.len() < usual || waiting > usual / STOW_FRACTION {
+        if self.block.len() < usual || waiting > usual / COPY_OUT_DIVISOR {
             return;
         }
         let stowed = self.bytes().to_vec();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_out_however_they_were_cut() {
+    fn frames_are_reassembled_from_any_split() {
         let bodies: Vec<Vec<u8>> = [0, 1, 100, BLOCK_BYTES - 4, BLOCK_BYTES, 50_000, 3]
             .iter()
             .enumerate()
@@ -234,7 +234,7 @@ mod tests {
                     seen.push(frame.bytes().to_vec());
                 }
                 assert_eq!(seen.len(), whole, "next_frame returns the frames that upcoming listed");
-                buffer.rest_before_wait();
+                buffer.release_idle_memory();
             }
             assert!(seen == bodies, "split every {step} bytes");
             assert_eq!(buffer.block.capacity(), 0, "an idle buffer holds no memory");
@@ -246,7 +246,7 @@ mod tests {
         let mut buffer = ReceiveBuffer::new(&Pool::new());
         buffer.append(&[0, 0x0f, 0xff, 0xff, 1]);
         assert_eq!(buffer.next_frame(frame::LEN_MAX_DEFAULT), Ok(None));
-        buffer.rest_before_wait();
+        buffer.release_idle_memory();
         assert!(buffer.block.capacity() < 64, "{} bytes held for 5", buffer.block.capacity());
         buffer.append(&vec![0; 40_000]);
         assert!(buffer.block.len() <= 2 * 40_005);
@@ -267,7 +267,7 @@ mod tests {
         buffer.append(&frame_of(b"x"));
         let lent = buffer.block.as_ptr();
         assert_eq!(buffer.next_frame(10).unwrap().map(Frame::bytes), Some(&b"x"[..]));
-        buffer.rest_before_wait();
+        buffer.release_idle_memory();
         let returned = pool.take_receive();
         assert_eq!(returned.as_ptr(), lent);
     }

@@ -24,7 +24,7 @@ pub const SHARED_MIN_BYTES: usize = 8 * 1024;
 const COMPACT_MIN_BYTES: usize = BLOCK_BYTES;
 
 #[derive(Debug)]
-struct Shared {
+struct SharedValue {
     /// The offset in `small` at which the value is inserted.
     small_end: usize,
     /// The unsent part of the value.
@@ -37,7 +37,7 @@ pub struct ReplyBuffer {
     pool: Rc<Pool>,
     small: Vec<u8>,
     small_sent: usize,
-    shared: VecDeque<Shared>,
+    shared: VecDeque<SharedValue>,
     /// Total length of the values in `shared`.
     shared_bytes: usize,
 }
@@ -67,7 +67,7 @@ impl ReplyBuffer {
     /// Returns the end address and the length of each shared value. The end address identifies a value even when it is
     /// partly sent.
     pub fn shared_values(&self) -> impl Iterator<Item = (usize, usize)> {
-        self.shared.iter().map(|Shared { bytes, .. }| (bytes.as_ptr_range().end as usize, bytes.len()))
+        self.shared.iter().map(|SharedValue { bytes, .. }| (bytes.as_ptr_range().end as usize, bytes.len()))
     }
 
     /// Discards all unsent bytes.
@@ -115,7 +115,7 @@ impl ReplyBuffer {
         self.take_block();
         let written = write(&mut self.small);
         if self.is_empty() {
-            self.let_go();
+            self.release_sent();
         }
         written
     }
@@ -126,7 +126,7 @@ impl ReplyBuffer {
             return self.raw(&bytes);
         }
         self.shared_bytes += bytes.len();
-        self.shared.push_back(Shared { small_end: self.small.len(), bytes });
+        self.shared.push_back(SharedValue { small_end: self.small.len(), bytes });
     }
 
     fn take_block(&mut self) {
@@ -180,10 +180,10 @@ impl ReplyBuffer {
             self.shared.pop_front();
         }
         self.small_sent += count_bytes;
-        self.let_go();
+        self.release_sent();
     }
 
-    fn let_go(&mut self) {
+    fn release_sent(&mut self) {
         if self.is_empty() {
             self.pool.give_reply(std::mem::take(&mut self.small));
             self.small_sent = 0;
@@ -283,7 +283,7 @@ impl Drop for ReplyFrame<'_> {
             self.buffer.shared_bytes = self.shared_bytes_before;
             self.buffer.shared.truncate(self.shared_before);
             self.buffer.small.truncate(self.start);
-            self.buffer.let_go();
+            self.buffer.release_sent();
         }
     }
 }
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn raw_pieces_leave_in_order_copied_or_shared() {
+    fn raw_pieces_are_sent_in_order_whether_copied_or_shared() {
         for step in [1, 4096, 1 << 20] {
             let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
             for (nr, len) in [SHARED_MIN_BYTES, 3, 0, 20_000, 20_000, 7, 7].into_iter().enumerate() {
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn small_and_large_values_leave_in_order() {
+    fn small_and_large_values_are_sent_in_order() {
         for step in [1, 7, 4096, 5000, 1 << 20] {
             let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
             for values in [&[10, 9000, SHARED_MIN_BYTES][..], &[], &[SHARED_MIN_BYTES - 1], &[9000, 9000]] {
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_frame_has_never_been() {
+    fn a_dropped_frame_is_discarded() {
         let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
         fill(&mut buffer, &mut expected, &[10_000, 1]);
         let mut frame = buffer.frame();
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_beyond_2_gib_is_taken_back() {
+    fn a_reply_over_2_gib_is_discarded() {
         let mut buffer = ReplyBuffer::new(&Pool::new());
         let value = Bytes::from(vec![0; 64 << 20]);
         let mut frame = buffer.frame();
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn sent_bytes_do_not_pile_up_behind_a_slow_reader() {
+    fn sent_bytes_do_not_accumulate_with_a_slow_reader() {
         let mut buffer = ReplyBuffer::new(&Pool::new());
         buffer.raw(&[1; 1000]);
         for _ in 0..1000 {

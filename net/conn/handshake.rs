@@ -12,10 +12,10 @@ use std::io;
 
 use runtime::blocking::ThreadPool;
 
-use super::{Connection, sealed::Sealed};
+use super::{Connection, sealed::TlsStream};
 use crate::{
     buffer::ReceiveBuffer,
-    tls::{HELD_MAX_BYTES, Opened, Session, record_len},
+    tls::{Decrypted, HELD_MAX_BYTES, Session, record_len},
 };
 
 /// Runs an executor's TLS handshakes on a helper thread, which starts with the first handshake.
@@ -29,14 +29,14 @@ impl Default for Handshakes {
 }
 
 /// The result of one handshake step.
-struct Stage {
+struct HandshakeOutput {
     session: Session,
     /// Received bytes that have not been consumed yet.
     received: Vec<u8>,
     outgoing: Vec<u8>,
     /// Application data that arrived together with the end of the handshake.
     plain: Vec<u8>,
-    result: Result<Opened, rustls::Error>,
+    result: Result<Decrypted, rustls::Error>,
 }
 
 impl Handshakes {
@@ -66,7 +66,7 @@ impl Handshakes {
                 connection.outbox().raw(&stage.outgoing);
                 connection.flush().await?;
             }
-            if stage.result.map_err(io::Error::other)? == Opened::End {
+            if stage.result.map_err(io::Error::other)? == Decrypted::End {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             if !session.is_handshaking() {
@@ -86,16 +86,16 @@ impl Handshakes {
             }
         };
         first.append(&received);
-        let sealed = Sealed::new(session, first, &plain);
-        assert!(connection.sealed.set(Box::new(sealed)).is_ok(), "a connection has one handshake");
+        let sealed = TlsStream::new(session, first, &plain);
+        assert!(connection.tls.set(Box::new(sealed)).is_ok(), "a connection has one handshake");
         Ok(())
     }
 }
 
 /// Feeds received bytes to the handshake. Runs on the pool's thread, because signatures take up to a millisecond.
-fn advance(mut session: Session, mut received: Vec<u8>) -> Stage {
+fn advance(mut session: Session, mut received: Vec<u8>) -> HandshakeOutput {
     let (mut outgoing, mut plain) = (Vec::new(), Vec::new());
-    let (used, result) = session.open(&mut received, &mut outgoing, &mut |bytes| plain.extend_from_slice(bytes));
+    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut |bytes| plain.extend_from_slice(bytes));
     received.drain(..used);
-    Stage { session, received, outgoing, plain, result }
+    HandshakeOutput { session, received, outgoing, plain, result }
 }

@@ -16,36 +16,36 @@ use rustls::pki_types::CertificateDer;
 use super::SLICES_MAX;
 use crate::{
     buffer::{ReceiveBuffer, ReplyBuffer},
-    tls::{Opened, Session},
+    tls::{Decrypted, Session},
 };
 
 /// Maximum bytes encrypted at once. No more are encrypted until these have been sent.
-const SEAL_MAX_BYTES: usize = 64 * 1024;
+const ENCRYPT_MAX_BYTES: usize = 64 * 1024;
 
 /// Decryption stops after the record that reaches this size, so that the caller's block need not grow for small
 /// requests.
-const OPEN_MAX_BYTES: usize = 8 * 1024;
+const DECRYPT_MAX_BYTES: usize = 8 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct TlsStream {
     session: RefCell<Session>,
     /// Ciphertext that is received but not yet decrypted.
     pub(super) inbox: RefCell<ReceiveBuffer>,
     /// Ciphertext that is not yet sent.
     outbox: RefCell<ReplyBuffer>,
     /// Plaintext that the caller has not taken yet: it arrived with the handshake or exceeded the requested length.
-    pub(super) rest: RefCell<ReceiveBuffer>,
+    pub(super) plaintext: RefCell<ReceiveBuffer>,
 }
 
-impl Sealed {
+impl TlsStream {
     /// Creates the layer after the handshake. `inbox` and `plain` hold the ciphertext and plaintext that followed the
     /// handshake.
-    pub(super) fn new(session: Session, inbox: ReceiveBuffer, plain: &[u8]) -> Sealed {
+    pub(super) fn new(session: Session, inbox: ReceiveBuffer, plain: &[u8]) -> TlsStream {
         let pool = inbox.pool();
         let (outbox, mut rest) = (ReplyBuffer::new(pool), ReceiveBuffer::new(pool));
         rest.append(plain);
         let session = RefCell::new(session);
-        Sealed { session, inbox: RefCell::new(inbox), outbox: RefCell::new(outbox), rest: RefCell::new(rest) }
+        TlsStream { session, inbox: RefCell::new(inbox), outbox: RefCell::new(outbox), plaintext: RefCell::new(rest) }
     }
 
     pub(super) fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
@@ -54,37 +54,39 @@ impl Sealed {
 
     /// Decrypts received bytes into `plain`. Returns their count, `None` if more input is needed, or 0 at the end of
     /// the stream.
-    pub(super) fn open(&self, plain: &mut ReceiveBuffer) -> io::Result<Option<usize>> {
+    pub(super) fn decrypt(&self, plain: &mut ReceiveBuffer) -> io::Result<Option<usize>> {
         let (mut inbox, mut outbox) = (self.inbox.borrow_mut(), self.outbox.borrow_mut());
         let mut session = self.session.borrow_mut();
         let mut count = 0;
-        while count < OPEN_MAX_BYTES {
+        while count < DECRYPT_MAX_BYTES {
             let mut take = |bytes: &[u8]| {
                 count += bytes.len();
                 plain.append(bytes);
             };
-            let (used, opened) = outbox.append(|outgoing| session.open(inbox.bytes_mut(), outgoing, &mut take));
+            let (used, opened) = outbox.append(|outgoing| session.decrypt(inbox.bytes_mut(), outgoing, &mut take));
             inbox.skip(used);
             match opened.map_err(io::Error::other)? {
-                Opened::Bytes => {}
-                Opened::Nothing if count == 0 => return Ok(None),
-                Opened::End if count == 0 => return Ok(Some(0)),
-                Opened::Nothing | Opened::End => break,
+                Decrypted::Bytes => {}
+                Decrypted::Nothing if count == 0 => return Ok(None),
+                Decrypted::End if count == 0 => return Ok(Some(0)),
+                Decrypted::Nothing | Decrypted::End => break,
             }
         }
         Ok(Some(count))
     }
 
     /// Encrypts the next part of `plain` once the previous part has been sent. Returns the ciphertext to send.
-    pub(super) fn seal(&self, mut plain: RefMut<'_, ReplyBuffer>) -> io::Result<RefMut<'_, ReplyBuffer>> {
+    pub(super) fn encrypt(&self, mut plain: RefMut<'_, ReplyBuffer>) -> io::Result<RefMut<'_, ReplyBuffer>> {
         let mut outbox = self.outbox.borrow_mut();
         if outbox.is_empty() && !plain.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let used = plain.slices(&mut slices, SEAL_MAX_BYTES);
+            let used = plain.slices(&mut slices, ENCRYPT_MAX_BYTES);
             let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
             let mut count = 0;
             for slice in &slices[..used] {
-                outbox.append(|outgoing| session.seal(slice, inbox.bytes_mut(), outgoing)).map_err(io::Error::other)?;
+                outbox
+                    .append(|outgoing| session.encrypt(slice, inbox.bytes_mut(), outgoing))
+                    .map_err(io::Error::other)?;
                 count += slice.len();
             }
             plain.advance(count);
@@ -96,7 +98,7 @@ impl Sealed {
     pub(super) fn end(&self) {
         let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
         // This fails if the keys are exhausted. The peer then sees the socket close instead.
-        let _ = self.outbox.borrow_mut().append(|outgoing| session.seal_end(inbox.bytes_mut(), outgoing));
+        let _ = self.outbox.borrow_mut().append(|outgoing| session.send_close_notify(inbox.bytes_mut(), outgoing));
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {

@@ -139,7 +139,7 @@ fn close_wakes_the_reader_and_the_writer() {
 }
 
 #[test]
-fn a_closed_connection_hands_out_nothing_more() {
+fn a_closed_connection_receives_nothing_more() {
     let client = |mut peer: Peer| {
         peer.write_all(&[0; 100]).unwrap();
         thread::sleep(Duration::from_millis(50));
@@ -152,7 +152,7 @@ fn a_closed_connection_hands_out_nothing_more() {
 }
 
 #[test]
-fn a_flood_leaves_room_for_others() {
+fn a_flooding_peer_does_not_starve_other_tasks() {
     let client = |mut peer: Peer| {
         let flood = vec![0; 1 << 20];
         while peer.write_all(&flood).is_ok() {}
@@ -194,7 +194,7 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
 }
 
 #[test]
-fn the_last_reply_survives_bytes_that_nobody_read() {
+fn the_last_reply_arrives_despite_unread_input() {
     let client = |mut peer: Peer| {
         // Send more than one receive reads, so that a plain close would reset the connection.
         peer.write_all(&vec![0; 200_000]).unwrap();
@@ -212,7 +212,7 @@ fn the_last_reply_survives_bytes_that_nobody_read() {
 }
 
 #[test]
-fn finish_does_not_wait_for_a_peer_that_stays() {
+fn finish_times_out_if_the_peer_does_not_close() {
     let client = |mut peer: Peer| {
         let mut answer = [0; 20];
         peer.read_exact(&mut answer).unwrap();

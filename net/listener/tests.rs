@@ -14,7 +14,7 @@ fn run<F: Future>(test: F) -> F::Output {
 }
 
 #[test]
-fn the_wildcard_takes_ipv4_and_ipv6() {
+fn the_wildcard_accepts_ipv4_and_ipv6() {
     run(async {
         let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
         let address = listener.local_addr().unwrap();
@@ -44,7 +44,7 @@ fn a_taken_port_is_an_error() {
 }
 
 #[test]
-fn a_name_s_addresses_are_all_listened_on_but_those_that_the_host_lacks() {
+fn bind_each_skips_addresses_that_the_host_lacks() {
     run(async {
         let pool = Pool::new();
         let bind = |addresses: &[&str]| {

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn captured_introductions_are_read_and_written_again() {
+    fn captured_initial_messages_round_trip() {
         // Server 5 (with one address and with two), and server 2 dialling back after server 1 connected to it.
         let five = initial(5, &[at("127.0.0.1", 32035)]);
         let five_twice = initial(5, &[at("127.0.0.1", 32035), at("127.0.0.2", 32035)]);
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn captured_notifications_are_read_and_written_again() {
+    fn captured_notifications_round_trip() {
         // An observer is looking for a leader. A follower and the leader (server 4) respond.
         let min = i64::MIN;
         let looking = Notification {
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn other_introductions_are_refused() {
+    fn invalid_initial_messages_are_rejected() {
         let with = |len: i32, text: &[u8]| {
             let header = [&VERSION_MANY.to_be_bytes()[..], &1i64.to_be_bytes(), &len.to_be_bytes()].concat();
             split_initial(&[&header[..], text].concat())
@@ -477,13 +477,13 @@ mod tests {
     }
 
     #[test]
-    fn later_versions_are_read_as_the_second() {
+    fn later_versions_decode_like_version_2() {
         let later = Notification { version: 9, ..notification() };
         assert_eq!(decode_notification(&resized(&later, 53)).unwrap(), later);
     }
 
     #[test]
-    fn we_know_each_other_by_what_java_does_not_read() {
+    fn capabilities_are_sent_in_a_trailer_that_java_ignores() {
         let named = Notification { capabilities: Some(3), ensemble: Some(-7), ..notification() };
         assert_eq!(decode_notification(&encoded(&named)[4..]).unwrap(), named);
         let ours = Notification { capabilities: Some(1), ..notification() };
@@ -495,14 +495,14 @@ mod tests {
     }
 
     #[test]
-    fn lengths_end_at_512_kib_and_begin_at_1() {
+    fn lengths_range_from_1_byte_to_512_kib() {
         let split = |len: i32| split_notification(&len.to_be_bytes());
         assert_eq!(split(524_288), Ok(Split::Partial { total_len: 524_292 }));
         assert!(split(524_289).is_err() && split(0).is_err() && split(-1).is_err());
     }
 
     #[test]
-    fn the_fuzz_target_takes_the_captures() {
+    fn the_fuzz_target_accepts_the_captures() {
         let hello = captured!("e06_initial_v1_dialback_from_sid2");
         let reply = captured!("e05_notification_leading_reply");
         fuzz_election(&[hello, reply.clone(), reply.clone()].concat());

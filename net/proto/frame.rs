@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_words_and_lengths_are_not() {
+    fn four_letter_commands_are_distinct_from_lengths() {
         assert_eq!(command_word(b"ruok"), Some(*b"ruok"));
         assert_eq!(command_word(b"ruok\n"), Some(*b"ruok"));
         assert_eq!(command_word(b"ruo"), None);

@@ -143,14 +143,15 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// `Short` or `Length`.
     pub fn string(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
-        let text = |bytes| str::from_utf8(bytes).map_or_else(|_| Cow::Owned(replaced(bytes)), Cow::Borrowed);
+        let text =
+            |bytes| str::from_utf8(bytes).map_or_else(|_| Cow::Owned(decode_lossy_like_java(bytes)), Cow::Borrowed);
         Ok(self.buffer()?.map(text))
     }
 }
 
 /// Decodes invalid UTF-8 as Java does. Each invalid sequence becomes U+FFFD, as in Rust, except that an encoded
 /// surrogate yields one replacement character instead of three.
-fn replaced(bytes: &[u8]) -> String {
+fn decode_lossy_like_java(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let mut rest = bytes;
     while let Some(chunk) = rest.utf8_chunks().next() {
@@ -437,7 +438,7 @@ mod tests {
             (b"\xed\xa0\xed\xa0", "\u{fffd}\u{fffd}"),
             (b"\xc3\xa9\xed\xa0\xbd\xed\xb8\x80\xf0\x9f\x98", "\u{e9}\u{fffd}\u{fffd}\u{fffd}"),
         ] {
-            assert_eq!(replaced(bytes), text, "{bytes:x?}");
+            assert_eq!(decode_lossy_like_java(bytes), text, "{bytes:x?}");
         }
     }
 

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_survives_the_wire() {
+    fn every_code_round_trips() {
         for code in OpCode::ALL {
             assert_eq!(OpCode::from_wire(code.to_wire()), Some(code));
         }

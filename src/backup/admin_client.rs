@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use client::secure;
-use http_client::{Connection, read_body};
+use http_client::Connection;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Request, Response};
@@ -16,31 +16,31 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-const ANSWER_MAX: usize = 256 << 20;
+const BODY_LEN_MAX: usize = 256 << 20;
 /// The default timeout for a response from the server.
-pub const SILENCE: Duration = Duration::from_secs(60);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for connecting, and for the TLS handshake. The caller may have another server to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client for one admin port. It reuses its connection while that stays open.
-pub struct Operators {
+pub struct AdminClient {
     address: String,
     /// The `Authorization` header.
-    proof: Option<HeaderValue>,
+    authorization: Option<HeaderValue>,
     sender: Option<Connection>,
 }
 
-impl Operators {
+impl AdminClient {
     /// Creates a client for the admin port at `address` (host:port).
-    pub fn new(address: &str) -> Operators {
-        Operators { address: address.to_owned(), proof: None, sender: None }
+    pub fn new(address: &str) -> AdminClient {
+        AdminClient { address: address.to_owned(), authorization: None, sender: None }
     }
 
     /// Sets the `Authorization` header: a scheme, a space and the credentials.
     #[must_use]
-    pub fn known_by(self, proof: HeaderValue) -> Operators {
-        Operators { proof: Some(proof), ..self }
+    pub fn with_authorization(self, proof: HeaderValue) -> AdminClient {
+        AdminClient { authorization: Some(proof), ..self }
     }
 
     /// Returns whether the connection of the last response is still open.
@@ -64,7 +64,7 @@ impl Operators {
         let stream = stream.map_err(|error| away(&error))?;
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
         let Some(settings) = secure::settings() else { return self.open(stream).await };
-        let name = secure::name(host.trim_matches(['[', ']'])).map_err(|error| away(&error))?;
+        let name = secure::server_name(host.trim_matches(['[', ']'])).map_err(|error| away(&error))?;
         let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
         let sealed = sealed.map_err(|late| away(&late))?.map_err(|error| away(&error))?;
         self.open(sealed).await
@@ -86,7 +86,7 @@ impl Operators {
             None => self.connect().await?,
         };
         let mut request = Request::get(path).header(HOST, &self.address);
-        if let Some(proof) = &self.proof {
+        if let Some(proof) = &self.authorization {
             request = request.header(AUTHORIZATION, proof);
         }
         let answer = timeout(silence, sender.send(request, Bytes::new())).await.map_err(|late| late.to_string())??;
@@ -99,6 +99,6 @@ impl Operators {
 ///
 /// # Errors
 /// If the body is truncated, is too long, or times out.
-pub async fn whole(answer: Response<Incoming>) -> Result<Bytes, String> {
-    timeout(SILENCE, read_body(answer, ANSWER_MAX)).await.map_err(|late| late.to_string())?
+pub async fn read_body(answer: Response<Incoming>) -> Result<Bytes, String> {
+    timeout(RESPONSE_TIMEOUT, http_client::read_body(answer, BODY_LEN_MAX)).await.map_err(|late| late.to_string())?
 }

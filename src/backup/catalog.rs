@@ -12,10 +12,10 @@ use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
 use jiff::Timestamp;
 
-use crate::damage::Broken;
-use crate::manifest::{self, LogRecord, Manifest, ManifestError, Record, SnapshotRecord};
+use crate::damage::DamagedFile;
+use crate::manifest::{self, LogRecord, Manifest, ManifestError, SnapshotRecord, TimelineRecord};
 use crate::store;
-use crate::timeline::{buffered, logs, read_through, snapshots};
+use crate::timeline::{buffered, logs, snapshots, verify_snapshot};
 
 /// How many times a reader starts over because files were pruned while it was reading.
 const RETRIES_MAX: usize = 3;
@@ -24,24 +24,24 @@ const RETRIES_MAX: usize = 3;
 pub struct Catalog {
     pub dir: PathBuf,
     /// The timelines, oldest first.
-    pub timelines: Vec<Listing>,
+    pub timelines: Vec<TimelineFiles>,
     /// Set if the manifest is missing or damaged. Then the files are listed as if there had never been one.
     pub manifest_problem: Option<String>,
 }
 
 /// The files of one timeline.
-pub struct Listing {
+pub struct TimelineFiles {
     pub dir: PathBuf,
     pub name: String,
     pub begun_ms: i64,
-    pub record: Option<Record>,
+    pub record: Option<TimelineRecord>,
     /// Snapshots and logs are both sorted oldest first.
-    pub snapshots: Vec<Stored<SnapshotRecord>>,
-    pub logs: Vec<Stored<LogRecord>>,
+    pub snapshots: Vec<BackupFile<SnapshotRecord>>,
+    pub logs: Vec<BackupFile<LogRecord>>,
 }
 
 /// A snapshot or log file, with its manifest record if it has one.
-pub struct Stored<R> {
+pub struct BackupFile<R> {
     /// The zxid in the file name: the last transaction of a snapshot, or the first of a log.
     pub zxid: Zxid,
     pub path: PathBuf,
@@ -50,7 +50,7 @@ pub struct Stored<R> {
 
 impl Catalog {
     /// Lists a backup directory, or only one timeline if `path` is the directory of one.
-    pub fn read(path: &Path) -> Result<Catalog, Broken> {
+    pub fn read(path: &Path) -> Result<Catalog, DamagedFile> {
         // Resolve `.` and symbolic links, because the timeline's name is needed.
         let is_unnamed = manifest::begun_ms(&file_name(path)).is_none() && path.join(VERSION_DIR).is_dir();
         let resolved = path.canonicalize().ok().filter(|_| is_unnamed);
@@ -63,7 +63,7 @@ impl Catalog {
     }
 
     /// Lists a backup directory.
-    pub fn read_all(dir: &Path) -> Result<Catalog, Broken> {
+    pub fn read_all(dir: &Path) -> Result<Catalog, DamagedFile> {
         let (manifest, mut manifest_problem) = match Manifest::read(dir) {
             Ok(manifest) => (manifest, None),
             Err(error @ ManifestError::Damaged(_)) => (None, Some(error.to_string())),
@@ -71,9 +71,9 @@ impl Catalog {
             Err(ManifestError::Io(error)) if error.kind() != io::ErrorKind::PermissionDenied => {
                 (None, Some(format!("the manifest cannot be read: {error}")))
             }
-            Err(error) => return Err(Broken::new(&dir.join(manifest::FILE), error)),
+            Err(error) => return Err(DamagedFile::new(&dir.join(manifest::FILE), error)),
         };
-        let on_disk = store::timelines(dir).map_err(|error| Broken::io(dir, &error))?;
+        let on_disk = store::timelines(dir).map_err(|error| DamagedFile::io(dir, &error))?;
         let is_marked = || on_disk.iter().any(|known| known.dir.join(manifest::MARKER).exists());
         // The first run of a backup may have written the manifest and the marker since the manifest was read above.
         if manifest.is_none() && is_marked() && !dir.join(manifest::FILE).exists() {
@@ -81,40 +81,43 @@ impl Catalog {
         }
         let mut records: BTreeMap<_, _> = on_disk.iter().map(|known| (file_name(&known.dir), None)).collect();
         records.extend(manifest.unwrap_or_default().0.into_iter().map(|(name, record)| (name, Some(record))));
-        let timelines = records.into_iter().map(|(name, record)| Listing::read(&dir.join(name), record));
+        let timelines = records.into_iter().map(|(name, record)| TimelineFiles::read(&dir.join(name), record));
         Ok(Catalog { dir: dir.to_owned(), timelines: timelines.collect::<Result<_, _>>()?, manifest_problem })
     }
 
     /// Fails if the manifest is missing or damaged, because files missing at the end of the backup are then
     /// undetectable.
-    pub fn check_manifest(&self) -> Result<(), Broken> {
+    pub fn check_manifest(&self) -> Result<(), DamagedFile> {
         let Some(problem) = &self.manifest_problem else { return Ok(()) };
         let problem = format!("{problem}, so it is unknown whether the backup is complete");
-        Err(Broken::new(&self.dir.join(manifest::FILE), problem))
+        Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem))
     }
 
     /// Fails unless the manifest reliably records where the backup ends.
-    pub fn check_extent(&self) -> Result<(), Broken> {
+    pub fn check_extent(&self) -> Result<(), DamagedFile> {
         self.check_manifest()?;
         let is_unconfirmed =
             self.timelines.iter().flat_map(|listing| &listing.record).any(|record| record.is_unconfirmed);
         let problem = "the manifest was rebuilt and no backup has succeeded since, so it is unknown whether the backup is complete";
-        if is_unconfirmed { Err(Broken::new(&self.dir.join(manifest::FILE), problem)) } else { Ok(()) }
+        if is_unconfirmed { Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem)) } else { Ok(()) }
     }
 
     /// Returns a manifest with the records of all timelines that have one.
     pub fn manifest(&self) -> Manifest {
-        let recorded = |listing: &Listing| Some((listing.name.clone(), listing.record.clone()?));
+        let recorded = |listing: &TimelineFiles| Some((listing.name.clone(), listing.record.clone()?));
         Manifest(self.timelines.iter().filter_map(recorded).collect())
     }
 
     fn files(&self) -> BTreeSet<&PathBuf> {
-        self.timelines.iter().flat_map(Listing::files).collect()
+        self.timelines.iter().flat_map(TimelineFiles::files).collect()
     }
 }
 
 /// Runs `read` on the catalog of `path`. Retries if it failed while a running backup was pruning files.
-pub fn read_consistently<T, E: From<Broken>>(path: &Path, read: impl Fn(&Catalog) -> Result<T, E>) -> Result<T, E> {
+pub fn read_consistently<T, E: From<DamagedFile>>(
+    path: &Path,
+    read: impl Fn(&Catalog) -> Result<T, E>,
+) -> Result<T, E> {
     let mut catalog = Catalog::read(path)?;
     for _ in 0..RETRIES_MAX {
         let error = match read(&catalog) {
@@ -129,11 +132,11 @@ pub fn read_consistently<T, E: From<Broken>>(path: &Path, read: impl Fn(&Catalog
     read(&catalog)
 }
 
-impl Listing {
-    pub fn read(dir: &Path, record: Option<Record>) -> Result<Listing, Broken> {
+impl TimelineFiles {
+    pub fn read(dir: &Path, record: Option<TimelineRecord>) -> Result<TimelineFiles, DamagedFile> {
         let (name, files) = (file_name(dir), dir.join(VERSION_DIR));
         let recorded = record.clone().unwrap_or_default();
-        Ok(Listing {
+        Ok(TimelineFiles {
             dir: dir.to_owned(),
             begun_ms: manifest::begun_ms(&name).unwrap_or_default(),
             name,
@@ -144,12 +147,12 @@ impl Listing {
     }
 
     /// Returns the timeline's first snapshot. Fails if the snapshot or the whole timeline is missing.
-    pub fn first_snapshot(&self) -> Result<&Stored<SnapshotRecord>, Broken> {
+    pub fn first_snapshot(&self) -> Result<&BackupFile<SnapshotRecord>, DamagedFile> {
         let files = self.dir.join(VERSION_DIR);
         for dir in [&self.dir, &files] {
-            fs::metadata(dir).map_err(|error| Broken::io(dir, &error))?;
+            fs::metadata(dir).map_err(|error| DamagedFile::io(dir, &error))?;
         }
-        self.snapshots.first().ok_or_else(|| Broken::new(&files, "its snapshot is missing"))
+        self.snapshots.first().ok_or_else(|| DamagedFile::new(&files, "its snapshot is missing"))
     }
 
     /// Returns the newest zxid according to the manifest and the snapshot names. Unrecorded logs may contain later
@@ -174,17 +177,17 @@ impl Listing {
     }
 }
 
-impl Stored<SnapshotRecord> {
+impl BackupFile<SnapshotRecord> {
     /// Compares the file with its record. An unrecorded snapshot is checked by its own checksums.
-    pub fn check(&self) -> Result<(), Broken> {
+    pub fn check(&self) -> Result<(), DamagedFile> {
         let Some(record) = self.record else {
-            return read_through(&self.path, &self.path).map_err(|error| Broken::new(&self.path, error));
+            return verify_snapshot(&self.path, &self.path).map_err(|error| DamagedFile::new(&self.path, error));
         };
-        let found = self.measure().map_err(|error| Broken::io(&self.path, &error))?;
+        let found = self.measure().map_err(|error| DamagedFile::io(&self.path, &error))?;
         if found.len != record.len {
-            return Err(Broken::new(&self.path, format!("it has {} bytes instead of {}", found.len, record.len)));
+            return Err(DamagedFile::new(&self.path, format!("it has {} bytes instead of {}", found.len, record.len)));
         }
-        if found.crc32 == record.crc32 { Ok(()) } else { Err(Broken::new(&self.path, "its checksum is wrong")) }
+        if found.crc32 == record.crc32 { Ok(()) } else { Err(DamagedFile::new(&self.path, "its checksum is wrong")) }
     }
 
     /// Reads the file and computes a manifest record for it.
@@ -215,16 +218,16 @@ fn merge<R>(
     dir: &Path,
     on_disk: io::Result<Vec<(u64, PathBuf)>>,
     recorded: BTreeMap<String, R>,
-) -> Result<Vec<Stored<R>>, Broken> {
+) -> Result<Vec<BackupFile<R>>, DamagedFile> {
     let on_disk = match on_disk {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        on_disk => on_disk.map_err(|error| Broken::io(dir, &error))?,
+        on_disk => on_disk.map_err(|error| DamagedFile::io(dir, &error))?,
     };
     let mut all: BTreeMap<_, _> = on_disk.into_iter().map(|file| (file, None)).collect();
     for (name, record) in recorded {
         all.insert((manifest::zxid_of(&name).unwrap_or_default(), dir.join(name)), Some(record));
     }
-    Ok(all.into_iter().map(|((zxid, path), record)| Stored { zxid: Zxid::from_u64(zxid), path, record }).collect())
+    Ok(all.into_iter().map(|((zxid, path), record)| BackupFile { zxid: Zxid::from_u64(zxid), path, record }).collect())
 }
 
 pub fn file_name(path: &Path) -> String {
@@ -246,7 +249,7 @@ mod tests {
         let read = |catalog: &Catalog| {
             _ = fs::remove_file(files.join("log.1"));
             let path = &catalog.timelines[0].logs[0].path;
-            fs::metadata(path).map(|_| file_name(path)).map_err(|error| Broken::io(path, &error))
+            fs::metadata(path).map(|_| file_name(path)).map_err(|error| DamagedFile::io(path, &error))
         };
         assert_eq!(read_consistently(dir.path(), read).unwrap(), "log.5");
     }

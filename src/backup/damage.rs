@@ -9,37 +9,37 @@ use tuning::shell::quoted;
 /// A file of a backup is missing, unreadable or damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {problem}", path.display())]
-pub struct Broken {
+pub struct DamagedFile {
     /// The file or directory.
     pub path: PathBuf,
     /// What is wrong with the file, and what to do about it.
     pub problem: String,
 }
 
-impl Broken {
-    pub(super) fn new(path: &Path, problem: impl ToString) -> Broken {
-        Broken { path: path.to_owned(), problem: problem.to_string() }
+impl DamagedFile {
+    pub(super) fn new(path: &Path, problem: impl ToString) -> DamagedFile {
+        DamagedFile { path: path.to_owned(), problem: problem.to_string() }
     }
 
-    pub(super) fn io(path: &Path, error: &io::Error) -> Broken {
+    pub(super) fn io(path: &Path, error: &io::Error) -> DamagedFile {
         match error.kind() {
-            io::ErrorKind::NotFound => Broken::new(path, "it is missing"),
-            _ => Broken::new(path, format!("cannot read it: {error}")),
+            io::ErrorKind::NotFound => DamagedFile::new(path, "it is missing"),
+            _ => DamagedFile::new(path, format!("cannot read it: {error}")),
         }
     }
 
     /// Appends a sentence to the message.
-    pub(super) fn and(self, sentence: &str) -> Broken {
-        Broken { problem: format!("{}. {sentence}", self.problem), ..self }
+    pub(super) fn with_note(self, sentence: &str) -> DamagedFile {
+        DamagedFile { problem: format!("{}. {sentence}", self.problem), ..self }
     }
 
     /// Appends the next steps for a restore. `intact` is the last state of `timeline` before the damage.
-    pub(super) fn with_advice(self, timeline: &Path, intact: Option<Zxid>) -> Broken {
+    pub(super) fn with_advice(self, timeline: &Path, intact: Option<Zxid>) -> DamagedFile {
         let otherwise = match intact {
             Some(zxid) => format!("the last intact state: {}", restore_command(timeline, zxid)),
             None => "a state that does not need it (`ringkeeper verify` lists the intact timelines)".to_owned(),
         };
-        self.and(&format!("Replace it from another copy of the backup, or restore {otherwise}"))
+        self.with_note(&format!("Replace it from another copy of the backup, or restore {otherwise}"))
     }
 }
 

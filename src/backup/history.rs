@@ -14,7 +14,7 @@ use codec::java_file::{FileError, read_snapshot};
 use codec::snapshot::Item;
 use tree::txn::TxnOp;
 
-use crate::catalog::Listing;
+use crate::catalog::TimelineFiles;
 use crate::log_reader::LogReader;
 
 /// The zxid and time of the transaction that created a znode.
@@ -26,7 +26,7 @@ struct Creation {
 
 /// Returns the value of `TimelineRecord::history` for a timeline, and logs a warning if it starts a new history.
 /// `earlier` is sorted oldest first.
-pub fn classify(listing: &Listing, earlier: &[Listing]) -> String {
+pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
     let Some(previous) = earlier.last() else { return String::new() };
     let oldest = listing.snapshots.first().and_then(|snapshot| oldest_node(&snapshot.path).ok()?);
     let parent = oldest.and_then(|oldest| earlier.iter().rfind(|other| contains(other, oldest)));
@@ -43,7 +43,7 @@ pub fn classify(listing: &Listing, earlier: &[Listing]) -> String {
 }
 
 /// Returns whether a timeline contains the creation `wanted`, in a snapshot or in its log.
-fn contains(listing: &Listing, wanted: Creation) -> bool {
+fn contains(listing: &TimelineFiles, wanted: Creation) -> bool {
     let in_snapshot = |path: &Path| {
         let mut is_found = false;
         _ = visit_nodes(path, |creation| is_found |= creation == wanted);
@@ -62,7 +62,7 @@ fn contains(listing: &Listing, wanted: Creation) -> bool {
 }
 
 /// Returns whether a timeline is known to end without any persistent znode.
-fn is_empty(listing: &Listing) -> bool {
+fn is_empty(listing: &TimelineFiles) -> bool {
     let mut reader = LogReader::after(listing, listing.last_snapshot());
     loop {
         match reader.next_txn().map(|txn| txn.map(|txn| txn.op)) {

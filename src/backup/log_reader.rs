@@ -14,8 +14,8 @@ use codec::txn;
 use ids::Zxid;
 use tree::txn::Txn;
 
-use crate::catalog::{Listing, Stored};
-use crate::damage::Broken;
+use crate::catalog::{BackupFile, TimelineFiles};
+use crate::damage::DamagedFile;
 use crate::manifest::{DAMAGED, LogRecord};
 use crate::timeline::buffered;
 
@@ -26,7 +26,7 @@ const TORN_LEN_MAX: u64 = 128 << 20;
 
 /// Reads the log files of a timeline as one sequence of transactions.
 pub struct LogReader<'l> {
-    listing: &'l Listing,
+    listing: &'l TimelineFiles,
     /// The file being read, or the next one to be opened.
     index: usize,
     file: Option<OpenLog>,
@@ -49,18 +49,18 @@ struct OpenLog {
 
 impl<'l> LogReader<'l> {
     /// Reads the transactions after `base`, starting with the file that holds the first of them.
-    pub fn after(listing: &'l Listing, base: Zxid) -> LogReader<'l> {
+    pub fn after(listing: &'l TimelineFiles, base: Zxid) -> LogReader<'l> {
         let index = listing.logs.iter().rposition(|log| log.zxid.to_u64() <= base.to_u64().saturating_add(1));
         LogReader::from_file(listing, index.unwrap_or(0), base)
     }
 
     /// Reads the transactions after `base`, starting with the file at `index`.
-    pub fn from_file(listing: &'l Listing, index: usize, base: Zxid) -> LogReader<'l> {
+    pub fn from_file(listing: &'l TimelineFiles, index: usize, base: Zxid) -> LogReader<'l> {
         LogReader { listing, index, file: None, base, last: base, intact_len: 0, is_torn: false }
     }
 
     /// Reads all transactions from the file at `index` on.
-    pub fn at_file(listing: &'l Listing, index: usize) -> LogReader<'l> {
+    pub fn at_file(listing: &'l TimelineFiles, index: usize) -> LogReader<'l> {
         let first = listing.logs.get(index).map_or(0, |log| log.zxid.to_u64());
         LogReader::from_file(listing, index, Zxid::from_u64(first.saturating_sub(1)))
     }
@@ -78,7 +78,7 @@ impl<'l> LogReader<'l> {
 
     /// Returns the next transaction, or `None` at the end of the log. Fails if the log ends earlier than the manifest
     /// records.
-    pub fn next_txn(&mut self) -> Result<Option<Txn>, Broken> {
+    pub fn next_txn(&mut self) -> Result<Option<Txn>, DamagedFile> {
         while let Some(log) = self.listing.logs.get(self.index) {
             match self.read_from(log)? {
                 Some(txn) if txn.zxid <= self.base => {}
@@ -91,21 +91,21 @@ impl<'l> LogReader<'l> {
     }
 
     /// Reads to the end.
-    pub fn finish(&mut self) -> Result<(), Broken> {
+    pub fn finish(&mut self) -> Result<(), DamagedFile> {
         while self.next_txn()?.is_some() {}
         Ok(())
     }
 
-    fn read_from(&mut self, log: &Stored<LogRecord>) -> Result<Option<Txn>, Broken> {
+    fn read_from(&mut self, log: &BackupFile<LogRecord>) -> Result<Option<Txn>, DamagedFile> {
         let broken = |error| match error {
-            FileError::Io(error) => Broken::io(&log.path, &error),
-            error => Broken::new(&log.path, error),
+            FileError::Io(error) => DamagedFile::io(&log.path, &error),
+            error => DamagedFile::new(&log.path, error),
         };
         let file = match &mut self.file {
             Some(file) => file,
             None => match OpenLog::open(&log.path) {
                 Ok(file) => self.file.insert(file),
-                Err(FileError::Cut) if log.record.is_none() && self.is_last_file() => {
+                Err(FileError::Truncated) if log.record.is_none() && self.is_last_file() => {
                     self.is_torn = true;
                     return Ok(None);
                 }
@@ -118,7 +118,7 @@ impl<'l> LogReader<'l> {
         };
         let txn = txn::decode(bytes, None).map_err(|error| broken(error.into()))?;
         if txn.zxid <= file.last.max(if self.last > self.base { self.last } else { Zxid::ZERO }) {
-            return Err(Broken::new(&log.path, format!("transaction {} is out of order", txn.zxid)));
+            return Err(DamagedFile::new(&log.path, format!("transaction {} is out of order", txn.zxid)));
         }
         file.last = txn.zxid;
         let end = file.entries.end();
@@ -130,8 +130,8 @@ impl<'l> LogReader<'l> {
     }
 
     /// Checks the end of a file of `len` bytes, whose last complete entry has the zxid `last` and ends at offset `end`.
-    fn check_end(&mut self, log: &Stored<LogRecord>, end: u64, len: u64, last: Zxid) -> Result<(), Broken> {
-        let broken = |problem: String| Err(Broken::new(&log.path, problem));
+    fn check_end(&mut self, log: &BackupFile<LogRecord>, end: u64, len: u64, last: Zxid) -> Result<(), DamagedFile> {
+        let broken = |problem: String| Err(DamagedFile::new(&log.path, problem));
         let damaged = || broken(format!("it is damaged at byte {end} of {len}"));
         match log.record {
             Some(record) if len < record.len => broken(format!("it has {len} bytes instead of {}", record.len)),
@@ -142,7 +142,7 @@ impl<'l> LogReader<'l> {
             _ if end == len => Ok(()),
             record => {
                 let is_torn = is_torn_write(&log.path, end, len, record.is_none());
-                self.is_torn = is_torn.map_err(|error| Broken::io(&log.path, &error))? && self.is_last_file();
+                self.is_torn = is_torn.map_err(|error| DamagedFile::io(&log.path, &error))? && self.is_last_file();
                 if self.is_torn { Ok(()) } else { damaged() }
             }
         }
@@ -154,7 +154,7 @@ impl<'l> LogReader<'l> {
 
     /// Returns the error for logs that are intact but end before the recorded zxid, because a damaged part was set
     /// aside.
-    fn incomplete(&self, recorded: Zxid) -> Broken {
+    fn incomplete(&self, recorded: Zxid) -> DamagedFile {
         let path = self.listing.logs.last().map_or(&self.listing.dir, |log| &log.path);
         let damaged = self.listing.dir.with_file_name(DAMAGED);
         let problem = format!(
@@ -163,15 +163,15 @@ impl<'l> LogReader<'l> {
             self.last,
             damaged.display()
         );
-        Broken::new(path, problem)
+        DamagedFile::new(path, problem)
     }
 }
 
 /// Returns the error for a missing log that no manifest lists. It names the file that would start after `last`.
-pub fn missing(listing: &Listing, last: Zxid, next: Zxid) -> Broken {
+pub fn missing(listing: &TimelineFiles, last: Zxid, next: Zxid) -> DamagedFile {
     let name = format!("{LOG}.{:x}", last.to_u64().saturating_add(1));
     let problem = format!("the log with the transactions between {last} and {next} is missing");
-    Broken::new(&listing.dir.join(VERSION_DIR).join(name), problem)
+    DamagedFile::new(&listing.dir.join(VERSION_DIR).join(name), problem)
 }
 
 impl OpenLog {
@@ -183,8 +183,8 @@ impl OpenLog {
 }
 
 /// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.
-pub fn end_of(listing: &Listing) -> Zxid {
-    let is_recorded = |log: &Stored<LogRecord>| {
+pub fn end_of(listing: &TimelineFiles) -> Zxid {
+    let is_recorded = |log: &BackupFile<LogRecord>| {
         log.record.is_some_and(|record| fs::metadata(&log.path).map_or(true, |file| file.len() <= record.len))
     };
     let unrecorded = (0..listing.logs.len()).rev().take_while(|&index| !is_recorded(&listing.logs[index]));

@@ -33,11 +33,11 @@ const VERSION: u32 = 1;
 
 /// The records of all timelines, by name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Manifest(pub BTreeMap<String, Record>);
+pub(super) struct Manifest(pub BTreeMap<String, TimelineRecord>);
 
 /// The manifest's entry for one timeline.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct TimelineRecord {
     /// The zxid of the newest state.
     pub last_zxid: u64,
     /// The timeline contains every write that was acknowledged before this time, in ms since 1970.
@@ -114,7 +114,7 @@ impl Manifest {
         }
         let manifest = Manifest(serde_json::from_str(body).map_err(|error| damaged(&error.to_string()))?);
         // Validate the names, because they are used as paths that pruning deletes.
-        let is_valid = |(name, record): (&String, &Record)| {
+        let is_valid = |(name, record): (&String, &TimelineRecord)| {
             begun_ms(name).is_some()
                 && record.snapshots.keys().chain(record.logs.keys()).all(|file| zxid_of(file).is_some())
         };
@@ -122,7 +122,7 @@ impl Manifest {
     }
 }
 
-impl Record {
+impl TimelineRecord {
     /// Returns the newest zxid in the recorded files. It is below `last_zxid` after a damaged file has been set aside.
     pub fn last_in_files(&self) -> u64 {
         let snapshots = self.snapshots.keys().filter_map(|name| zxid_of(name));
@@ -180,7 +180,10 @@ mod tests {
 
     fn with_log(name: &str) -> Manifest {
         let logs = [(name.to_owned(), LogRecord { len: 100, last_zxid: 9 })].into();
-        Manifest([("20261221T142233Z".to_owned(), Record { last_zxid: 9, logs, ..Record::default() })].into())
+        Manifest(
+            [("20261221T142233Z".to_owned(), TimelineRecord { last_zxid: 9, logs, ..TimelineRecord::default() })]
+                .into(),
+        )
     }
 
     #[test]

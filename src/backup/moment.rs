@@ -12,13 +12,13 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
-use crate::catalog::{Catalog, Listing, Stored, read_consistently};
-use crate::damage::{Broken, restore_command};
+use crate::catalog::{BackupFile, Catalog, TimelineFiles, read_consistently};
+use crate::damage::{DamagedFile, restore_command};
 use crate::log_reader::{LogReader, end_of};
 
 /// Selects a state of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Moment {
+pub enum PointInTime {
     /// The newest state.
     #[default]
     Newest,
@@ -28,19 +28,19 @@ pub enum Moment {
     Time(i64),
 }
 
-impl FromStr for Moment {
+impl FromStr for PointInTime {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Moment, String> {
+    fn from_str(text: &str) -> Result<PointInTime, String> {
         let text = text.trim();
         if text == "newest" {
-            return Ok(Moment::Newest);
+            return Ok(PointInTime::Newest);
         }
         if let Some(zxid) = text.strip_prefix("0x") {
             let zxid = u64::from_str_radix(zxid, 16).map_err(|_| format!("{text:?} is not a zxid"))?;
-            return Ok(Moment::Zxid(Zxid::from_u64(zxid)));
+            return Ok(PointInTime::Zxid(Zxid::from_u64(zxid)));
         }
-        time(text).map(|time| Moment::Time(time.as_millisecond())).ok_or_else(|| {
+        time(text).map(|time| PointInTime::Time(time.as_millisecond())).ok_or_else(|| {
             format!("{text:?} is not a zxid (0x50000001a), a time (2026-12-21T14:00 or 2026-12-21T13:00Z), an age (90m) or newest")
         })
     }
@@ -53,22 +53,22 @@ fn time(text: &str) -> Option<Timestamp> {
     if let Ok(local) = text.parse::<DateTime>() {
         return Some(local.to_zoned(TimeZone::system()).ok()?.timestamp());
     }
-    before(text.parse().ok()?)
+    time_ago(text.parse().ok()?)
 }
 
 /// Returns the current time minus `age`, or `None` if `age` is negative or out of range.
-pub fn before(age: Span) -> Option<Timestamp> {
+pub fn time_ago(age: Span) -> Option<Timestamp> {
     let is_past = !age.is_negative();
     is_past.then(|| Zoned::now().checked_sub(age).ok()).flatten().map(|time| time.timestamp())
 }
 
 /// Formats a time in the local time zone.
-pub fn shown(time_ms: i64) -> String {
+pub fn format_time(time_ms: i64) -> String {
     formatted(time_ms, "%Y-%m-%d %H:%M:%S %Z")
 }
 
 /// Formats a time with milliseconds, in a form that parses as a [`PointInTime`].
-fn shown_exactly(time_ms: i64) -> String {
+fn format_time_exact(time_ms: i64) -> String {
     formatted(time_ms, "%Y-%m-%dT%H:%M:%S%.3f%:z")
 }
 
@@ -81,7 +81,7 @@ fn formatted(time_ms: i64, format: &str) -> String {
 
 /// The location of a state in a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct StateLocation {
     /// The directory of the timeline.
     pub dir: PathBuf,
     /// The last transaction included in the state.
@@ -112,41 +112,41 @@ pub enum FindError {
     Uncovered(String),
     /// A file that is needed is missing or damaged.
     #[error(transparent)]
-    Damaged(#[from] Broken),
+    Damaged(#[from] DamagedFile),
 }
 
 /// Finds a state in a backup directory. If several timelines contain a zxid, the newest timeline is used.
 ///
 /// # Errors
 /// See [`FindError`].
-pub fn find(backups: &Path, moment: Moment) -> Result<Place, FindError> {
+pub fn find(backups: &Path, moment: PointInTime) -> Result<StateLocation, FindError> {
     read_consistently(backups, |catalog| {
         let (listing, upto) = locate(catalog, moment)?;
         let upto = upto.min(end_of(listing));
-        if !matches!(moment, Moment::Zxid(_)) {
+        if !matches!(moment, PointInTime::Zxid(_)) {
             catalog.check_extent().map_err(|broken| broken.with_advice(&listing.dir, Some(upto)))?;
         }
         let last = catalog.timelines.iter().map(end_of).max().unwrap_or(upto);
-        Ok(Place { dir: listing.dir.clone(), upto, last })
+        Ok(StateLocation { dir: listing.dir.clone(), upto, last })
     })
 }
 
 /// Returns the timeline that contains a point in time, and the last transaction to apply. That is [`Zxid::MAX`] for the
 /// newest state.
-pub(super) fn locate(catalog: &Catalog, moment: Moment) -> Result<(&Listing, Zxid), FindError> {
+pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&TimelineFiles, Zxid), FindError> {
     let Some(newest) = catalog.timelines.last() else {
         catalog.check_manifest().map_err(|broken| broken.with_advice(&catalog.dir, None))?;
         return Err(FindError::Nothing(catalog.dir.clone()));
     };
     match moment {
-        Moment::Newest => Ok((newest, Zxid::MAX)),
-        Moment::Zxid(zxid) => Ok((locate_zxid(&catalog.timelines, zxid)?, zxid)),
-        Moment::Time(time) => locate_time(&catalog.timelines, time),
+        PointInTime::Newest => Ok((newest, Zxid::MAX)),
+        PointInTime::Zxid(zxid) => Ok((locate_zxid(&catalog.timelines, zxid)?, zxid)),
+        PointInTime::Time(time) => locate_time(&catalog.timelines, time),
     }
 }
 
-fn locate_zxid(timelines: &[Listing], zxid: Zxid) -> Result<&Listing, FindError> {
-    let first = |listing: &Listing| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
+fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles, FindError> {
+    let first = |listing: &TimelineFiles| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
     let mut earlier = Vec::new();
     for (index, listing) in timelines.iter().enumerate().rev().filter(|(_, listing)| first(listing) <= zxid) {
         let end = end_of(listing);
@@ -172,7 +172,7 @@ fn locate_zxid(timelines: &[Listing], zxid: Zxid) -> Result<&Listing, FindError>
     }
 }
 
-fn locate_time(timelines: &[Listing], time: i64) -> Result<(&Listing, Zxid), FindError> {
+fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles, Zxid), FindError> {
     let begun = timelines.partition_point(|listing| listing.begun_ms <= time);
     // Also try the neighboring timelines: names are rounded to seconds and come from another clock, and a first
     // snapshot can be older than its timeline.
@@ -188,23 +188,25 @@ fn locate_time(timelines: &[Listing], time: i64) -> Result<(&Listing, Zxid), Fin
     if let Some(broken) = damage {
         return Err(broken.into());
     }
-    let taken_ms = |listing: &Listing| listing.snapshots.first().map_or(listing.begun_ms, Stored::taken_ms);
-    let has_started =
-        |listing: &Listing| taken_ms(listing) <= time || complete_until(listing).is_some_and(|until| until < time);
+    let taken_ms = |listing: &TimelineFiles| listing.snapshots.first().map_or(listing.begun_ms, BackupFile::taken_ms);
+    let has_started = |listing: &TimelineFiles| {
+        taken_ms(listing) <= time || complete_until(listing).is_some_and(|until| until < time)
+    };
     match timelines[..begun].iter().rposition(has_started) {
-        Some(index) => Err(uncovered(timelines, index, &shown_exactly(time))),
-        None => Err(FindError::Before(shown_exactly(taken_ms(&timelines[0])))),
+        Some(index) => Err(uncovered(timelines, index, &format_time_exact(time))),
+        None => Err(FindError::Before(format_time_exact(taken_ms(&timelines[0])))),
     }
 }
 
 /// Returns the error for a point after the end of the timeline at `index`.
-fn uncovered(timelines: &[Listing], index: usize, moment: &str) -> FindError {
+fn uncovered(timelines: &[TimelineFiles], index: usize, moment: &str) -> FindError {
     let (listing, end) = (&timelines[index], end_of(&timelines[index]));
     let place = match timelines.get(index + 1) {
         Some(next) => format!("in a gap of the backup, before the timeline {}", next.name),
         None => "after the end of the backup".to_owned(),
     };
-    let until = complete_until(listing).map(|time| format!(", current at {}", shown_exactly(time))).unwrap_or_default();
+    let until =
+        complete_until(listing).map(|time| format!(", current at {}", format_time_exact(time))).unwrap_or_default();
     FindError::Uncovered(format!(
         "{moment} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: {}",
         restore_command(&listing.dir, end)
@@ -212,13 +214,13 @@ fn uncovered(timelines: &[Listing], index: usize, moment: &str) -> FindError {
 }
 
 /// Returns the time until which the last state of a timeline is known to have been current.
-fn complete_until(listing: &Listing) -> Option<i64> {
+fn complete_until(listing: &TimelineFiles) -> Option<i64> {
     listing.record.as_ref()?.complete_until_ms
 }
 
 /// Returns the last transaction at or before `time`, or `None` if the timeline does not prove that it is the last one.
-fn state_at(listing: &Listing, time: i64) -> Result<Option<Zxid>, Broken> {
-    let advised = |broken: Broken, intact| broken.with_advice(&listing.dir, intact);
+fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedFile> {
+    let advised = |broken: DamagedFile, intact| broken.with_advice(&listing.dir, intact);
     let first = listing.first_snapshot().map_err(|broken| advised(broken, None))?;
     let starts_in_time =
         |&index: &usize| matches!(LogReader::at_file(listing, index).next_txn(), Ok(Some(txn)) if txn.time <= time);
@@ -243,17 +245,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_typed_in_several_ways() {
-        assert_eq!("newest".parse(), Ok(Moment::Newest));
-        assert_eq!("0x500000001".parse(), Ok(Moment::Zxid(Zxid::from_u64(0x5_0000_0001))));
-        assert_eq!("2026-12-21T13:00Z".parse(), Ok(Moment::Time(1_797_858_000_000)));
-        assert_eq!("2026-12-21T14:00:00+01:00".parse(), Ok(Moment::Time(1_797_858_000_000)));
-        assert!(matches!("2026-12-21 14:00".parse(), Ok(Moment::Time(_))));
-        let Ok(Moment::Time(time)) = "90m".parse() else { panic!("90m should parse as a time") };
+    fn a_point_in_time_parses_from_a_zxid_a_time_or_an_age() {
+        assert_eq!("newest".parse(), Ok(PointInTime::Newest));
+        assert_eq!("0x500000001".parse(), Ok(PointInTime::Zxid(Zxid::from_u64(0x5_0000_0001))));
+        assert_eq!("2026-12-21T13:00Z".parse(), Ok(PointInTime::Time(1_797_858_000_000)));
+        assert_eq!("2026-12-21T14:00:00+01:00".parse(), Ok(PointInTime::Time(1_797_858_000_000)));
+        assert!(matches!("2026-12-21 14:00".parse(), Ok(PointInTime::Time(_))));
+        let Ok(PointInTime::Time(time)) = "90m".parse() else { panic!("90m should parse as a time") };
         let age = Timestamp::now().as_millisecond() - time;
         assert!((5_400_000..5_460_000).contains(&age), "{age}");
         for text in ["", "0xg", "yesterday", "-5m", "12"] {
-            assert!(text.parse::<Moment>().is_err(), "{text:?}");
+            assert!(text.parse::<PointInTime>().is_err(), "{text:?}");
         }
     }
 }

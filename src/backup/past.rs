@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, thread};
 
-use codec::java_dir::Unreadable;
+use codec::java_dir::UnreadableData;
 use codec::reply::{encode_acl, encode_stat};
 use proto::frame::HEADER_LEN;
 use proto::jute::{Record as _, Writer, decode};
@@ -29,7 +29,7 @@ use tree::owner::OwnerRules;
 use tree::scheme::Schemes;
 use tree::tree::{Tree, TreeOptions};
 
-use crate::moment::{FindError, Moment};
+use crate::moment::{FindError, PointInTime};
 use crate::state;
 
 /// The authentication scheme with which clients present the secret.
@@ -40,39 +40,39 @@ const REQUEST_MAX: usize = 1 << 20;
 /// Why a state of a backup cannot be served.
 #[derive(Debug)]
 #[non_exhaustive]
-pub enum PastError {
+pub enum BrowseError {
     /// The backup cannot provide the state.
     Find(FindError),
     /// The state cannot be read.
-    Unreadable(Unreadable),
+    Unreadable(UnreadableData),
     /// The loopback port cannot be opened.
     Io(io::Error),
 }
 
-impl fmt::Display for PastError {
+impl fmt::Display for BrowseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PastError::Find(error) => error.fmt(f),
-            PastError::Unreadable(Unreadable { path, problem }) => write!(f, "{}: {problem}", path.display()),
-            PastError::Io(error) => write!(f, "cannot open a loopback port to read the backup: {error}"),
+            BrowseError::Find(error) => error.fmt(f),
+            BrowseError::Unreadable(UnreadableData { path, problem }) => write!(f, "{}: {problem}", path.display()),
+            BrowseError::Io(error) => write!(f, "cannot open a loopback port to read the backup: {error}"),
         }
     }
 }
 
-impl std::error::Error for PastError {}
+impl std::error::Error for BrowseError {}
 
 /// Serves states of backups within this process. One secret protects all of them.
-pub struct Past {
+pub struct BackupBrowser {
     secret: String,
 }
 
-impl Default for Past {
-    fn default() -> Past {
-        Past { secret: format!("{:016x}{:016x}", random::bits(), random::bits()) }
+impl Default for BackupBrowser {
+    fn default() -> BackupBrowser {
+        BackupBrowser { secret: format!("{:016x}{:016x}", random::bits(), random::bits()) }
     }
 }
 
-impl Past {
+impl BackupBrowser {
     /// Returns the secret that clients must present with [`SCHEME`].
     pub fn secret(&self) -> &str {
         &self.secret
@@ -82,23 +82,24 @@ impl Past {
     ///
     /// # Errors
     /// See [`BrowseError`].
-    pub fn open(&self, backups: &Path, moment: Moment) -> Result<SocketAddr, PastError> {
+    pub fn open(&self, backups: &Path, moment: PointInTime) -> Result<SocketAddr, BrowseError> {
         let owners = OwnerRules { extended_types: true, ..OwnerRules::default() };
-        let found = state::load(backups, moment, TreeOptions { owners, digest: true }).map_err(PastError::Find)?;
+        let found = state::load(backups, moment, TreeOptions { owners, digest: true }).map_err(BrowseError::Find)?;
         found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let tree = Arc::new(found.tree);
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(PastError::Io)?;
-        let address = listener.local_addr().map_err(PastError::Io)?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(BrowseError::Io)?;
+        let address = listener.local_addr().map_err(BrowseError::Io)?;
         let secret: Arc<str> = self.secret.as_str().into();
         let accept = move || {
             for stream in listener.incoming().flatten() {
                 let (tree, secret) = (Arc::clone(&tree), Arc::clone(&secret));
                 // Errors are ignored: it is normal for a client to disconnect.
-                let serve = move || drop(Connection { tree: &tree, secret: &secret, is_known: false }.serve(stream));
+                let serve =
+                    move || drop(Connection { tree: &tree, secret: &secret, is_authenticated: false }.serve(stream));
                 drop(thread::Builder::new().name("past".to_owned()).spawn(serve));
             }
         };
-        thread::Builder::new().name("past".to_owned()).spawn(accept).map_err(PastError::Io)?;
+        thread::Builder::new().name("past".to_owned()).spawn(accept).map_err(BrowseError::Io)?;
         Ok(address)
     }
 }
@@ -107,7 +108,7 @@ struct Connection<'t> {
     tree: &'t Tree,
     secret: &'t str,
     /// Whether the client has presented the secret.
-    is_known: bool,
+    is_authenticated: bool,
 }
 
 fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
@@ -172,11 +173,11 @@ impl Connection<'_> {
         let op = request.op();
         match request {
             Request::Auth(packet) => {
-                self.is_known |=
+                self.is_authenticated |=
                     packet.scheme.as_deref() == Some(SCHEME) && packet.auth == Some(self.secret.as_bytes());
-                return if self.is_known { Ok(()) } else { Err(Code::AuthFailed) };
+                return if self.is_authenticated { Ok(()) } else { Err(Code::AuthFailed) };
             }
-            _ if !self.is_known => return Err(Code::AuthFailed),
+            _ if !self.is_authenticated => return Err(Code::AuthFailed),
             Request::Ping => {}
             Request::Sync(request) => writer.string(request.path.as_deref()),
             Request::Exists(request) => encode_stat(&node(&request.path)?.stat(), writer),

@@ -6,16 +6,16 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-use crate::catalog::{Listing, file_name};
+use crate::catalog::{TimelineFiles, file_name};
 use crate::repair::check_last_state;
-use crate::store::{Store, invalid};
+use crate::store::{BackupStore, invalid};
 
 /// Prunes the backup, and returns the paths of the removed files and timelines.
-pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
+pub fn prune(store: &BackupStore, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let catalog = store.catalog()?;
     catalog.check_manifest().map_err(invalid)?;
     // The history of a timeline is unknown until it is recorded.
-    let is_classified = |newest: &&Listing| newest.record.is_some() || catalog.timelines.len() == 1;
+    let is_classified = |newest: &&TimelineFiles| newest.record.is_some() || catalog.timelines.len() == 1;
     let Some(newest) = catalog.timelines.last().filter(is_classified) else { return Ok(Vec::new()) };
     let mut manifest = catalog.manifest();
     // A timeline expires only when the next one began before the horizon. Until then, its last state is the latest
@@ -23,13 +23,14 @@ pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let expired = catalog.timelines.partition_point(|listing| listing.begun_ms <= horizon_ms).saturating_sub(1);
     let (timelines, kept) = catalog.timelines.split_at(expired);
     // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its data.
-    let is_replaced = |old: &&Listing| old.history() == newest.history() && old.recorded_end() <= newest.recorded_end();
-    let timelines: Vec<&Listing> = timelines.iter().filter(is_replaced).collect();
+    let is_replaced =
+        |old: &&TimelineFiles| old.history() == newest.history() && old.recorded_end() <= newest.recorded_end();
+    let timelines: Vec<&TimelineFiles> = timelines.iter().filter(is_replaced).collect();
     let files = expired_files(&kept[0], horizon_ms);
     if timelines.is_empty() && files.is_empty() {
         return Ok(files);
     }
-    check_last_state(newest).map_err(|broken| invalid(broken.and("No older files were removed")))?;
+    check_last_state(newest).map_err(|broken| invalid(broken.with_note("No older files were removed")))?;
     timelines.iter().for_each(|listing| _ = manifest.0.remove(&listing.name));
     if let Some(record) = manifest.0.get_mut(&kept[0].name) {
         for name in files.iter().map(|path| file_name(path)) {
@@ -47,8 +48,8 @@ pub fn prune(store: &Store, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     }
     for listing in timelines.iter().filter(|listing| listing.dir.exists()) {
         // Rename first, so that a partly deleted timeline never has a valid name.
-        fs::rename(&listing.dir, store.receiving()?)?;
-        store.receiving()?;
+        fs::rename(&listing.dir, store.clear_receiving()?)?;
+        store.clear_receiving()?;
     }
     files.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)?;
     if is_deferred {
@@ -64,7 +65,7 @@ pub fn is_full(error: &io::Error) -> bool {
 
 /// Returns the files that precede the newest intact snapshot taken before the horizon. Snapshots are listed first,
 /// because a snapshot without its log would look like damage.
-fn expired_files(listing: &Listing, horizon_ms: i64) -> Vec<PathBuf> {
+fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
     let is_base = |&index: &usize| {
         let snapshot = &listing.snapshots[index];
         snapshot.taken_ms() <= horizon_ms && snapshot.check().is_ok()

@@ -13,17 +13,17 @@ use std::path::{Path, PathBuf};
 
 use codec::java_dir::VERSION_DIR;
 
-use crate::catalog::{Listing, file_name};
-use crate::damage::Broken;
+use crate::catalog::{TimelineFiles, file_name};
+use crate::damage::DamagedFile;
 use crate::log_reader::{LogReader, end_of, missing};
-use crate::manifest::{self, DAMAGED, LogRecord, Record};
-use crate::store::{Store, invalid};
+use crate::manifest::{self, DAMAGED, LogRecord, TimelineRecord};
+use crate::store::{BackupStore, invalid};
 use crate::timeline::{RECEIVING, Timeline, buffered, entries};
 use crate::{history, private};
 
 /// The end of a backup, from which the next round continues.
 #[derive(Default)]
-pub struct Tip {
+pub struct BackupEnd {
     /// The last timeline, if it can be continued.
     pub timeline: Option<Timeline>,
     /// The name of the last timeline, if it has no intact snapshot. It is set aside only after a new timeline exists,
@@ -34,24 +34,24 @@ pub struct Tip {
 }
 
 /// Opens a backup for writing. Any damage is added to `found`, even if a later step fails.
-pub fn open(store: &Store, found: &mut Vec<Broken>) -> io::Result<Tip> {
+pub fn open(store: &BackupStore, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let mut catalog = store.catalog()?;
     if let Err(broken) = catalog.check_manifest() {
         // Copy instead of moving: without any manifest, a crash here could make the backup look as if it never had one.
         if broken.path.exists() {
-            let copied = fs::copy(&broken.path, place_aside(store.dir(), &broken.path)?);
+            let copied = fs::copy(&broken.path, path_in_damaged_dir(store.dir(), &broken.path)?);
             copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", broken.path.display())))?;
         }
-        found.push(broken.and("A new manifest was written from the files that exist"));
+        found.push(broken.with_note("A new manifest was written from the files that exist"));
     }
     let unrecorded: Vec<bool> = catalog.timelines.iter().map(|listing| listing.record.is_none()).collect();
-    let mut tip = Tip::default();
+    let mut tip = BackupEnd::default();
     if let Some(newest) = catalog.timelines.last_mut() {
         let snapshots = newest.snapshots.len();
         if repair(store.dir(), newest, found)? {
             tip.needs_snapshot = newest.snapshots.len() < snapshots;
             tip.timeline = Some(Timeline::open(&newest.dir)?);
-            *newest = Listing::read(&newest.dir, newest.record.take()).map_err(invalid)?;
+            *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
         } else if newest.dir.exists() {
             tip.unusable = Some(newest.name.clone());
         }
@@ -64,7 +64,7 @@ pub fn open(store: &Store, found: &mut Vec<Broken>) -> io::Result<Tip> {
         catalog.timelines[index].record = Some(record);
     }
     let mut manifest = catalog.manifest();
-    manifest.0.values_mut().rev().skip(1).for_each(Record::end_at_last_file);
+    manifest.0.values_mut().rev().skip(1).for_each(TimelineRecord::end_at_last_file);
     if let Some(newest) = manifest.0.values_mut().next_back() {
         newest.is_unconfirmed |= catalog.manifest_problem.is_some();
     }
@@ -74,21 +74,21 @@ pub fn open(store: &Store, found: &mut Vec<Broken>) -> io::Result<Tip> {
 }
 
 /// Checks the files that a restore of the timeline's last state reads, without building the tree.
-pub fn check_last_state(listing: &Listing) -> Result<(), Broken> {
+pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
     let snapshot = listing.snapshots.last().unwrap_or(listing.first_snapshot()?);
     snapshot.check()?;
     LogReader::after(listing, snapshot.zxid).finish()
 }
 
 /// Sets aside the damaged files of the timeline's last state. Returns whether the timeline can be continued.
-fn repair(backups: &Path, listing: &mut Listing, found: &mut Vec<Broken>) -> io::Result<bool> {
-    let mut damaged: Vec<Broken> = listing.first_snapshot().err().into_iter().collect();
+fn repair(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
+    let mut damaged: Vec<DamagedFile> = listing.first_snapshot().err().into_iter().collect();
     let snapshots = if damaged.is_empty() { &listing.snapshots[..] } else { &[] };
     let intact = snapshots.iter().rposition(|snapshot| snapshot.check().map_err(|broken| damaged.push(broken)).is_ok());
     // A file that cannot be opened may be intact.
     damaged.iter().try_for_each(|broken| check_access(&broken.path))?;
     let Some(intact) = intact else {
-        found.extend(damaged.into_iter().map(|broken| broken.and("The timeline cannot be continued")));
+        found.extend(damaged.into_iter().map(|broken| broken.with_note("The timeline cannot be continued")));
         return Ok(false);
     };
     for broken in damaged {
@@ -103,8 +103,8 @@ fn repair(backups: &Path, listing: &mut Listing, found: &mut Vec<Broken>) -> io:
             check_access(&listing.logs[index].path)?;
             // The end of an unrecorded timeline is unknown, but the timeline must not look complete without the damaged
             // part.
-            listing.record.get_or_insert_with(|| Record { last_zxid: first_lost, ..Record::default() });
-            found.push(cut_at(backups, listing, index, intact_len, broken)?);
+            listing.record.get_or_insert_with(|| TimelineRecord { last_zxid: first_lost, ..TimelineRecord::default() });
+            found.push(truncate_log_at(backups, listing, index, intact_len, broken)?);
         }
         // The log was set aside by an earlier run.
         Err(_) => {}
@@ -112,7 +112,7 @@ fn repair(backups: &Path, listing: &mut Listing, found: &mut Vec<Broken>) -> io:
         // timeline removes the incomplete entry.
         Ok(()) if is_torn && listing.record.is_none() => {
             let path = &listing.logs.last().expect("a log was torn").path;
-            let copy = place_aside(backups, path)?;
+            let copy = path_in_damaged_dir(backups, path)?;
             fs::copy(path, &copy)?;
             tracing::warn!(
                 "{} ends with an incomplete transaction. A copy is kept as {}",
@@ -127,13 +127,19 @@ fn repair(backups: &Path, listing: &mut Listing, found: &mut Vec<Broken>) -> io:
 
 fn check_access(path: &Path) -> io::Result<()> {
     match File::open(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::other(Broken::io(path, &error))),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::other(DamagedFile::io(path, &error))),
         _ => Ok(()),
     }
 }
 
 /// Sets aside the log at `index` and all later ones, then replaces it with a copy of its first `intact_len` bytes.
-fn cut_at(backups: &Path, listing: &mut Listing, index: usize, intact_len: u64, broken: Broken) -> io::Result<Broken> {
+fn truncate_log_at(
+    backups: &Path,
+    listing: &mut TimelineFiles,
+    index: usize,
+    intact_len: u64,
+    broken: DamagedFile,
+) -> io::Result<DamagedFile> {
     let (path, copy) = (listing.logs[index].path.clone(), listing.dir.join(VERSION_DIR).join(RECEIVING));
     if intact_len > 0 {
         let mut file = private::create_file(&copy)?;
@@ -141,27 +147,27 @@ fn cut_at(backups: &Path, listing: &mut Listing, index: usize, intact_len: u64, 
         file.sync_all()?;
     }
     for later in listing.logs.split_off(index + 1).iter().rev() {
-        forget(backups, listing, &later.path)?;
+        set_aside_and_unrecord(backups, listing, &later.path)?;
     }
-    let moved = set_aside(backups, listing, Broken::new(&path, &broken.problem))?;
+    let moved = set_aside(backups, listing, DamagedFile::new(&path, &broken.problem))?;
     if intact_len > 0 {
         fs::rename(copy, &path)?;
         private::sync_dir(&listing.dir.join(VERSION_DIR))?;
     }
-    Ok(Broken { path: broken.path, ..moved })
+    Ok(DamagedFile { path: broken.path, ..moved })
 }
 
 /// Sets aside the file named in `broken`. Returns the error with the file's new path appended.
-fn set_aside(backups: &Path, listing: &mut Listing, broken: Broken) -> io::Result<Broken> {
-    Ok(match forget(backups, listing, &broken.path)? {
-        Some(moved) => broken.and(&format!("The file {} was set aside", moved.display())),
+fn set_aside(backups: &Path, listing: &mut TimelineFiles, broken: DamagedFile) -> io::Result<DamagedFile> {
+    Ok(match set_aside_and_unrecord(backups, listing, &broken.path)? {
+        Some(moved) => broken.with_note(&format!("The file {} was set aside", moved.display())),
         None => broken,
     })
 }
 
 /// Sets aside a damaged file of a timeline whose later states are intact, along with the older files that are useless
 /// without it.
-pub fn give_up_file(backups: &Path, listing: &mut Listing, name: &str) -> io::Result<Vec<PathBuf>> {
+pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
     let is_known = listing.files().any(|path| file_name(path) == name) || is_missing_log(listing, name);
     let Some(zxid) = manifest::zxid_of(name).filter(|_| is_known) else {
         let dir = listing.dir.display();
@@ -171,7 +177,7 @@ pub fn give_up_file(backups: &Path, listing: &mut Listing, name: &str) -> io::Re
     };
     let needed = "the last state of the timeline needs that file: run `ringkeeper backup`, or name the whole timeline";
     let files = lost_with(listing, name, zxid).ok_or_else(|| io::Error::other(needed))?;
-    let mut rest = Listing::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
+    let mut rest = TimelineFiles::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
     rest.snapshots.retain(|snapshot| !files.contains(&snapshot.path));
     rest.logs.retain(|log| !files.contains(&log.path));
     let base = rest.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok());
@@ -179,12 +185,12 @@ pub fn give_up_file(backups: &Path, listing: &mut Listing, name: &str) -> io::Re
     if reader.finish().is_err() || reader.last() < end_of(listing) {
         return Err(io::Error::other(needed));
     }
-    files.iter().filter_map(|path| forget(backups, listing, path).transpose()).collect()
+    files.iter().filter_map(|path| set_aside_and_unrecord(backups, listing, path).transpose()).collect()
 }
 
 /// Returns whether readers report this log as missing although it is not listed, because it was lost before a manifest
 /// existed.
-fn is_missing_log(listing: &Listing, name: &str) -> bool {
+fn is_missing_log(listing: &TimelineFiles, name: &str) -> bool {
     listing.snapshots.iter().any(|snapshot| {
         let mut reader = LogReader::after(listing, snapshot.zxid);
         _ = reader.finish();
@@ -194,7 +200,7 @@ fn is_missing_log(listing: &Listing, name: &str) -> bool {
 }
 
 /// Returns a file and the older files that are useless without it, or `None` if no snapshot follows them.
-fn lost_with(listing: &Listing, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
+fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
     let from = match listing.snapshots.iter().position(|snapshot| file_name(&snapshot.path) == name) {
         // Only this snapshot is lost: the log still connects the snapshots before and after it.
         Some(index @ 1..) => return Some(vec![listing.snapshots[index].path.clone()]),
@@ -208,7 +214,7 @@ fn lost_with(listing: &Listing, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
 }
 
 /// Moves a file aside and removes it from the record.
-fn forget(backups: &Path, listing: &mut Listing, path: &Path) -> io::Result<Option<PathBuf>> {
+fn set_aside_and_unrecord(backups: &Path, listing: &mut TimelineFiles, path: &Path) -> io::Result<Option<PathBuf>> {
     if let Some(record) = &mut listing.record {
         record.snapshots.remove(&file_name(path));
         record.logs.remove(&file_name(path));
@@ -221,7 +227,7 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     if !path.try_exists()? {
         return Ok(None);
     }
-    let target = place_aside(backups, path)?;
+    let target = path_in_damaged_dir(backups, path)?;
     fs::rename(path, &target)?;
     [&target, path].into_iter().filter_map(Path::parent).try_for_each(private::sync_dir)?;
     Ok(Some(target))
@@ -229,7 +235,7 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Returns an unused path in `damaged/`. A timeline keeps its name, so that intact states can still be restored from
 /// it.
-fn place_aside(backups: &Path, path: &Path) -> io::Result<PathBuf> {
+fn path_in_damaged_dir(backups: &Path, path: &Path) -> io::Result<PathBuf> {
     let dir = backups.join(DAMAGED);
     private::create_dir(&dir)?;
     private::sync_dir(backups)?;
@@ -240,7 +246,7 @@ fn place_aside(backups: &Path, path: &Path) -> io::Result<PathBuf> {
 
 /// Returns the timeline's record, updated with the files that are new or have grown. The record never shrinks, so that
 /// damage stays detectable. `open_log` is a log whose length and last zxid the caller already knows.
-pub fn extended_record(listing: &Listing, open_log: Option<(&Path, LogRecord)>) -> io::Result<Record> {
+pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogRecord)>) -> io::Result<TimelineRecord> {
     let mut record = listing.record.clone().unwrap_or_default();
     for snapshot in listing.snapshots.iter().filter(|snapshot| snapshot.record.is_none()) {
         record.snapshots.insert(file_name(&snapshot.path), snapshot.measure()?);
@@ -271,7 +277,7 @@ fn last_zxid(path: &Path) -> io::Result<u64> {
 
 /// Creates the marker that shows that a timeline is in the manifest. If it had no marker, also restricts its files to
 /// their owner.
-pub fn mark_recorded(listing: &Listing) -> io::Result<()> {
+pub fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
     let marker = listing.dir.join(manifest::MARKER);
     if marker.exists() || !listing.dir.exists() {
         return Ok(());

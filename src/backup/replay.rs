@@ -6,15 +6,15 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 
 use codec::java_dir::load;
-use codec::java_file::Noted;
+use codec::java_file::RecordedDigest;
 use ids::{SessionId, Xid, Zxid};
 use tree::effects::Effects;
 use tree::tree::{Tree, TreeOptions};
 use tree::txn::{Txn, TxnOp};
 use tuning::shell::quoted;
 
-use crate::catalog::{Listing, Stored};
-use crate::damage::Broken;
+use crate::catalog::{BackupFile, TimelineFiles};
+use crate::damage::DamagedFile;
 use crate::log_reader::LogReader;
 use crate::manifest::SnapshotRecord;
 
@@ -35,7 +35,7 @@ pub struct Replay<'l> {
     pub last_time: Option<i64>,
     /// While set, the tree may hold parts of the transactions up to this one. ZooKeeper keeps applying writes during a snapshot.
     pub fuzzy_until: Option<Zxid>,
-    listing: &'l Listing,
+    listing: &'l TimelineFiles,
     reader: LogReader<'l>,
     /// A transaction that was read but not applied, because it is after the requested zxid.
     peeked: Option<Txn>,
@@ -45,22 +45,22 @@ pub struct Replay<'l> {
 impl<'l> Replay<'l> {
     /// Loads a snapshot of a timeline.
     pub fn load(
-        listing: &'l Listing,
-        snapshot: &Stored<SnapshotRecord>,
+        listing: &'l TimelineFiles,
+        snapshot: &BackupFile<SnapshotRecord>,
         options: TreeOptions,
-    ) -> Result<Replay<'l>, Broken> {
-        let Stored { zxid, path, record } = snapshot;
+    ) -> Result<Replay<'l>, DamagedFile> {
+        let BackupFile { zxid, path, record } = snapshot;
         if record.is_some() {
             snapshot.check()?;
         }
         let options = TreeOptions { digest: true, ..options };
-        let (tree, noted) = load(path, *zxid, options).map_err(|error| Broken::new(path, error))?;
-        let is_exact = |noted: &Noted| noted.zxid == *zxid && noted.digest == tree.digest();
+        let (tree, noted) = load(path, *zxid, options).map_err(|error| DamagedFile::new(path, error))?;
+        let is_exact = |noted: &RecordedDigest| noted.zxid == *zxid && noted.digest == tree.digest();
         let fuzzy_until = noted.filter(|noted| !is_exact(noted)).map(|noted| noted.zxid);
         // Only Ringkeeper provides a log, and its snapshots are exact. A ZooKeeper snapshot can contain part of one
         // more transaction.
         if fuzzy_until == Some(*zxid) && !listing.logs.is_empty() {
-            return Err(Broken::new(path, "its tree does not have the digest that the server recorded"));
+            return Err(DamagedFile::new(path, "its tree does not have the digest that the server recorded"));
         }
         Ok(Replay {
             snapshot: path.clone(),
@@ -73,7 +73,7 @@ impl<'l> Replay<'l> {
             listing,
             reader: LogReader::after(listing, *zxid),
             peeked: None,
-            effects: Effects::deaf(),
+            effects: Effects::without_changes(),
         })
     }
 
@@ -83,7 +83,7 @@ impl<'l> Replay<'l> {
     }
 
     /// Applies the transactions up to `upto`. Returns false if the log ends before that.
-    pub fn advance(&mut self, upto: Zxid) -> Result<bool, Broken> {
+    pub fn advance(&mut self, upto: Zxid) -> Result<bool, DamagedFile> {
         while self.reached < upto {
             let next = match self.peeked.take() {
                 Some(txn) => Some(txn),
@@ -102,7 +102,7 @@ impl<'l> Replay<'l> {
         Ok(true)
     }
 
-    fn apply(&mut self, txn: &Txn) -> Result<(), Broken> {
+    fn apply(&mut self, txn: &Txn) -> Result<(), DamagedFile> {
         self.tree.apply(txn, &mut self.effects);
         self.fuzzy_until = self.fuzzy_until.filter(|until| txn.zxid < *until);
         let is_wrong = self.fuzzy_until.is_none() && self.effects.digest_mismatch().is_some();
@@ -114,7 +114,7 @@ impl<'l> Replay<'l> {
                 txn.zxid,
                 quoted(&self.listing.dir)
             );
-            return Err(Broken::new(&self.listing.logs[self.reader.position().0].path, problem));
+            return Err(DamagedFile::new(&self.listing.logs[self.reader.position().0].path, problem));
         }
         self.compared += u64::from(txn.digest.is_some() && self.fuzzy_until.is_none());
         (self.reached, self.txns, self.last_time) = (txn.zxid, self.txns + 1, Some(txn.time));
@@ -155,7 +155,7 @@ impl<'l> Replay<'l> {
         for session in owners.filter(|session| !known.contains(session)).collect::<Vec<_>>() {
             let op = TxnOp::CreateSession { timeout_ms: UNKNOWN_SESSION_TIMEOUT_MS };
             let txn = Txn { session, cxid: Xid::new(0), zxid: self.reached, time: 0, op, digest: None };
-            self.tree.apply(&txn, &mut Effects::deaf());
+            self.tree.apply(&txn, &mut Effects::without_changes());
         }
     }
 }
@@ -181,10 +181,10 @@ mod tests {
         file.write(body.bytes()).unwrap();
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("version-2")).unwrap();
-        let bytes = file.finish(Noted::of(Zxid::from_u64(8), 1)).unwrap();
+        let bytes = file.finish(RecordedDigest::of(Zxid::from_u64(8), 1)).unwrap();
         fs::write(dir.path().join("version-2/snapshot.5"), bytes).unwrap();
 
-        let listing = Listing::read(dir.path(), None).unwrap();
+        let listing = TimelineFiles::read(dir.path(), None).unwrap();
         let options = TreeOptions { owners: OwnerRules::default(), digest: true };
         let mut replay = Replay::load(&listing, &listing.snapshots[0], options).unwrap();
         replay.add_missing_sessions();

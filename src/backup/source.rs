@@ -16,13 +16,13 @@ use output::cause::with_cause;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use crate::admin_client::{Operators, SILENCE, whole};
+use crate::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
 
 /// Timeout while the server writes the requested snapshot.
-const SNAPSHOT_SILENCE: Duration = Duration::from_secs(3600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Pause after a rate-limited request: by default a server allows one snapshot every 0.3 s.
-const PAUSE: Duration = Duration::from_millis(400);
-const PAUSES_MAX: u32 = 10;
+const RATE_LIMIT_BACKOFF: Duration = Duration::from_millis(400);
+const RATE_LIMIT_RETRIES_MAX: u32 = 10;
 /// Timeout for one chunk of the log. A frozen server must not delay failover for long.
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of characters of a server's error text that are reported.
@@ -71,7 +71,7 @@ pub enum SourceError {
 
 /// A chunk of the server's log: the transactions after a requested zxid.
 #[derive(Debug)]
-pub struct Part {
+pub struct LogChunk {
     /// The server's last transaction at the time of the request.
     pub last: Zxid,
     /// The transactions, in the format of a ZooKeeper log file.
@@ -79,24 +79,25 @@ pub struct Part {
 }
 
 /// A connection to the admin port of a server that is backed up.
-pub struct Source {
-    port: Operators,
+pub struct SourceServer {
+    port: AdminClient,
     /// Identifies this backup, so that the server can retain the log for each backup separately.
     backup_id: u32,
     /// The epoch from the last response to a log request.
     epoch: Option<u32>,
 }
 
-impl Source {
+impl SourceServer {
     /// Creates a source for the admin port at `address`. `proof` is the Authorization header: a scheme, a space and the
     /// credentials.
     ///
     /// # Errors
     /// `proof` is not a valid header value.
-    pub fn new(address: &str, proof: &str) -> Result<Source, SourceError> {
+    pub fn new(address: &str, proof: &str) -> Result<SourceServer, SourceError> {
         let invalid = |_| SourceError::Denied("the credentials contain a control character".to_owned());
-        Ok(Source {
-            port: Operators::new(address).known_by(HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?),
+        Ok(SourceServer {
+            port: AdminClient::new(address)
+                .with_authorization(HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?),
             backup_id: 0,
             epoch: None,
         })
@@ -134,7 +135,7 @@ impl Source {
         if status == StatusCode::OK {
             return Ok(answer);
         }
-        let why = reason(&whole(answer).await.unwrap_or_default(), status);
+        let why = reason(&read_body(answer).await.unwrap_or_default(), status);
         if status == StatusCode::GONE {
             return Err(SourceError::Gone);
         }
@@ -155,8 +156,8 @@ impl Source {
     pub async fn snapshot(&mut self, target: &mut impl Write) -> Result<Zxid, SourceError> {
         let mut pauses = 0;
         let answer = loop {
-            match self.get("/commands/snapshot?streaming=true", SNAPSHOT_SILENCE).await {
-                Err(SourceError::Busy) if pauses < PAUSES_MAX => sleep(PAUSE).await,
+            match self.get("/commands/snapshot?streaming=true", SNAPSHOT_TIMEOUT).await {
+                Err(SourceError::Busy) if pauses < RATE_LIMIT_RETRIES_MAX => sleep(RATE_LIMIT_BACKOFF).await,
                 answer => break answer?,
             }
             pauses += 1;
@@ -164,7 +165,8 @@ impl Source {
         let zxid = zxid(&answer, "last_zxid")?;
         let mut body = answer.into_body();
         loop {
-            let frame = timeout(SILENCE, body.frame()).await.map_err(|late| SourceError::Away(late.to_string()))?;
+            let frame =
+                timeout(RESPONSE_TIMEOUT, body.frame()).await.map_err(|late| SourceError::Away(late.to_string()))?;
             let Some(frame) = frame else { return Ok(zxid) };
             let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
             if let Some(bytes) = frame.data_ref() {
@@ -177,13 +179,13 @@ impl Source {
     ///
     /// # Errors
     /// See [`SourceError`].
-    pub async fn log(&mut self, after: Zxid) -> Result<Part, SourceError> {
+    pub async fn log(&mut self, after: Zxid) -> Result<LogChunk, SourceError> {
         Ok(self.request_log(after, false).await?.0)
     }
 
     /// Like [`log`](SourceServer::log), but fails unless the server is in contact with a leader. If the server can
     /// confirm it, also returns a time (ms since 1970) before which no write after `LogChunk::last` was acknowledged.
-    pub(super) async fn synced_log(&mut self, after: Zxid) -> Result<(Part, Option<i64>), SourceError> {
+    pub(super) async fn synced_log(&mut self, after: Zxid) -> Result<(LogChunk, Option<i64>), SourceError> {
         let response = self.request_log(after, true).await;
         if matches!(response, Ok((_, None)) | Err(SourceError::NoLog)) {
             self.check_serving().await?;
@@ -191,19 +193,19 @@ impl Source {
         response
     }
 
-    async fn request_log(&mut self, after: Zxid, sync: bool) -> Result<(Part, Option<i64>), SourceError> {
+    async fn request_log(&mut self, after: Zxid, sync: bool) -> Result<(LogChunk, Option<i64>), SourceError> {
         self.epoch = None;
         let answer =
             self.get(&format!("/log?after={after}&sync={sync}&backup={}", self.backup_id), LOG_TIMEOUT).await?;
         let last = zxid(&answer, "last_zxid")?;
         self.epoch = answer.headers().get("epoch").and_then(|epoch| epoch.to_str().ok()?.parse().ok());
         let synced_at = answer.headers().get("synced_at").and_then(|time| time.to_str().ok()?.parse().ok());
-        Ok((Part { last, file: whole(answer).await.map_err(SourceError::Away)? }, synced_at))
+        Ok((LogChunk { last, file: read_body(answer).await.map_err(SourceError::Away)? }, synced_at))
     }
 
     /// Fails if the server reports that it has no leader. This weaker check is for servers that cannot sync on request.
     async fn check_serving(&mut self) -> Result<(), SourceError> {
-        let body = whole(self.get("/commands/isro", LOG_TIMEOUT).await?).await.map_err(SourceError::Away)?;
+        let body = read_body(self.get("/commands/isro", LOG_TIMEOUT).await?).await.map_err(SourceError::Away)?;
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         if fields["read_only"] == true || fields["error"].is_string() {
             return Err(SourceError::Refused("this member has no leader: use another member".to_owned()));

@@ -7,36 +7,36 @@
 
 use std::path::Path;
 
-use codec::java_dir::Found;
+use codec::java_dir::ImportedState;
 use ids::Zxid;
 use tree::tree::TreeOptions;
 
-use crate::catalog::{Catalog, Listing, read_consistently};
-use crate::damage::{Broken, restore_command};
+use crate::catalog::{Catalog, TimelineFiles, read_consistently};
+use crate::damage::{DamagedFile, restore_command};
 use crate::log_reader::end_of;
-use crate::moment::{FindError, Moment, locate};
+use crate::moment::{FindError, PointInTime, locate};
 use crate::replay::Replay;
 
 /// Builds the tree at a point in time. `backups` is a backup directory, or one of its timelines.
 ///
 /// # Errors
 /// The backup does not cover that point, or a file that is needed for it is missing or damaged.
-pub fn load(backups: &Path, moment: Moment, options: TreeOptions) -> Result<Found, FindError> {
+pub fn load(backups: &Path, moment: PointInTime, options: TreeOptions) -> Result<ImportedState, FindError> {
     read_consistently(backups, |catalog| load_from(catalog, moment, options))
 }
 
-fn load_from(catalog: &Catalog, moment: Moment, options: TreeOptions) -> Result<Found, FindError> {
+fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Result<ImportedState, FindError> {
     let (listing, upto) = locate(catalog, moment)?;
     let mut warnings = Vec::new();
     let mut replay = newest_snapshot(listing, upto, options, &mut warnings)?;
     let advanced = replay.advance(upto);
-    let advised = |broken: Broken| broken.with_advice(&listing.dir, Some(replay.reached));
+    let advised = |broken: DamagedFile| broken.with_advice(&listing.dir, Some(replay.reached));
     if !advanced.map_err(advised)? && replay.reached < upto.min(listing.last_snapshot()) {
         let problem = format!("its log ends with {}, before the requested state", replay.reached);
-        return Err(advised(Broken::new(&listing.dir, problem)).into());
+        return Err(advised(DamagedFile::new(&listing.dir, problem)).into());
     }
     // A zxid with counter 0 marks the start of an epoch, and has no transaction.
-    if matches!(moment, Moment::Zxid(_)) && replay.reached != upto && upto.counter() != 0 {
+    if matches!(moment, PointInTime::Zxid(_)) && replay.reached != upto && upto.counter() != 0 {
         let (last, command) = (replay.reached, restore_command(&listing.dir, replay.reached));
         let text =
             format!("there was no transaction {upto}: the last one before it is {last}. To use that state: {command}");
@@ -44,25 +44,25 @@ fn load_from(catalog: &Catalog, moment: Moment, options: TreeOptions) -> Result<
     }
     // A successful replay up to a zxid proves that state. For other targets, only the manifest shows whether the backup
     // is complete.
-    if !matches!(moment, Moment::Zxid(_)) {
+    if !matches!(moment, PointInTime::Zxid(_)) {
         catalog.check_extent().map_err(advised)?;
     }
     warnings.extend(replay.warnings());
-    if moment == Moment::Newest && listing.record.is_none() {
+    if moment == PointInTime::Newest && listing.record.is_none() {
         warnings.push(unrecorded(listing));
     }
     let further = catalog.timelines.iter().map(|listing| (end_of(listing), listing)).max_by_key(|(end, _)| *end);
     // Consider only timelines from before this history began. Restoring the lost data returns to their history, which
     // ends the warning.
     let unrelated = catalog.timelines.iter().rfind(|other| other.name.as_str() < listing.history());
-    if let Some(other) = unrelated.filter(|_| !matches!(moment, Moment::Zxid(_))) {
+    if let Some(other) = unrelated.filter(|_| !matches!(moment, PointInTime::Zxid(_))) {
         warnings.push(format!(
             "this state shares no node with the timeline {}. If the server had lost its data, restore that one instead: {}",
             other.name,
             restore_command(&other.dir, end_of(other))
         ));
     }
-    if let Some((end, other)) = further.filter(|(end, _)| moment == Moment::Newest && *end > replay.reached) {
+    if let Some((end, other)) = further.filter(|(end, _)| moment == PointInTime::Newest && *end > replay.reached) {
         warnings.push(format!(
             "the newest timeline ends with {}, but an older one reaches {end}. If the server had lost its data, restore that one \
              instead: {}",
@@ -74,19 +74,19 @@ fn load_from(catalog: &Catalog, moment: Moment, options: TreeOptions) -> Result<
     let Replay { tree, snapshot, reached, txns, compared, fuzzy_until, .. } = replay;
     let went_on = further.map(|(end, _)| end).max(fuzzy_until);
     let is_digest_right = (compared > 0).then_some(true);
-    Ok(Found { tree, snapshot, txns, is_digest_right, warnings, epochs: [reached.epoch(); 2], went_on })
+    Ok(ImportedState { tree, snapshot, txns, is_digest_right, warnings, epochs: [reached.epoch(); 2], went_on })
 }
 
 /// Loads the newest snapshot up to `upto`. If it is damaged, an older one is used, provided that the log connects the
 /// two.
 fn newest_snapshot<'l>(
-    listing: &'l Listing,
+    listing: &'l TimelineFiles,
     upto: Zxid,
     options: TreeOptions,
     warnings: &mut Vec<String>,
-) -> Result<Replay<'l>, Broken> {
+) -> Result<Replay<'l>, DamagedFile> {
     let first = listing.first_snapshot().map_err(|broken| broken.with_advice(&listing.dir, None))?;
-    let mut damaged: Option<(Zxid, Broken)> = None;
+    let mut damaged: Option<(Zxid, DamagedFile)> = None;
     for snapshot in listing.snapshots.iter().rev().filter(|snapshot| snapshot.zxid <= upto) {
         let mut replay = match Replay::load(listing, snapshot, options) {
             Ok(replay) => replay,
@@ -103,13 +103,13 @@ fn newest_snapshot<'l>(
         }
         return Ok(replay);
     }
-    let broken =
-        damaged.map_or_else(|| Broken::new(&first.path, "it is newer than the requested state"), |(_, broken)| broken);
+    let broken = damaged
+        .map_or_else(|| DamagedFile::new(&first.path, "it is newer than the requested state"), |(_, broken)| broken);
     Err(broken.with_advice(&listing.dir, None))
 }
 
 /// Returns the warning for a timeline that the manifest does not list.
-pub(super) fn unrecorded(listing: &Listing) -> String {
+pub(super) fn unrecorded(listing: &TimelineFiles) -> String {
     format!(
         "{} is not in a manifest, so files missing at its end cannot be detected. The next `ringkeeper backup` records it",
         listing.dir.display()

@@ -12,16 +12,16 @@ use ids::Zxid;
 use jiff::{Timestamp, ToSpan as _};
 use storage::{DirLock, LockError};
 
-use crate::catalog::{Catalog, Listing, file_name};
-use crate::damage::Broken;
+use crate::catalog::{Catalog, TimelineFiles, file_name};
+use crate::damage::DamagedFile;
 use crate::log_reader::end_of;
-use crate::manifest::{self, Manifest, Record, TIMELINE_NAME};
+use crate::manifest::{self, Manifest, TIMELINE_NAME, TimelineRecord};
 use crate::timeline::{RECEIVING, Timeline};
 use crate::{history, private, prune, repair};
 
 /// The directory and start time of a timeline.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Known {
+pub struct TimelineDir {
     /// The timeline's directory, which is a ZooKeeper dataDir.
     pub dir: PathBuf,
     /// When the timeline began, in ms since 1970.
@@ -32,11 +32,11 @@ pub struct Known {
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn timelines(dir: &Path) -> io::Result<Vec<Known>> {
+pub fn timelines(dir: &Path) -> io::Result<Vec<TimelineDir>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let dir = entry?.path();
-        found.extend(manifest::begun_ms(&file_name(&dir)).map(|begun_ms| Known { dir, begun_ms }));
+        found.extend(manifest::begun_ms(&file_name(&dir)).map(|begun_ms| TimelineDir { dir, begun_ms }));
     }
     found.sort_unstable_by_key(|known| known.begun_ms);
     Ok(found)
@@ -48,29 +48,29 @@ pub fn is_timeline(dir: &Path) -> bool {
 }
 
 /// A backup directory that is locked for writing.
-pub struct Store {
+pub struct BackupStore {
     dir: PathBuf,
     _lock: DirLock,
 }
 
-impl Store {
+impl BackupStore {
     /// Opens and locks the directory, and creates it if it is missing.
     ///
     /// # Errors
     /// Another process is writing to the directory, or it cannot be used.
-    pub fn open(dir: &Path) -> Result<Store, LockError> {
+    pub fn open(dir: &Path) -> Result<BackupStore, LockError> {
         // If the directory cannot be created, taking the lock reports the reason.
         _ = private::create_dir(dir);
         let lock = DirLock::take(dir)?;
         private::restrict(&dir.join("lock"));
-        Ok(Store { dir: dir.to_owned(), _lock: lock })
+        Ok(BackupStore { dir: dir.to_owned(), _lock: lock })
     }
 
     /// Returns the temporary path for a new timeline, after removing anything that an interrupted run left there.
     ///
     /// # Errors
     /// The leftover files cannot be removed.
-    pub fn receiving(&self) -> io::Result<PathBuf> {
+    pub fn clear_receiving(&self) -> io::Result<PathBuf> {
         let dir = self.dir.join(RECEIVING);
         match fs::remove_dir_all(&dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -82,7 +82,7 @@ impl Store {
     ///
     /// # Errors
     /// The directory cannot be read or changed. The timeline then keeps its temporary name.
-    pub fn name(&self, received: &Path) -> io::Result<PathBuf> {
+    pub fn rename_received(&self, received: &Path) -> io::Result<PathBuf> {
         let recorded = Manifest::read(&self.dir).map_err(io::Error::other)?.unwrap_or_default();
         let recorded = recorded.0.keys().next_back().and_then(|name| manifest::begun_ms(name));
         let newest = self.newest()?.map(|known| known.begun_ms).max(recorded).unwrap_or(i64::MIN);
@@ -101,7 +101,7 @@ impl Store {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn newest(&self) -> io::Result<Option<Known>> {
+    pub fn newest(&self) -> io::Result<Option<TimelineDir>> {
         Ok(timelines(&self.dir)?.pop())
     }
 
@@ -123,7 +123,7 @@ impl Store {
     /// There is no such timeline or file, the timeline's last state needs the file, or it cannot be moved.
     pub fn set_aside(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
         let mut catalog = self.catalog()?;
-        catalog.check_manifest().map_err(|broken| invalid(broken.and("Run `ringkeeper backup` first")))?;
+        catalog.check_manifest().map_err(|broken| invalid(broken.with_note("Run `ringkeeper backup` first")))?;
         let of_file = path.parent().filter(|parent| parent.ends_with(VERSION_DIR)).and_then(Path::parent);
         let timeline = of_file.unwrap_or(path);
         let (name, prefix) = (file_name(timeline), timeline.parent().unwrap_or(timeline));
@@ -163,10 +163,10 @@ impl Store {
     /// Records in the manifest what has been written to a timeline. `synced_at` is a time at which the timeline
     /// contained every acknowledged write.
     pub(super) fn record(&self, timeline: &Timeline, synced_at: Option<i64>) -> io::Result<()> {
-        let missing = || invalid(Broken::new(&self.dir.join(manifest::FILE), "the manifest is missing"));
+        let missing = || invalid(DamagedFile::new(&self.dir.join(manifest::FILE), "the manifest is missing"));
         let mut manifest = Manifest::read(&self.dir).map_err(io::Error::other)?.ok_or_else(missing)?;
         let name = file_name(timeline.root());
-        let listing = Listing::read(timeline.root(), manifest.0.remove(&name)).map_err(invalid)?;
+        let listing = TimelineFiles::read(timeline.root(), manifest.0.remove(&name)).map_err(invalid)?;
         let mut record = repair::extended_record(&listing, timeline.open_log())?;
         record.is_unconfirmed = false;
         if synced_at.is_some() {
@@ -178,7 +178,7 @@ impl Store {
         }
         // Transactions that were lost to damage can no longer be fetched again once a newer timeline exists.
         if listing.record.is_none() {
-            manifest.0.values_mut().for_each(Record::end_at_last_file);
+            manifest.0.values_mut().for_each(TimelineRecord::end_at_last_file);
             let mut earlier = self.catalog()?.timelines;
             earlier.retain(|other| other.name < name);
             record.history = history::classify(&listing, &earlier);
@@ -190,7 +190,7 @@ impl Store {
     }
 }
 
-pub(super) fn invalid(broken: Broken) -> io::Error {
+pub(super) fn invalid(broken: DamagedFile) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, broken)
 }
 
@@ -199,13 +199,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_rise_whatever_the_clock_does() {
+    fn timeline_names_increase_even_if_the_clock_goes_back() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(dir.path()).unwrap();
+        let store = BackupStore::open(dir.path()).unwrap();
         fs::create_dir(dir.path().join("20990101T000000Z")).unwrap();
-        let received = store.receiving().unwrap();
+        let received = store.clear_receiving().unwrap();
         fs::create_dir(&received).unwrap();
-        assert!(store.name(&received).unwrap().ends_with("20990101T000001Z"));
-        assert!(Store::open(dir.path()).is_err(), "one process writes at a time");
+        assert!(store.rename_received(&received).unwrap().ends_with("20990101T000001Z"));
+        assert!(BackupStore::open(dir.path()).is_err(), "one process writes at a time");
     }
 }

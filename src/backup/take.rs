@@ -25,24 +25,24 @@ use jiff::Span;
 use tokio::time::sleep;
 use zab::restored::EPOCH_GAP;
 
-use crate::damage::Broken;
-use crate::moment::before;
+use crate::damage::DamagedFile;
+use crate::moment::time_ago;
 use crate::prune::is_full;
-use crate::repair::{self, Tip};
-use crate::source::{Source, SourceError};
-use crate::store::Store;
-use crate::timeline::{Entry, Timeline, entries, snapshots};
+use crate::repair::{self, BackupEnd};
+use crate::source::{SourceError, SourceServer};
+use crate::store::BackupStore;
+use crate::timeline::{Timeline, TimelineEntry, entries, snapshots};
 
 /// How many times to poll a server that lags behind the backup and cannot confirm that it is up to date.
-const LOOKS_MAX: u32 = 30;
-const PAUSE: Duration = Duration::from_secs(1);
+const CATCH_UP_POLLS_MAX: u32 = 30;
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pruning reads whole files, so the next prune waits this many times as long as the last one took.
 const PRUNE_PAUSE_FACTOR: u32 = 20;
 
 /// Why a round failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum TakeError {
+pub enum BackupRoundError {
     /// The only configured server failed.
     #[error(transparent)]
     Source(#[from] SourceError),
@@ -60,7 +60,7 @@ fn list(failures: &[(String, SourceError)]) -> String {
 
 /// The result of a round.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Round {
+pub struct BackupRound {
     /// The snapshot that was taken.
     pub snapshot: Option<Zxid>,
     /// Whether the round began a new timeline although the backup already had one.
@@ -76,28 +76,28 @@ pub struct Round {
 }
 
 /// Runs the rounds of one backup.
-pub struct Taker {
+pub struct BackupRunner {
     /// Members of one ensemble. The one that worked last is first.
-    sources: Vec<Source>,
-    store: Store,
+    sources: Vec<SourceServer>,
+    store: BackupStore,
     /// `None` if the directory has to be checked before it is written to.
-    tip: Option<Tip>,
+    tip: Option<BackupEnd>,
     /// Whether the first source is known to continue the timeline. Valid only while its connection stays open.
     is_matched: bool,
     /// Whether this process began the last timeline from a server without a log.
     is_snapshot_only: bool,
     allows_older: bool,
-    damage: Vec<Broken>,
+    damage: Vec<DamagedFile>,
     snapshot_every: Span,
     keep: Option<Span>,
     prune_at: Instant,
 }
 
-impl Taker {
+impl BackupRunner {
     /// Creates a runner that backs up `source` to `store`. With `keep`, only the states within that period are
     /// retained.
-    pub fn new(source: Source, store: Store, snapshot_every: Span, keep: Option<Span>) -> Taker {
-        let mut taker = Taker {
+    pub fn new(source: SourceServer, store: BackupStore, snapshot_every: Span, keep: Option<Span>) -> BackupRunner {
+        let mut taker = BackupRunner {
             sources: Vec::new(),
             store,
             tip: None,
@@ -114,7 +114,7 @@ impl Taker {
     }
 
     /// Adds another member of the same ensemble, which is used if the earlier ones fail.
-    pub fn add_source(&mut self, mut source: Source) {
+    pub fn add_source(&mut self, mut source: SourceServer) {
         // The id is the same for every run of one backup job, and differs between jobs.
         let dir = self.store.dir().canonicalize().unwrap_or_default();
         let host = rustix::system::uname();
@@ -128,7 +128,7 @@ impl Taker {
     }
 
     /// Returns the damage that has been found in the backup since the last call.
-    pub fn take_damage(&mut self) -> Vec<Broken> {
+    pub fn take_damage(&mut self) -> Vec<DamagedFile> {
         std::mem::take(&mut self.damage)
     }
 
@@ -136,25 +136,25 @@ impl Taker {
     ///
     /// # Errors
     /// No server could be used, or the directory cannot be written. Nothing is lost, and a later round may succeed.
-    pub async fn round(&mut self) -> Result<Round, TakeError> {
+    pub async fn round(&mut self) -> Result<BackupRound, BackupRoundError> {
         let mut round = self.check_and_fetch().await;
         // Pruning may free enough space for a retry. If it fails too, the first error is reported.
         let pruned = match round {
             Ok(_) => self.prune().map_err(|error| self.explain(&error))?,
-            Err(TakeError::Io(_)) => self.prune().unwrap_or(0),
+            Err(BackupRoundError::Io(_)) => self.prune().unwrap_or(0),
             Err(_) => 0,
         };
         if round.is_err() && pruned > 0 {
             round = self.check_and_fetch().await;
         }
         match round {
-            Err(TakeError::Io(error)) => Err(self.explain(&error)),
-            round => round.map(|round| Round { pruned, ..round }),
+            Err(BackupRoundError::Io(error)) => Err(self.explain(&error)),
+            round => round.map(|round| BackupRound { pruned, ..round }),
         }
     }
 
     /// Adds the backup directory and advice to an I/O error.
-    fn explain(&self, error: &io::Error) -> TakeError {
+    fn explain(&self, error: &io::Error) -> BackupRoundError {
         let step = if is_full(error) {
             "Free space there, or set a shorter --keep"
         } else {
@@ -163,7 +163,7 @@ impl Taker {
         io::Error::new(error.kind(), format!("{}: {error}. {step}", self.store.dir().display())).into()
     }
 
-    async fn check_and_fetch(&mut self) -> Result<Round, TakeError> {
+    async fn check_and_fetch(&mut self) -> Result<BackupRound, BackupRoundError> {
         let known = self.tip.take().filter(|tip| tip.timeline.as_ref().is_none_or(Timeline::is_in_place));
         let mut tip = match known {
             Some(tip) => tip,
@@ -173,7 +173,7 @@ impl Taker {
             }
         };
         let round = self.fetch(&mut tip).await;
-        if !matches!(round, Err(TakeError::Io(_))) {
+        if !matches!(round, Err(BackupRoundError::Io(_))) {
             self.tip = Some(tip);
         }
         round
@@ -181,7 +181,7 @@ impl Taker {
 
     /// Tries to continue the timeline from every server before it begins a new one, because a new timeline leaves a
     /// gap.
-    async fn fetch(&mut self, tip: &mut Tip) -> Result<Round, TakeError> {
+    async fn fetch(&mut self, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let (mut failures, mut working) = (Vec::new(), Vec::new());
         for index in 0..self.sources.len() {
             match self.resume(index, tip).await {
@@ -196,77 +196,83 @@ impl Taker {
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
-        Err(if failures.len() == 1 { failures.remove(0).1.into() } else { TakeError::AllSources(failures) })
+        Err(if failures.len() == 1 { failures.remove(0).1.into() } else { BackupRoundError::AllSources(failures) })
     }
 
     /// Makes the server of a successful round the first choice.
-    fn keep_using(&mut self, index: usize, round: Round, failures: &[(String, SourceError)]) -> Round {
+    fn keep_using(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
             failures.iter().for_each(|(address, error)| tracing::warn!("cannot use {address}: {error}"));
             tracing::warn!("switched to the server {}", self.sources[index].address());
         }
         self.sources.rotate_left(index);
-        self.sources[1..].iter_mut().for_each(Source::disconnect);
+        self.sources[1..].iter_mut().for_each(SourceServer::disconnect);
         (self.is_matched, self.is_snapshot_only) = (!round.has_no_log, round.has_no_log);
         round
     }
 
     /// Disconnects from a failed server, and returns its address and error. Errors of the backup directory are
     /// propagated, because another server would not help.
-    fn drop_source(&mut self, index: usize, error: TakeError) -> Result<(String, SourceError), TakeError> {
+    fn drop_source(
+        &mut self,
+        index: usize,
+        error: BackupRoundError,
+    ) -> Result<(String, SourceError), BackupRoundError> {
         self.sources[index].disconnect();
         match error {
-            TakeError::Source(SourceError::Target(error)) => Err(error.into()),
-            TakeError::Source(error) => Ok((self.sources[index].address().to_owned(), error)),
+            BackupRoundError::Source(SourceError::Target(error)) => Err(error.into()),
+            BackupRoundError::Source(error) => Ok((self.sources[index].address().to_owned(), error)),
             error => Err(error),
         }
     }
 
     /// Continues the last timeline. Returns `None` if there is none, or if the server works but cannot continue it.
-    async fn resume(&mut self, index: usize, tip: &mut Tip) -> Result<Option<Round>, TakeError> {
+    async fn resume(&mut self, index: usize, tip: &mut BackupEnd) -> Result<Option<BackupRound>, BackupRoundError> {
         let (source, is_matched) = (&mut self.sources[index], std::mem::take(&mut self.is_matched));
         let Some(timeline) = &mut tip.timeline else { return Ok(None) };
-        let due = before(self.snapshot_every).map(SystemTime::from);
+        let due = time_ago(self.snapshot_every).map(SystemTime::from);
         let is_due = timeline.snapshot_written()?.zip(due).is_some_and(|(written, due)| written <= due);
         // A new connection may lead to a different server, so check again.
         if !(is_matched && source.is_connected()) {
-            match continues(source, timeline).await {
+            match can_continue(source, timeline).await {
                 Ok(true) => {}
-                Err(TakeError::Source(SourceError::NoLog)) if self.is_snapshot_only && !is_due => {
-                    return Ok(Some(Round { last: timeline.end(), has_no_log: true, ..Round::default() }));
+                Err(BackupRoundError::Source(SourceError::NoLog)) if self.is_snapshot_only && !is_due => {
+                    return Ok(Some(BackupRound { last: timeline.end(), has_no_log: true, ..BackupRound::default() }));
                 }
-                Ok(false) | Err(TakeError::Source(SourceError::Gone | SourceError::NoLog)) => return Ok(None),
+                Ok(false) | Err(BackupRoundError::Source(SourceError::Gone | SourceError::NoLog)) => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
-        let (mut round, mut unwritten) = (Round::default(), None);
+        let (mut round, mut unwritten) = (BackupRound::default(), None);
         if is_due || tip.needs_snapshot {
             match timeline.add_snapshot(async |file| snapshot(source, file).await).await {
                 Ok(zxid) => (round.snapshot, tip.needs_snapshot) = (Some(zxid), false),
                 // There may still be enough space for the log.
-                Err(TakeError::Io(error) | TakeError::Source(SourceError::Target(error))) => unwritten = Some(error),
+                Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => {
+                    unwritten = Some(error)
+                }
                 Err(error) => return Err(error),
             }
         }
         if let Some(error) = unwritten {
             // The connection may still carry the rest of the snapshot, and a new one may lead to a different server.
             source.disconnect();
-            if continues(source, timeline).await? {
+            if can_continue(source, timeline).await? {
                 catch_up(source, timeline, &self.store).await?;
             }
             return Err(io::Error::new(error.kind(), format!("a snapshot cannot be stored: {error}")).into());
         }
         match catch_up(source, timeline, &self.store).await {
-            Ok(txns) => Ok(Some(Round { txns, last: timeline.end(), ..round })),
-            Err(TakeError::Source(SourceError::Gone)) => Ok(None),
+            Ok(txns) => Ok(Some(BackupRound { txns, last: timeline.end(), ..round })),
+            Err(BackupRoundError::Source(SourceError::Gone)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// Begins a new timeline.
-    async fn begin(&mut self, index: usize, tip: &mut Tip) -> Result<Round, TakeError> {
+    async fn begin(&mut self, index: usize, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let source = &mut self.sources[index];
-        let received = self.store.receiving()?;
+        let received = self.store.clear_receiving()?;
         let end = self.store.end()?;
         // This request also makes the server retain its log while the snapshot is transferred.
         let last = match source.synced_log(Zxid::MAX).await {
@@ -283,9 +289,9 @@ impl Taker {
             None => Ok(server),
         };
         last.map(check).transpose()?;
-        let fetch = async |file: &mut File| Ok::<_, TakeError>(check(source.snapshot(file).await?)?);
+        let fetch = async |file: &mut File| Ok::<_, BackupRoundError>(check(source.snapshot(file).await?)?);
         let timeline = Timeline::begin(&received, fetch).await?;
-        let timeline = tip.timeline.insert(timeline.moved(&self.store.name(&received)?));
+        let timeline = tip.timeline.insert(timeline.moved(&self.store.rename_received(&received)?));
         self.store.record(timeline, None)?;
         if let Some(name) = tip.unusable.take()
             && let Some(moved) = self.store.set_aside(name.as_ref())?.first()
@@ -294,25 +300,25 @@ impl Taker {
         }
         tip.needs_snapshot = false;
         let is_new_timeline = end.is_some();
-        let mut round = Round { snapshot: Some(timeline.snapshot()), is_new_timeline, ..Round::default() };
+        let mut round = BackupRound { snapshot: Some(timeline.snapshot()), is_new_timeline, ..BackupRound::default() };
         match catch_up(source, timeline, &self.store).await {
             Ok(txns) => round.txns = txns,
-            Err(TakeError::Source(SourceError::NoLog)) => round.has_no_log = true,
+            Err(BackupRoundError::Source(SourceError::NoLog)) => round.has_no_log = true,
             Err(error) => return Err(error),
         }
-        Ok(Round { last: timeline.end(), ..round })
+        Ok(BackupRound { last: timeline.end(), ..round })
     }
 
     fn prune(&mut self) -> io::Result<usize> {
         let started = Instant::now();
-        let Some(horizon) = self.keep.and_then(before).filter(|_| started >= self.prune_at) else { return Ok(0) };
+        let Some(horizon) = self.keep.and_then(time_ago).filter(|_| started >= self.prune_at) else { return Ok(0) };
         let pruned = self.store.prune(horizon.into());
         self.prune_at = Instant::now() + started.elapsed() * PRUNE_PAUSE_FACTOR;
         Ok(pruned?.len())
     }
 }
 
-async fn snapshot(source: &mut Source, file: &mut File) -> Result<Zxid, TakeError> {
+async fn snapshot(source: &mut SourceServer, file: &mut File) -> Result<Zxid, BackupRoundError> {
     Ok(source.snapshot(file).await?)
 }
 
@@ -326,17 +332,19 @@ fn previous(zxid: Zxid) -> Zxid {
 }
 
 /// Returns whether the server has the timeline's last transaction, byte for byte.
-async fn continues(source: &mut Source, timeline: &Timeline) -> Result<bool, TakeError> {
+async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<bool, BackupRoundError> {
     let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
     let mut looks = 0;
     let part = loop {
         match source.synced_log(after).await? {
-            (part, None) if part.last < timeline.end() && looks < LOOKS_MAX => sleep(PAUSE).await,
+            (part, None) if part.last < timeline.end() && looks < CATCH_UP_POLLS_MAX => {
+                sleep(CATCH_UP_POLL_INTERVAL).await
+            }
             (part, _) => break part,
         }
         looks += 1;
     };
-    let mut first: Option<Entry> = None;
+    let mut first: Option<TimelineEntry> = None;
     let read = entries(&part.file[..], |entry| {
         first.get_or_insert(entry);
         Ok(())
@@ -355,7 +363,11 @@ async fn continues(source: &mut Source, timeline: &Timeline) -> Result<bool, Tak
 ///
 /// A timeline's log starts with the last transaction of its first snapshot, so that [`can_continue`] has a transaction
 /// to compare.
-async fn catch_up(source: &mut Source, timeline: &mut Timeline, store: &Store) -> Result<u64, TakeError> {
+async fn catch_up(
+    source: &mut SourceServer,
+    timeline: &mut Timeline,
+    store: &BackupStore,
+) -> Result<u64, BackupRoundError> {
     let after = timeline.last().map_or(previous(timeline.snapshot()), |last| last.zxid);
     let (mut part, synced_at) = match source.synced_log(after).await {
         Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
@@ -365,7 +377,7 @@ async fn catch_up(source: &mut Source, timeline: &mut Timeline, store: &Store) -
     loop {
         let fetched = timeline.append(&part.file).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => SourceError::Refused(format!("its log is damaged: {error}")).into(),
-            _ => TakeError::Io(error),
+            _ => BackupRoundError::Io(error),
         })?;
         txns += fetched;
         match timeline.last() {

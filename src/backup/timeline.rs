@@ -31,7 +31,7 @@ pub struct Timeline {
     snapshot: Zxid,
     tail: Option<Tail>,
     /// Whether the next append starts a new log file.
-    is_turning: bool,
+    needs_new_log: bool,
 }
 
 /// The log file that is being appended to.
@@ -39,12 +39,12 @@ struct Tail {
     path: PathBuf,
     file: File,
     len: u64,
-    last: Entry,
+    last: TimelineEntry,
 }
 
 /// A transaction as it is stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub struct TimelineEntry {
     /// The transaction's zxid.
     pub zxid: Zxid,
     /// The transaction's time, in ms since 1970.
@@ -63,9 +63,9 @@ fn damaged(error: impl Into<FileError>) -> io::Error {
 ///
 /// # Errors
 /// An entry is damaged, or `visit` fails.
-pub fn entries(source: impl Read, mut visit: impl FnMut(Entry) -> io::Result<()>) -> io::Result<(u64, bool)> {
+pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Result<()>) -> io::Result<(u64, bool)> {
     let mut log = match LogFile::open(source) {
-        Err(FileError::Cut) => return Ok((0, true)),
+        Err(FileError::Truncated) => return Ok((0, true)),
         log => log.map_err(damaged)?,
     };
     let mut before = Zxid::ZERO;
@@ -78,7 +78,7 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(Entry) -> io::Result<()>
             ));
         }
         before = txn.zxid;
-        visit(Entry { zxid: txn.zxid, time: txn.time, bytes: bytes.to_vec() })?;
+        visit(TimelineEntry { zxid: txn.zxid, time: txn.time, bytes: bytes.to_vec() })?;
     }
     Ok((log.end(), log.is_torn))
 }
@@ -108,7 +108,7 @@ pub fn buffered(path: &Path) -> io::Result<BufReader<File>> {
 }
 
 /// Reads the snapshot at `path` to verify its embedded checksums. The extension of `name` determines the compression.
-pub(super) fn read_through(path: &Path, name: &Path) -> Result<(), FileError> {
+pub(super) fn verify_snapshot(path: &Path, name: &Path) -> Result<(), FileError> {
     let ending = name.extension().map(|ending| format!(".{}", ending.display())).unwrap_or_default();
     read_snapshot(open(path, &ending)?, |_| Ok(())).map(drop)
 }
@@ -126,7 +126,7 @@ impl Timeline {
         private::create_dir(&version_dir)?;
         let snapshot = receive(&version_dir, fetch).await?;
         sync_dir(dir)?;
-        Ok(Timeline { dir: version_dir, snapshot, tail: None, is_turning: true })
+        Ok(Timeline { dir: version_dir, snapshot, tail: None, needs_new_log: true })
     }
 
     /// Opens an existing timeline to continue it.
@@ -137,7 +137,7 @@ impl Timeline {
         let dir = dir.join(VERSION_DIR);
         let _ = fs::remove_file(dir.join(RECEIVING));
         let snapshot = snapshots(&dir)?.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid::from_u64(*zxid));
-        let mut timeline = Timeline { dir, snapshot, tail: None, is_turning: false };
+        let mut timeline = Timeline { dir, snapshot, tail: None, needs_new_log: false };
         for (_, path) in logs(&timeline.dir)?.iter().rev() {
             timeline.tail = open_tail(path)?;
             if timeline.tail.is_some() {
@@ -156,7 +156,7 @@ impl Timeline {
     }
 
     /// Returns the last transaction in the log.
-    pub fn last(&self) -> Option<&Entry> {
+    pub fn last(&self) -> Option<&TimelineEntry> {
         self.tail.as_ref().map(|tail| &tail.last)
     }
 
@@ -207,7 +207,7 @@ impl Timeline {
         fetch: impl AsyncFnOnce(&mut File) -> Result<Zxid, E>,
     ) -> Result<Zxid, E> {
         self.snapshot = receive(&self.dir, fetch).await?;
-        self.is_turning = true;
+        self.needs_new_log = true;
         Ok(self.snapshot)
     }
 
@@ -233,7 +233,7 @@ impl Timeline {
         }
         let Some((first, newest)) = first.zip(newest) else { return Ok(0) };
         let new = &file[old_len as usize..];
-        match self.tail.as_mut().filter(|_| !self.is_turning) {
+        match self.tail.as_mut().filter(|_| !self.needs_new_log) {
             Some(tail) => tail.add(new, newest)?,
             None => {
                 let path = self.dir.join(format!("{LOG}.{:x}", first.to_u64()));
@@ -244,7 +244,7 @@ impl Timeline {
                 }
                 self.tail = Some(tail?);
                 sync_dir(&self.dir)?;
-                self.is_turning = false;
+                self.needs_new_log = false;
             }
         }
         Ok(count)
@@ -252,7 +252,7 @@ impl Timeline {
 }
 
 impl Tail {
-    fn add(&mut self, bytes: &[u8], last: Entry) -> io::Result<()> {
+    fn add(&mut self, bytes: &[u8], last: TimelineEntry) -> io::Result<()> {
         let written = self.file.write_all(bytes).and_then(|()| self.file.sync_data());
         if let Err(error) = written {
             // After a failed sync, the file's content is unknown. Truncate it, so that the data is written again.
@@ -266,7 +266,7 @@ impl Tail {
     }
 }
 
-fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: Entry) -> io::Result<Tail> {
+fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> io::Result<Tail> {
     let mut file = private::create_file(path)?;
     file.write_all(header)?;
     file.write_all(bytes)?;
@@ -321,7 +321,7 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
         _ => ".snappy",
     };
     let name = dir.join(format!("{SNAPSHOT}.{:x}{ending}", zxid.to_u64()));
-    read_through(path, &name).map_err(damaged)?;
+    verify_snapshot(path, &name).map_err(damaged)?;
     // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
     // update its modification time.
     if let Some((_, same)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {

@@ -10,15 +10,15 @@ use ids::Zxid;
 use tree::tree::TreeOptions;
 use tuning::shell::quoted;
 
-use crate::catalog::{Catalog, Listing, read_consistently};
-pub use crate::damage::Broken;
+use crate::catalog::{Catalog, TimelineFiles, read_consistently};
+pub use crate::damage::DamagedFile;
 use crate::log_reader;
 use crate::replay::Replay;
 use crate::state::unrecorded;
 
 /// A range of states that can be restored: a whole timeline, or a part of one between damaged files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Proven {
+pub struct VerifiedRange {
     /// The directory of the timeline.
     pub dir: PathBuf,
     /// The first state that can be restored.
@@ -39,15 +39,15 @@ pub struct Proven {
 
 /// The outcome for a whole backup.
 #[derive(Default)]
-struct Report {
-    proven: Vec<Proven>,
+struct VerifyReport {
+    proven: Vec<VerifiedRange>,
     warnings: Vec<String>,
-    broken: Vec<Broken>,
+    broken: Vec<DamagedFile>,
 }
 
-impl From<Broken> for Report {
-    fn from(broken: Broken) -> Report {
-        Report { broken: vec![broken], ..Report::default() }
+impl From<DamagedFile> for VerifyReport {
+    fn from(broken: DamagedFile) -> VerifyReport {
+        VerifyReport { broken: vec![broken], ..VerifyReport::default() }
     }
 }
 
@@ -55,7 +55,7 @@ impl From<Broken> for Report {
 ///
 /// # Errors
 /// A file is missing or damaged. If there are several, the last error is returned and the others are logged.
-pub fn verify(backups: &Path, options: TreeOptions, tell: impl FnMut(Proven)) -> Result<(), Broken> {
+pub fn verify(backups: &Path, options: TreeOptions, tell: impl FnMut(VerifiedRange)) -> Result<(), DamagedFile> {
     let (Ok(mut report) | Err(mut report)) = read_consistently(backups, |catalog| check_all(catalog, options));
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     report.proven.into_iter().for_each(tell);
@@ -64,12 +64,12 @@ pub fn verify(backups: &Path, options: TreeOptions, tell: impl FnMut(Proven)) ->
     last.map_or(Ok(()), Err)
 }
 
-fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<Report, Report> {
-    let mut report = Report::default();
+fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, VerifyReport> {
+    let mut report = VerifyReport::default();
     for listing in &catalog.timelines {
-        let mut check = Check { listing, options, report: Report::default() };
+        let mut check = TimelineCheck { listing, options, report: VerifyReport::default() };
         let is_end_intact = check.run();
-        let Report { proven, warnings, broken } = check.report;
+        let VerifyReport { proven, warnings, broken } = check.report;
         let intact = proven.last().map(|proven| proven.last);
         report.broken.extend(broken.into_iter().map(|broken| advise(broken, catalog, listing, intact, is_end_intact)));
         report.proven.extend(proven);
@@ -78,10 +78,10 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<Report, Report> 
     if let Err(broken) = catalog.check_extent() {
         let newest = report.proven.last().map_or((&catalog.dir, None), |proven| (&proven.dir, Some(proven.last)));
         let broken =
-            broken.with_advice(newest.0, newest.1).and("A successful `ringkeeper backup` repairs the manifest");
+            broken.with_advice(newest.0, newest.1).with_note("A successful `ringkeeper backup` repairs the manifest");
         report.broken.push(broken);
     } else if catalog.timelines.is_empty() {
-        report.broken.push(Broken::new(&catalog.dir, "there is no backup here"));
+        report.broken.push(DamagedFile::new(&catalog.dir, "there is no backup here"));
     } else {
         report.warnings.extend(catalog.timelines.iter().rfind(|listing| listing.record.is_none()).map(unrecorded));
     }
@@ -89,7 +89,13 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<Report, Report> 
 }
 
 /// Appends recovery advice to an error. `intact` is the last state of the timeline that passed the check.
-fn advise(broken: Broken, catalog: &Catalog, listing: &Listing, intact: Option<Zxid>, is_end_intact: bool) -> Broken {
+fn advise(
+    broken: DamagedFile,
+    catalog: &Catalog,
+    listing: &TimelineFiles,
+    intact: Option<Zxid>,
+    is_end_intact: bool,
+) -> DamagedFile {
     let set_aside = |path: &Path| format!("`ringkeeper backup --set-aside {} {}`", quoted(path), quoted(&catalog.dir));
     if is_end_intact {
         let advice = format!(
@@ -97,31 +103,31 @@ fn advise(broken: Broken, catalog: &Catalog, listing: &Listing, intact: Option<Z
              this file: {}",
             set_aside(&broken.path)
         );
-        return broken.and(&advice);
+        return broken.with_note(&advice);
     }
     let is_newest = catalog.timelines.last().is_some_and(|newest| newest.name == listing.name);
     let advice = match is_newest {
         true => "To fetch the data again, run `ringkeeper backup`, or restart it if it runs with --follow".to_owned(),
         false => format!("To give up this timeline, run {}", set_aside(Path::new(&listing.name))),
     };
-    broken.with_advice(&listing.dir, intact).and(&advice)
+    broken.with_advice(&listing.dir, intact).with_note(&advice)
 }
 
 /// The check of one timeline.
-struct Check<'l> {
-    listing: &'l Listing,
+struct TimelineCheck<'l> {
+    listing: &'l TimelineFiles,
     options: TreeOptions,
-    report: Report,
+    report: VerifyReport,
 }
 
-impl<'l> Check<'l> {
+impl<'l> TimelineCheck<'l> {
     /// Returns whether the last state of the timeline can be restored.
     fn run(&mut self) -> bool {
         if let Err(broken) = self.listing.first_snapshot() {
             self.fail(broken);
             return false;
         }
-        let mut range: Option<(Replay<'l>, Proven)> = None;
+        let mut range: Option<(Replay<'l>, VerifiedRange)> = None;
         for (index, snapshot) in self.listing.snapshots.iter().enumerate() {
             range = range.and_then(|range| self.advance(range, snapshot.zxid));
             let mut loaded = match Replay::load(self.listing, snapshot, self.options) {
@@ -133,7 +139,7 @@ impl<'l> Check<'l> {
             };
             match &mut range {
                 Some((replay, _)) if replay.tree.digest() != loaded.tree.digest() => {
-                    self.fail(Broken::new(&snapshot.path, "it does not hold the tree that the log produces"));
+                    self.fail(DamagedFile::new(&snapshot.path, "it does not hold the tree that the log produces"));
                 }
                 Some((_, proven)) => (proven.snapshots, proven.compared) = (proven.snapshots + 1, proven.compared + 1),
                 None => {
@@ -141,7 +147,10 @@ impl<'l> Check<'l> {
                         loaded.include_earlier_logs();
                     }
                     let dir = self.listing.dir.clone();
-                    range = Some((loaded, Proven { dir, first: snapshot.zxid, snapshots: 1, ..Proven::default() }));
+                    range = Some((
+                        loaded,
+                        VerifiedRange { dir, first: snapshot.zxid, snapshots: 1, ..VerifiedRange::default() },
+                    ));
                 }
             }
         }
@@ -152,7 +161,11 @@ impl<'l> Check<'l> {
 
     /// Extends a range to a snapshot's zxid, or to the end of the log. Closes the range if the log does not reach that
     /// far.
-    fn advance(&mut self, (mut replay, proven): (Replay<'l>, Proven), upto: Zxid) -> Option<(Replay<'l>, Proven)> {
+    fn advance(
+        &mut self,
+        (mut replay, proven): (Replay<'l>, VerifiedRange),
+        upto: Zxid,
+    ) -> Option<(Replay<'l>, VerifiedRange)> {
         match replay.advance(upto) {
             Ok(is_reached) if is_reached || upto == Zxid::MAX => return Some((replay, proven)),
             // The server provided no log, or the backup was interrupted after a snapshot. Only a manifest rules out a
@@ -165,9 +178,9 @@ impl<'l> Check<'l> {
         None
     }
 
-    fn end_range(&mut self, replay: &Replay<'_>, proven: Proven, complete_until: Option<i64>) {
+    fn end_range(&mut self, replay: &Replay<'_>, proven: VerifiedRange, complete_until: Option<i64>) {
         self.report.warnings.extend(replay.warnings());
-        self.report.proven.push(Proven {
+        self.report.proven.push(VerifiedRange {
             last: replay.reached,
             last_time: replay.last_time.max(complete_until),
             txns: replay.txns,
@@ -178,7 +191,7 @@ impl<'l> Check<'l> {
     }
 
     /// Records damage, once per file: a log that spans a snapshot is read twice.
-    fn fail(&mut self, broken: Broken) {
+    fn fail(&mut self, broken: DamagedFile) {
         if self.report.broken.iter().all(|known| known.path != broken.path) {
             self.report.broken.push(broken);
         }

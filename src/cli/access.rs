@@ -7,15 +7,15 @@ use serde_json::json;
 use tree::acl::letters;
 
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::session::Cli;
 use crate::show::{acl_text, parse_acl, stat_json, stat_text};
-use crate::walk::{Walk, Want};
+use crate::walk::{Walk, WalkDetail};
 
-pub(super) async fn get_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     let reply = cli.read(&Request::GetAcl(GetAclRequest { path: cli.path(shown)?.into() }), shown).await?;
-    let response: GetAclResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.problem(error))?;
+    let response: GetAclResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
         outln!("{}", json!({ "acl": list, "stat": stat_json(&response.stat) }));
@@ -31,7 +31,7 @@ pub(super) async fn get_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn set_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let (shown, acl) = (&given.words[0], parse_acl(&given.words[1])?);
     let version = given.number("v")?.unwrap_or(-1);
     let request = |path: &str| {
@@ -39,19 +39,19 @@ pub(super) async fn set_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
     };
     let root = cli.path(shown)?;
     if !given.has("R") {
-        let reply = cli.ask(&request(&root), shown).await?;
+        let reply = cli.request(&request(&root), shown).await?;
         if given.has("s") {
-            let response: SetAclResponse = decoded(&reply.record, shown).map_err(|error| cli.problem(error))?;
+            let response: SetAclResponse = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
             outln!("{}", stat_text(&response.stat));
         }
         return Ok(());
     }
-    let mut walk = Walk::new(&cli.client, &root, Want::Names).await.map_err(|error| cli.problem(error))?;
+    let mut walk = Walk::new(&cli.client, &root, WalkDetail::Names).await.map_err(|error| cli.map_error(error))?;
     let (base, mut failed) = (root.trim_end_matches('/').to_owned(), None);
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
+    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         let path = format!("{base}{}", visit.path);
         let path = if path.is_empty() { "/" } else { &path };
-        if let Err(problem) = cli.ask(&request(path), cli.shown(path)).await {
+        if let Err(problem) = cli.request(&request(path), cli.strip_chroot(path)).await {
             // Report the error, and continue with the remaining znodes.
             errln!("{}", problem.text);
             failed = Some(problem);
@@ -60,7 +60,7 @@ pub(super) async fn set_acl(cli: &Cli, given: &Given) -> Result<(), CliError> {
     failed.map_or(Ok(()), |_| Err("the ACL of some znodes could not be set".into()))
 }
 
-pub(super) fn add_auth(cli: &mut Cli, given: &Given) {
+pub(super) fn add_auth(cli: &mut Cli, given: &ParsedArgs) {
     let proof = given.words.get(1).map_or(&[][..], |proof| proof.as_bytes());
     // Sessions that are opened later, with other ensembles, use the same credentials.
     cli.wishes.identities.push((given.words[0].as_str().into(), proof.into()));
@@ -69,7 +69,7 @@ pub(super) fn add_auth(cli: &mut Cli, given: &Given) {
 
 pub(super) async fn who_am_i(cli: &Cli) -> Result<(), CliError> {
     let reply = cli.read(&Request::WhoAmI, "").await?;
-    let response: WhoAmIResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.problem(error))?;
+    let response: WhoAmIResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
     outln!("Auth scheme: User");
     response.client_info.iter().for_each(|info| outln!("{}: {}", info.auth_scheme, info.user));
     Ok(())

@@ -3,43 +3,43 @@
 use output::outln;
 
 use crate::failure::CliError;
-use crate::options::{Given, Known};
+use crate::options::{OptionSpec, ParsedArgs};
 use crate::session::Cli;
 use crate::{access, copying, difference, ensemble, listing, moving, nodes, quota, top, transfer, watches};
 
 /// A command's name, help text and accepted arguments.
-pub struct Command {
+pub struct CommandSpec {
     /// The command's name.
     pub name: &'static str,
     /// The synopsis of its options and arguments.
     pub usage: &'static str,
     /// A one-line description.
     pub about: &'static str,
-    options: &'static [Known],
+    options: &'static [OptionSpec],
     /// The minimum number of positional arguments.
-    least: usize,
+    args_min: usize,
 }
 
 const fn command(
     name: &'static str,
     usage: &'static str,
     about: &'static str,
-    options: &'static [Known],
+    options: &'static [OptionSpec],
     least: usize,
-) -> Command {
-    Command { name, usage, about, options, least }
+) -> CommandSpec {
+    CommandSpec { name, usage, about, options, args_min: least }
 }
 
-const S: Known = ("s", false);
-const W: Known = ("w", false);
-const V: Known = ("v", true);
+const S: OptionSpec = ("s", false);
+const W: OptionSpec = ("w", false);
+const V: OptionSpec = ("v", true);
 
 /// The maximum number of arguments, for commands that reject extra ones. zkCli's commands ignore them, but `mv /a /b
 /// /c` must not move `/a` to `/b`.
-const WORDS_MAX: [(&str, usize); 6] = [("cp", 2), ("diff", 2), ("export", 2), ("import", 2), ("mv", 2), ("rm", 1)];
+const ARGS_MAX: [(&str, usize); 6] = [("cp", 2), ("diff", 2), ("export", 2), ("import", 2), ("mv", 2), ("rm", 1)];
 
 /// All commands: first zkCli's, then Ringkeeper's own, each sorted by name.
-pub const COMMANDS: &[Command] = &[
+pub const COMMANDS: &[CommandSpec] = &[
     command(
         "addWatch",
         "[-m PERSISTENT|PERSISTENT_RECURSIVE] path",
@@ -229,12 +229,12 @@ pub const COMMANDS: &[Command] = &[
 pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
     let Some((name, rest)) = words.split_first() else { return Ok(()) };
     let command = find(name)?;
-    let given = Given::read(rest, command.options)?;
-    let has_excess = WORDS_MAX.iter().any(|(name, most)| *name == command.name && given.words.len() > *most);
+    let given = ParsedArgs::parse(rest, command.options)?;
+    let has_excess = ARGS_MAX.iter().any(|(name, most)| *name == command.name && given.words.len() > *most);
     if has_excess {
         return Err(format!("too many arguments. Usage: {} {}", command.name, command.usage).into());
     }
-    if given.words.len() < command.least {
+    if given.words.len() < command.args_min {
         return Err(format!("{} {}", command.name, command.usage).into());
     }
     match command.name {
@@ -263,12 +263,12 @@ pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
             Ok(())
         }
         "help" => help(given.words.first()),
-        _ => Box::pin(ask(cli, command.name, &given)).await,
+        _ => Box::pin(execute_remote(cli, command.name, &given)).await,
     }
 }
 
 /// Runs a command that sends requests to the ensemble.
-async fn ask(cli: &Cli, name: &str, given: &Given) -> Result<(), CliError> {
+async fn execute_remote(cli: &Cli, name: &str, given: &ParsedArgs) -> Result<(), CliError> {
     match name {
         "create" => nodes::create(cli, given).await,
         "get" => nodes::get(cli, given).await,
@@ -308,7 +308,7 @@ async fn ask(cli: &Cli, name: &str, given: &Given) -> Result<(), CliError> {
     }
 }
 
-fn find(name: &str) -> Result<&'static Command, CliError> {
+fn find(name: &str) -> Result<&'static CommandSpec, CliError> {
     let name = if name == "exit" { "quit" } else { name };
     COMMANDS.iter().find(|command| command.name == name).ok_or_else(|| CliError::unknown(name))
 }
@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_options_are_told_apart() {
+    fn command_names_are_unique_and_usage_lists_every_option() {
         for (at, command) in COMMANDS.iter().enumerate() {
             assert!(COMMANDS[..at].iter().all(|other| other.name != command.name), "{}", command.name);
             for (option, _) in command.options {

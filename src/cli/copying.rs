@@ -2,16 +2,16 @@
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CommitError, Life, delete, parent};
+use client::znodes::{CreateMode, MultiError, delete, parent};
 use indicatif::ProgressBar;
 use output::{errln, outln};
 
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
-use crate::records::{Record, Written, write};
-use crate::session::{Cli, Place};
-use crate::walk::{Step, Walk, Want};
+use crate::records::{WriteCounts, ZnodeRecord, write};
+use crate::session::{Cli, ZnodeLocation};
+use crate::walk::{Walk, WalkDetail, WalkStep};
 
 /// Number of znodes that are written or deleted in one batch.
 const BATCH: usize = 100;
@@ -25,37 +25,37 @@ pub(super) fn progress(what: &'static str) -> ProgressBar {
 }
 
 /// Creates the missing ancestors of a node.
-pub(super) async fn make_room(client: &Client, path: &str) -> Result<(), CliError> {
+pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), CliError> {
     match parent(path) {
         "" => Ok(()),
-        above => client.ensure(above, Life::Persistent).await.map_err(|error| CliError::about(error, above)),
+        above => client.ensure(above, CreateMode::Persistent).await.map_err(|error| CliError::about(error, above)),
     }
 }
 
 /// Writes records below a target, in batches.
 pub(super) struct Copier<'p> {
-    to: &'p Place,
+    to: &'p ZnodeLocation,
     force: bool,
-    batch: Vec<Record>,
-    written: Written,
+    batch: Vec<ZnodeRecord>,
+    written: WriteCounts,
     bar: ProgressBar,
 }
 
 impl<'p> Copier<'p> {
     /// Creates the target's ancestors. With `force`, records overwrite nodes that differ.
-    pub async fn start(to: &'p Place, force: bool) -> Result<Copier<'p>, CliError> {
-        make_room(&to.client, &to.path).await?;
-        Ok(Copier { to, force, batch: Vec::new(), written: Written::default(), bar: progress("copied") })
+    pub async fn start(to: &'p ZnodeLocation, force: bool) -> Result<Copier<'p>, CliError> {
+        create_ancestors(&to.client, &to.path).await?;
+        Ok(Copier { to, force, batch: Vec::new(), written: WriteCounts::default(), bar: progress("copied") })
     }
 
     /// Adds a record. Parents must come before their children.
-    pub async fn push(&mut self, record: Record) -> Result<(), CliError> {
+    pub async fn push(&mut self, record: ZnodeRecord) -> Result<(), CliError> {
         self.batch.push(record);
         if self.batch.len() == BATCH { self.flush().await } else { Ok(()) }
     }
 
     /// Writes the remaining records, and returns the totals.
-    pub async fn finish(mut self) -> Result<Written, CliError> {
+    pub async fn finish(mut self) -> Result<WriteCounts, CliError> {
         self.flush().await?;
         self.bar.finish_and_clear();
         Ok(self.written)
@@ -69,14 +69,19 @@ impl<'p> Copier<'p> {
     }
 }
 
-pub(super) async fn cp(cli: &Cli, given: &Given) -> Result<(), CliError> {
-    let (from, to) = (cli.place(&given.words[0]).await?, cli.place(&given.words[1]).await?);
+pub(super) async fn cp(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+    let (from, to) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
     let copied = Box::pin(copy(&from, &to, given.has("r"), given.has("f")));
-    errln!("{}", from.while_served(to.while_served(copied)).await?);
+    errln!("{}", from.while_responsive(to.while_responsive(copied)).await?);
     Ok(())
 }
 
-async fn copy(from: &Place, to: &Place, is_recursive: bool, force: bool) -> Result<Written, CliError> {
+async fn copy(
+    from: &ZnodeLocation,
+    to: &ZnodeLocation,
+    is_recursive: bool,
+    force: bool,
+) -> Result<WriteCounts, CliError> {
     let (source, target) = (from.name(""), to.name(""));
     let overwrites_source = |path: &str| -> CliError {
         format!("the copy of {} would overwrite the source {source}: choose another target", from.name(path)).into()
@@ -91,19 +96,19 @@ async fn copy(from: &Place, to: &Place, is_recursive: bool, force: bool) -> Resu
         }
     };
     from.sync().await?;
-    let mut walk = Walk::new(&from.client, &from.path, Want::All).await.map_err(|error| from.problem(error))?;
-    let root = walk.next_node().await.map_err(|error| from.problem(error))?.ok_or_else(|| from.missing())?;
+    let mut walk = Walk::new(&from.client, &from.path, WalkDetail::All).await.map_err(|error| from.map_error(error))?;
+    let root = walk.next_node().await.map_err(|error| from.map_error(error))?.ok_or_else(|| from.missing())?;
     if !is_recursive && !root.children.is_empty() {
         return Err(format!("{source} has children: use -r to copy them too").into());
     }
-    let root = Record::of(root)?.ok_or_else(|| format!("{source} is ephemeral and cannot be copied"))?;
+    let root = ZnodeRecord::from_visit(root)?.ok_or_else(|| format!("{source} is ephemeral and cannot be copied"))?;
     let (mut copier, mut ephemerals) = (Copier::start(to, force).await?, 0);
     copier.push(root).await?;
-    while let Some(visit) = walk.next_node().await.map_err(|error| from.problem(error))? {
+    while let Some(visit) = walk.next_node().await.map_err(|error| from.map_error(error))? {
         if forbidden.is_some_and(|path| relative(&visit.path, path).is_some()) {
             return Err(overwrites_source(&visit.path));
         }
-        match Record::of(visit)? {
+        match ZnodeRecord::from_visit(visit)? {
             Some(record) => copier.push(record).await?,
             None => ephemerals += 1,
         }
@@ -115,7 +120,7 @@ async fn copy(from: &Place, to: &Place, is_recursive: bool, force: bool) -> Resu
     Ok(written)
 }
 
-pub(super) async fn rm(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn rm(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     if !given.has("r") && !given.has("n") {
         return crate::nodes::delete(cli, given).await;
@@ -125,31 +130,32 @@ pub(super) async fn rm(cli: &Cli, given: &Given) -> Result<(), CliError> {
     }
     let path = cli.path(shown)?;
     if given.has("n") {
-        let mut walk = Walk::new(&cli.client, &path, Want::Names).await.map_err(|error| cli.problem(error))?;
+        let mut walk = Walk::new(&cli.client, &path, WalkDetail::Names).await.map_err(|error| cli.map_error(error))?;
         let mut count = 0;
-        while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
+        while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
             outln!("{}{}", shown.trim_end_matches('/'), visit.path);
             count += 1;
         }
         errln!("{count} nodes would be deleted");
         return Ok(());
     }
-    let count = delete_all(&cli.own(&path, shown)).await?;
+    let count = delete_all(&cli.local_location(&path, shown)).await?;
     errln!("{count} nodes deleted");
     Ok(())
 }
 
-pub(super) async fn deleteall(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn deleteall(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    delete_all(&cli.own(&cli.path(shown)?, shown)).await.map(drop)
+    delete_all(&cli.local_location(&cli.path(shown)?, shown)).await.map(drop)
 }
 
 /// Deletes a subtree, children first, and returns the number of deleted znodes. It first checks that the whole subtree
 /// can be listed.
-async fn delete_all(place: &Place) -> Result<u64, CliError> {
-    let mut walk = Walk::new(&place.client, &place.path, Want::Names).await.map_err(|error| place.problem(error))?;
+async fn delete_all(place: &ZnodeLocation) -> Result<u64, CliError> {
+    let mut walk =
+        Walk::new(&place.client, &place.path, WalkDetail::Names).await.map_err(|error| place.map_error(error))?;
     let mut total = 0;
-    while walk.next_node().await.map_err(|error| place.problem(error))?.is_some() {
+    while walk.next_node().await.map_err(|error| place.map_error(error))?.is_some() {
         total += 1;
     }
     if total == 0 {
@@ -157,24 +163,25 @@ async fn delete_all(place: &Place) -> Result<u64, CliError> {
     }
     let (base, bar) = (&place.path, progress("deleted"));
     bar.set_length(total);
-    let mut walk = Walk::new(&place.client, &place.path, Want::Names).await.map_err(|error| place.problem(error))?;
+    let mut walk =
+        Walk::new(&place.client, &place.path, WalkDetail::Names).await.map_err(|error| place.map_error(error))?;
     let (mut batch, mut deleted) = (Vec::new(), 0);
     loop {
-        let step = walk.next().await.map_err(|error| place.problem(error))?;
+        let step = walk.next().await.map_err(|error| place.map_error(error))?;
         let is_over = step.is_none();
-        if let Some(Step::Leave(below)) = step {
+        if let Some(WalkStep::Leave(below)) = step {
             // The server rejects the deletion of the root and of its own znodes, which fails the batch.
             batch.push(format!("{base}{below}"));
         }
         if batch.len() == BATCH || is_over && !batch.is_empty() {
             let ops = batch.iter().map(|path| delete(path.as_str())).collect();
-            match place.client.commit(ops).await {
+            match place.client.multi(ops).await {
                 Ok(_) => {}
-                Err(CommitError::Refused { .. }) => {
+                Err(MultiError::Refused { .. }) => {
                     bar.finish_and_clear();
                     return Err("Failed to delete some node(s) in the subtree!".into());
                 }
-                Err(_) => return Err(ClientError::Unknown.to_string().into()),
+                Err(_) => return Err(ClientError::ConnectionLoss.to_string().into()),
             }
             deleted += batch.len() as u64;
             bar.set_position(deleted);

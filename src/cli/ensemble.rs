@@ -10,14 +10,14 @@ use tree::tree::CONFIG;
 use zab::config::EnsembleConfig;
 
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::session::Cli;
 use crate::show::stat_text;
 
-pub(super) async fn config(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn config(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let request = Request::GetData(GetDataRequest { path: CONFIG.into(), watch: given.has("w") });
     let reply = cli.read(&request, CONFIG).await?;
-    let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG).map_err(|error| cli.problem(error))?;
+    let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG).map_err(|error| cli.map_error(error))?;
     let text = String::from_utf8_lossy(response.data.unwrap_or_default());
     outln!("{}", if given.has("c") { connect_string(&text) } else { text.into_owned() });
     if given.has("s") {
@@ -35,7 +35,7 @@ fn connect_string(text: &str) -> String {
     format!("{:x} {}", config.version(), addresses.join(","))
 }
 
-pub(super) async fn reconfig(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let file = given.value("file").map(fs::read_to_string).transpose();
     let file = file.map_err(|error| format!("{}: {error}", given.value("file").unwrap_or_default()))?;
     // Members are separated by newlines in a file and by commas otherwise. Servers accept both.
@@ -53,8 +53,8 @@ pub(super) async fn reconfig(cli: &Cli, given: &Given) -> Result<(), CliError> {
         new_members: members.map(Into::into),
         cur_config_id: version.map_err(|_| "-v: expected a version in hex, as printed by config")?.unwrap_or(-1),
     };
-    let reply = cli.ask(&Request::Reconfig(request), "").await?;
-    let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.problem(error))?;
+    let reply = cli.request(&Request::Reconfig(request), "").await?;
+    let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
     outln!("Committed new configuration:\n{}", String::from_utf8_lossy(response.data.unwrap_or_default()));
     if given.has("s") {
         outln!("{}", stat_text(&response.stat));

@@ -31,7 +31,7 @@ impl From<&str> for CliError {
 }
 
 /// zkCli's message for each error code. The path is appended to it.
-const SAYINGS: [(Code, &str); 10] = [
+const ZKCLI_MESSAGES: [(Code, &str); 10] = [
     (Code::NoNode, "Node does not exist: "),
     (Code::NoChildrenForEphemerals, "Ephemerals cannot have children: "),
     (Code::NodeExists, "Node already exists: "),
@@ -45,7 +45,7 @@ const SAYINGS: [(Code, &str); 10] = [
 ];
 
 /// The Java client's names for the other error codes.
-const NAMES: [(Code, &str); 10] = [
+const JAVA_ERROR_NAMES: [(Code, &str); 10] = [
     (Code::SystemError, "SystemError"),
     (Code::RuntimeInconsistency, "RuntimeInconsistency"),
     (Code::MarshallingError, "MarshallingError"),
@@ -68,14 +68,14 @@ const HINTS: [(Code, &str); 7] = [
     (Code::Unimplemented, "the server does not support this operation, or it is disabled"),
 ];
 
-fn of(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
+fn lookup(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
     list.iter().find(|(known, _)| known.to_i32() == code).map(|(_, text)| *text)
 }
 
 impl CliError {
     /// Creates the error for a server's error code. `path` is the path as the user typed it.
     pub fn refused(code: i32, path: &str) -> CliError {
-        let text = match (of(code, &SAYINGS), of(code, &NAMES)) {
+        let text = match (lookup(code, &ZKCLI_MESSAGES), lookup(code, &JAVA_ERROR_NAMES)) {
             (Some(saying), _) => format!("{saying}{path}"),
             (None, name) => {
                 let name = name.map_or_else(|| format!("Unknown error {code}"), str::to_owned);
@@ -83,15 +83,15 @@ impl CliError {
                 format!("KeeperErrorCode = {name}{about}")
             }
         };
-        CliError { code: 1, text, hint: of(code, &HINTS) }
+        CliError { code: 1, text, hint: lookup(code, &HINTS) }
     }
 
     /// Creates the error for a request that failed, or whose outcome is unknown.
     pub fn failed(failure: Failure, path: &str) -> CliError {
         match failure {
             Failure::Code(code) => CliError::refused(code, path),
-            Failure::Unknown => ClientError::Unknown.to_string().into(),
-            Failure::SessionLost => ClientError::Over.to_string().into(),
+            Failure::ConnectionLoss => ClientError::ConnectionLoss.to_string().into(),
+            Failure::SessionLost => ClientError::SessionExpired.to_string().into(),
         }
     }
 

@@ -5,21 +5,21 @@ use regex::bytes::RegexBuilder;
 use tree::owner::{Owner, OwnerRules};
 
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::session::Cli;
 use crate::show::SCREEN_NAMES;
-use crate::walk::{Step, Visit, Walk, Want};
+use crate::walk::{Visit, Walk, WalkDetail, WalkStep};
 
 /// How many children of each znode `tree` shows on a terminal.
 const SCREEN_CHILDREN: usize = 100;
 
 /// Starts a traversal of the subtree at `shown`, the path as the user typed it. Fails if the znode does not exist.
-async fn walk(cli: &Cli, shown: &str, want: Want) -> Result<Walk, CliError> {
+async fn walk(cli: &Cli, shown: &str, want: WalkDetail) -> Result<Walk, CliError> {
     let path = cli.path(shown)?;
-    if cli.client.stat(&path, false).await.map_err(|error| cli.problem(error))?.is_none() {
+    if cli.client.exists(&path, false).await.map_err(|error| cli.map_error(error))?.is_none() {
         return Err(CliError::refused(tree::code::Code::NoNode.to_i32(), shown));
     }
-    Walk::new(&cli.client, &path, want).await.map_err(|error| cli.problem(error))
+    Walk::new(&cli.client, &path, want).await.map_err(|error| cli.map_error(error))
 }
 
 /// Returns the label for a znode's kind, which is empty for a persistent znode.
@@ -40,15 +40,15 @@ fn name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-pub(super) async fn tree(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.first().map_or("/", String::as_str);
     let max: usize = given.number("d")?.unwrap_or(usize::MAX);
     let most = if cli.is_terminal && !given.has("a") { SCREEN_CHILDREN } else { usize::MAX };
-    let mut walk = walk(cli, shown, Want::Stat).await?.at_most(most);
+    let mut walk = walk(cli, shown, WalkDetail::Stat).await?.at_most(most);
     let mut left_out = Vec::new();
-    while let Some(step) = walk.next().await.map_err(|error| cli.problem(error))? {
+    while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
         match step {
-            Step::Enter(visit) => {
+            WalkStep::Enter(visit) => {
                 let (depth, stat) = (depth(&visit.path), &visit.stat);
                 let name = if depth == 0 { shown } else { name(&visit.path) };
                 let data = if stat.data_length > 0 { format!("  {} B", stat.data_length) } else { String::new() };
@@ -60,7 +60,7 @@ pub(super) async fn tree(cli: &Cli, given: &Given) -> Result<(), CliError> {
                     left_out.push(visit.children.len().saturating_sub(most));
                 }
             }
-            Step::Leave(path) => {
+            WalkStep::Leave(path) => {
                 let more = left_out.pop().unwrap_or_default();
                 if more > 0 {
                     outln!("{:indent$}… {more} more", "", indent = (depth(&path) + 1) * 2);
@@ -71,18 +71,18 @@ pub(super) async fn tree(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn du(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.first().map_or("/", String::as_str);
     let max: usize = given.number("d")?.unwrap_or(1);
-    let mut walk = walk(cli, shown, Want::Stat).await?;
+    let mut walk = walk(cli, shown, WalkDetail::Stat).await?;
     // The byte and znode totals of each ancestor of the current znode.
     let mut sums: Vec<(u64, u64)> = Vec::new();
     outln!("{:>14} {:>10}  path", "bytes", "nodes");
     let base = shown.trim_end_matches('/');
-    while let Some(step) = walk.next().await.map_err(|error| cli.problem(error))? {
+    while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
         match step {
-            Step::Enter(visit) => sums.push((u64::from(visit.stat.data_length.max(0).unsigned_abs()), 1)),
-            Step::Leave(path) => {
+            WalkStep::Enter(visit) => sums.push((u64::from(visit.stat.data_length.max(0).unsigned_abs()), 1)),
+            WalkStep::Leave(path) => {
                 let (bytes, nodes) = sums.pop().expect("every Leave follows an Enter");
                 if depth(&path) <= max {
                     let full = format!("{base}{path}");
@@ -98,18 +98,18 @@ pub(super) async fn du(cli: &Cli, given: &Given) -> Result<(), CliError> {
 }
 
 /// Returns whether `name` matches a glob pattern with `*` and `?`.
-fn fits(pattern: &str, name: &str) -> bool {
+fn matches_glob(pattern: &str, name: &str) -> bool {
     match pattern.chars().next() {
         None => name.is_empty(),
         Some('*') => {
             let rest = pattern.trim_start_matches('*');
             let mut ends = name.char_indices().map(|(at, _)| at).chain([name.len()]);
-            ends.any(|at| fits(rest, &name[at..]))
+            ends.any(|at| matches_glob(rest, &name[at..]))
         }
         Some(first) => {
             let mut rest = name.chars();
             rest.next().is_some_and(|letter| first == '?' || first == letter)
-                && fits(&pattern[first.len_utf8()..], rest.as_str())
+                && matches_glob(&pattern[first.len_utf8()..], rest.as_str())
         }
     }
 }
@@ -126,15 +126,15 @@ fn size(text: &str) -> Result<impl Fn(i64) -> bool, String> {
     })
 }
 
-pub(super) async fn find(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn find(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.first().map_or("/", String::as_str);
     let size = given.value("size").map(size).transpose()?;
-    let mut walk = walk(cli, shown, Want::Stat).await?;
+    let mut walk = walk(cli, shown, WalkDetail::Stat).await?;
     let base = shown.trim_end_matches('/');
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
+    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         let stat = &visit.stat;
         let full = format!("{base}{}", visit.path);
-        let is_wanted = given.value("name").is_none_or(|pattern| fits(pattern, name(&full)))
+        let is_wanted = given.value("name").is_none_or(|pattern| matches_glob(pattern, name(&full)))
             && size.as_ref().is_none_or(|size| size(i64::from(stat.data_length)))
             && (!given.has("e") || kind(&visit).trim() == "ephemeral")
             && (!given.has("empty") || stat.data_length == 0 && stat.num_children == 0);
@@ -145,13 +145,13 @@ pub(super) async fn find(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn grep(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn grep(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.get(1).map_or("/", String::as_str);
     let pattern = RegexBuilder::new(&given.words[0]).case_insensitive(given.has("i")).build();
     let pattern = pattern.map_err(|error| error.to_string())?;
-    let mut walk = walk(cli, shown, Want::Data).await?;
+    let mut walk = walk(cli, shown, WalkDetail::Data).await?;
     let (base, mut has_found) = (shown.trim_end_matches('/'), false);
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
+    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         let data = visit.data.as_deref().unwrap_or_default();
         if !pattern.is_match(data) {
             continue;
@@ -163,7 +163,7 @@ pub(super) async fn grep(cli: &Cli, given: &Given) -> Result<(), CliError> {
             Err(_) => outln!("{full}: binary data matches"),
             Ok(text) => {
                 let lines = text.lines().filter(|line| pattern.is_match(line.as_bytes()));
-                lines.for_each(|line| outln!("{full}: {}", short(cli, line)));
+                lines.for_each(|line| outln!("{full}: {}", truncate_for_terminal(cli, line)));
             }
         }
     }
@@ -172,7 +172,7 @@ pub(super) async fn grep(cli: &Cli, given: &Given) -> Result<(), CliError> {
 }
 
 /// Truncates a long line when the output is a terminal.
-fn short<'l>(cli: &Cli, line: &'l str) -> &'l str {
+fn truncate_for_terminal<'l>(cli: &Cli, line: &'l str) -> &'l str {
     let end = line.char_indices().nth(SCREEN_NAMES).map_or(line.len(), |(at, _)| at);
     if cli.is_terminal { &line[..end] } else { line }
 }
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_fit_as_in_a_shell() {
+    fn patterns_match_like_shell_globs() {
         for (pattern, name, is) in [
             ("lock-*", "lock-0001", true),
             ("*lock*", "a-lock-1", true),
@@ -191,12 +191,12 @@ mod tests {
             ("*", "", true),
             ("*.conf", "x.conf.old", false),
         ] {
-            assert_eq!(fits(pattern, name), is, "{pattern} {name}");
+            assert_eq!(matches_glob(pattern, name), is, "{pattern} {name}");
         }
     }
 
     #[test]
-    fn sizes_are_more_or_less() {
+    fn size_filters_compare_as_greater_less_or_equal() {
         let is = |text, len| size(text).unwrap()(len);
         assert!(is("+5", 6) && !is("+5", 5) && is("-5", 4) && is("5", 5) && size("x").is_err());
     }

@@ -10,18 +10,18 @@
 //! The path and the `Stat` of every znode are kept in memory, but not its data.
 
 use client::error::ClientError;
-use client::znodes::{CommitError, Life, decoded, parent};
+use client::znodes::{CreateMode, MultiError, decoded, parent};
 use proto::record::{DeleteRequest, ExistsRequest, ExistsResponse, MultiOp, Request, Stat};
 use tree::code::Code;
 
 use crate::copying::{Copier, progress};
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::overlap::{Overlap, overlap, relative};
-use crate::records::{ATTEMPTS_MAX, Record};
-use crate::session::{Cli, Place};
+use crate::records::{ATTEMPTS_MAX, ZnodeRecord};
+use crate::session::{Cli, ZnodeLocation};
 use crate::show::acl_text;
-use crate::walk::{Walk, Want};
+use crate::walk::{Walk, WalkDetail};
 
 /// Number of znodes that are checked or deleted in one batch.
 const BATCH: usize = 100;
@@ -39,20 +39,20 @@ struct Original {
 }
 
 /// Reads the source, parents first, and remembers the version of each node.
-struct Source<'p> {
-    place: &'p Place,
+struct MoveSource<'p> {
+    place: &'p ZnodeLocation,
     walk: Walk,
     originals: Vec<Original>,
 }
 
-pub(super) async fn mv(cli: &Cli, given: &Given) -> Result<(), CliError> {
-    let (from, to) = (cli.place(&given.words[0]).await?, cli.place(&given.words[1]).await?);
-    from.while_served(to.while_served(Box::pin(move_subtree(&from, &to, given.has("f"))))).await
+pub(super) async fn mv(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+    let (from, to) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
+    from.while_responsive(to.while_responsive(Box::pin(move_subtree(&from, &to, given.has("f"))))).await
 }
 
-async fn move_subtree(from: &Place, to: &Place, force: bool) -> Result<(), CliError> {
+async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, force: bool) -> Result<(), CliError> {
     check_movable(from, to).await?;
-    let mut source = Source::open(from).await?;
+    let mut source = MoveSource::open(from).await?;
     let (records, is_small) = source.read_start(to).await?;
     if records.is_empty() {
         return Err(from.missing());
@@ -78,7 +78,7 @@ async fn move_subtree(from: &Place, to: &Place, force: bool) -> Result<(), CliEr
     delete_copied(from, &source.originals).await.map_err(|error| error.followed_by(&outcome))
 }
 
-async fn check_movable(from: &Place, to: &Place) -> Result<(), CliError> {
+async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), CliError> {
     let (source, target) = (from.name(""), to.name(""));
     if from.path.is_empty() || relative(&from.path, RESERVED).is_some() {
         return Err(format!("cannot move {source}: the servers need {RESERVED}. Name another subtree").into());
@@ -91,18 +91,19 @@ async fn check_movable(from: &Place, to: &Place) -> Result<(), CliError> {
     Err(format!("{inner} is within {outer} on the same ensemble. Nothing was changed; choose another target").into())
 }
 
-impl<'p> Source<'p> {
-    async fn open(place: &'p Place) -> Result<Source<'p>, CliError> {
+impl<'p> MoveSource<'p> {
+    async fn open(place: &'p ZnodeLocation) -> Result<MoveSource<'p>, CliError> {
         place.sync().await?;
-        let walk = Walk::new(&place.client, &place.path, Want::All).await.map_err(|error| place.problem(error))?;
-        Ok(Source { place, walk, originals: Vec::new() })
+        let walk =
+            Walk::new(&place.client, &place.path, WalkDetail::All).await.map_err(|error| place.map_error(error))?;
+        Ok(MoveSource { place, walk, originals: Vec::new() })
     }
 
-    async fn next(&mut self) -> Result<Option<Record>, CliError> {
-        let visit = self.walk.next_node().await.map_err(|error| self.place.problem(error))?;
+    async fn next(&mut self) -> Result<Option<ZnodeRecord>, CliError> {
+        let visit = self.walk.next_node().await.map_err(|error| self.place.map_error(error))?;
         let Some(visit) = visit else { return Ok(None) };
         let original = Original { path: visit.path.clone(), stat: visit.stat };
-        let Some(record) = Record::of(visit)? else {
+        let Some(record) = ZnodeRecord::from_visit(visit)? else {
             let name = self.place.name(&original.path);
             return Err(format!("{name} is ephemeral and cannot be moved: stop the client that owns it first").into());
         };
@@ -111,7 +112,7 @@ impl<'p> Source<'p> {
     }
 
     /// Reads as many nodes as one transaction can move. Also returns whether that is the whole subtree.
-    async fn read_start(&mut self, to: &Place) -> Result<(Vec<Record>, bool), CliError> {
+    async fn read_start(&mut self, to: &ZnodeLocation) -> Result<(Vec<ZnodeRecord>, bool), CliError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.next().await? {
             bytes += self.place.path.len() + to.path.len() + 2 * record.path.len();
@@ -127,7 +128,7 @@ impl<'p> Source<'p> {
 }
 
 impl Original {
-    fn delete(&self, from: &Place) -> MultiOp<'static> {
+    fn delete(&self, from: &ZnodeLocation) -> MultiOp<'static> {
         let path = Some(format!("{}{}", from.path, self.path).into());
         MultiOp::Delete(DeleteRequest { path, version: self.stat.version })
     }
@@ -137,27 +138,32 @@ impl Original {
         (now.czxid, now.mzxid, now.aversion) == (self.stat.czxid, self.stat.mzxid, self.stat.aversion)
     }
 
-    fn changed(&self, from: &Place) -> CliError {
+    fn changed(&self, from: &ZnodeLocation) -> CliError {
         format!("another client changed {} or its children during the move", from.name(&self.path)).into()
     }
 
     /// Returns the error for a delete of this znode that the server rejected.
-    fn refused(&self, from: &Place, code: i32) -> CliError {
+    fn refused(&self, from: &ZnodeLocation, code: i32) -> CliError {
         let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode].iter().any(|known| known.to_i32() == code);
         if is_conflict { self.changed(from) } else { CliError::refused(code, &from.name(&self.path)) }
     }
 }
 
-async fn move_atomically(from: &Place, to: &Place, records: &[Record], originals: &[Original]) -> Result<(), CliError> {
+async fn move_atomically(
+    from: &ZnodeLocation,
+    to: &ZnodeLocation,
+    records: &[ZnodeRecord],
+    originals: &[Original],
+) -> Result<(), CliError> {
     let outcome = "Nothing was moved";
     let ancestors = missing_ancestors(to).await?;
     check_unchanged(from, originals).await.map_err(|error| error.followed_by(outcome))?;
-    let creates = ancestors.iter().map(|path| to.client.create_op(*path, &[], Life::Persistent));
+    let creates = ancestors.iter().map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
     let creates = creates.chain(records.iter().map(|record| record.op(&to.path)));
     let deletes = originals.iter().rev().map(|original| original.delete(from));
-    match from.client.commit(creates.chain(deletes).collect()).await {
+    match from.client.multi(creates.chain(deletes).collect()).await {
         Ok(_) => Ok(()),
-        Err(CommitError::Refused { op, code }) => {
+        Err(MultiError::Refused { op, code }) => {
             let Some(op) = op.checked_sub(ancestors.len()) else {
                 return Err(CliError::refused(code, ancestors[op]).followed_by(outcome));
             };
@@ -166,7 +172,7 @@ async fn move_atomically(from: &Place, to: &Place, records: &[Record], originals
                 None => Err(CliError::refused(code, &to.name(records.get(op).map_or("", |record| &record.path)))),
             }
         }
-        Err(CommitError::Unknown | CommitError::SessionLost) => Err(format!(
+        Err(MultiError::ConnectionLoss | MultiError::SessionLost) => Err(format!(
             "the connection was lost: either everything or nothing was moved. Check whether {} still exists",
             from.name("")
         )
@@ -175,10 +181,10 @@ async fn move_atomically(from: &Place, to: &Place, records: &[Record], originals
 }
 
 /// Returns the target's ancestors that do not exist, from the top down.
-async fn missing_ancestors(to: &Place) -> Result<Vec<&str>, CliError> {
+async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
     let (mut missing, mut path) = (Vec::new(), parent(&to.path));
     while !path.is_empty() {
-        match to.client.stat(path, false).await {
+        match to.client.exists(path, false).await {
             Ok(None) => missing.insert(0, path),
             // Only a node that exists can deny access.
             Ok(Some(_)) | Err(ClientError::Refused { .. }) => break,
@@ -190,7 +196,7 @@ async fn missing_ancestors(to: &Place) -> Result<Vec<&str>, CliError> {
 }
 
 /// Fails if any node, or its list of children, has changed since it was read.
-async fn check_unchanged(from: &Place, originals: &[Original]) -> Result<(), CliError> {
+async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
     for batch in originals.chunks(BATCH) {
         for (original, now) in batch.iter().zip(current_stats(from, batch).await?) {
             if now != Some(original.stat) {
@@ -201,7 +207,7 @@ async fn check_unchanged(from: &Place, originals: &[Original]) -> Result<(), Cli
     Ok(())
 }
 
-async fn delete_copied(from: &Place, originals: &[Original]) -> Result<(), CliError> {
+async fn delete_copied(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
     let bar = progress("deleted");
     for batch in originals.rchunks(BATCH) {
         delete_batch(from, batch).await?;
@@ -212,7 +218,7 @@ async fn delete_copied(from: &Place, originals: &[Original]) -> Result<(), CliEr
 }
 
 /// Skips nodes that are already gone: a server removes an empty container, and a delete may succeed although its reply is lost.
-async fn delete_batch(from: &Place, batch: &[Original]) -> Result<(), CliError> {
+async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), CliError> {
     for _ in 0..ATTEMPTS_MAX {
         let mut present = Vec::new();
         for (original, now) in batch.iter().zip(current_stats(from, batch).await?).rev() {
@@ -225,9 +231,9 @@ async fn delete_batch(from: &Place, batch: &[Original]) -> Result<(), CliError> 
         if present.is_empty() {
             return Ok(());
         }
-        match from.client.commit(present.iter().map(|original| original.delete(from)).collect()).await {
+        match from.client.multi(present.iter().map(|original| original.delete(from)).collect()).await {
             Ok(_) => return Ok(()),
-            Err(CommitError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
+            Err(MultiError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
                 return Err(present.get(op).unwrap_or(&present[0]).refused(from, code));
             }
             Err(_) => {}
@@ -236,7 +242,7 @@ async fn delete_batch(from: &Place, batch: &[Original]) -> Result<(), CliError> 
     Err(format!("deleting {} failed {ATTEMPTS_MAX} times", from.name(&batch[0].path)).into())
 }
 
-async fn current_stats(from: &Place, batch: &[Original]) -> Result<Vec<Option<Stat>>, CliError> {
+async fn current_stats(from: &ZnodeLocation, batch: &[Original]) -> Result<Vec<Option<Stat>>, CliError> {
     from.sync().await?;
     let paths: Vec<String> = batch.iter().map(|original| format!("{}{}", from.path, original.path)).collect();
     let exists = paths.iter().map(|path| Request::Exists(ExistsRequest { path: path.into(), watch: false }));
@@ -244,5 +250,5 @@ async fn current_stats(from: &Place, batch: &[Original]) -> Result<Vec<Option<St
     let stats = replies.into_iter().zip(&paths).map(|(reply, path)| {
         reply?.map(|reply| decoded::<ExistsResponse>(&reply.record, path).map(|response| response.stat)).transpose()
     });
-    stats.collect::<Result<_, _>>().map_err(|error| from.problem(error))
+    stats.collect::<Result<_, _>>().map_err(|error| from.map_error(error))
 }

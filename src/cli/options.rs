@@ -1,23 +1,23 @@
 //! Parses a command's options as zkCli does: `-s`, combined flags as in `-sw`, and values as in `-v 3` or `-v3`.
 
 /// An option's name, and whether it takes a value.
-pub type Known = (&'static str, bool);
+pub type OptionSpec = (&'static str, bool);
 
 /// The parsed options and arguments of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Given {
+pub struct ParsedArgs {
     options: Vec<(&'static str, String)>,
     /// The positional arguments.
     pub words: Vec<String>,
 }
 
-impl Given {
+impl ParsedArgs {
     /// Parses the words after a command's name. `known` lists the options that the command accepts.
     ///
     /// # Errors
     /// An option is unknown, or its value is missing.
-    pub fn read(words: &[String], known: &[Known]) -> Result<Given, String> {
-        let mut given = Given::default();
+    pub fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, String> {
+        let mut given = ParsedArgs::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if word == "--" {
@@ -72,14 +72,14 @@ impl Given {
 mod tests {
     use super::*;
 
-    const KNOWN: &[Known] = &[("s", false), ("w", false), ("v", true), ("file", true)];
+    const KNOWN: &[OptionSpec] = &[("s", false), ("w", false), ("v", true), ("file", true)];
 
-    fn read(line: &str) -> Result<Given, String> {
-        Given::read(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), KNOWN)
+    fn read(line: &str) -> Result<ParsedArgs, String> {
+        ParsedArgs::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), KNOWN)
     }
 
     #[test]
-    fn options_stand_anywhere() {
+    fn options_may_appear_in_any_position() {
         let given = read("/a -sw x -v 3").unwrap();
         assert_eq!(given.words, ["/a", "x"]);
         assert!(given.has("s") && given.has("w") && !given.has("file"));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_named() {
+    fn errors_name_the_invalid_option() {
         assert_eq!(read("-z"), Err("Unrecognized option: -z".to_owned()));
         assert_eq!(read("-v"), Err("Missing argument for option: v".to_owned()));
         assert!(read("-v x").unwrap().number::<i32>("v").is_err());

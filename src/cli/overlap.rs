@@ -7,7 +7,7 @@
 use proto::record::{CheckVersionRequest, MultiOp, Request, SyncRequest};
 
 use crate::failure::CliError;
-use crate::session::Place;
+use crate::session::ZnodeLocation;
 
 /// How a target relates to a source on the same ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) enum Overlap<'p> {
 }
 
 /// Returns how the two subtrees overlap, or `None` if they have no node in common.
-pub(super) async fn overlap<'p>(from: &'p Place, to: &Place) -> Result<Option<Overlap<'p>>, CliError> {
+pub(super) async fn overlap<'p>(from: &'p ZnodeLocation, to: &ZnodeLocation) -> Result<Option<Overlap<'p>>, CliError> {
     let overlap = match (relative(&to.path, &from.path), relative(&from.path, &to.path)) {
         (Some(_), _) => Overlap::TargetInSource,
         (None, Some(path)) => Overlap::SourceInTarget(path),
@@ -35,7 +35,7 @@ pub(super) fn relative<'p>(path: &'p str, root: &str) -> Option<&'p str> {
 
 /// Returns whether two sessions are on the same ensemble. In case of doubt it returns true, which only makes the
 /// command fail.
-async fn is_same_ensemble(from: &Place, to: &Place) -> Result<bool, CliError> {
+async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bool, CliError> {
     if from.client.is_same(&to.client) {
         return Ok(true);
     }
@@ -47,30 +47,30 @@ async fn is_same_ensemble(from: &Place, to: &Place) -> Result<bool, CliError> {
     }
     // On a single ensemble, these zxids increase. With two transactions in the middle, an idle copy cannot match by
     // being one ahead.
-    let before = position(from, path).await?;
+    let before = newest_zxid(from, path).await?;
     let (Some(first), Some(second)) = (next_zxid(to, path).await, next_zxid(to, path).await) else { return Ok(true) };
-    Ok(before < first && second <= position(from, path).await?)
+    Ok(before < first && second <= newest_zxid(from, path).await?)
 }
 
 /// Returns the zxid and the time at which a node was created, as the ensemble of `place` reports them.
-async fn creation(place: &Place, path: &str) -> Result<Option<(i64, i64)>, CliError> {
+async fn creation(place: &ZnodeLocation, path: &str) -> Result<Option<(i64, i64)>, CliError> {
     place.client.sync(path).await.map_err(|error| CliError::about(error, path))?;
-    let stat = place.client.stat(path, false).await.map_err(|error| CliError::about(error, path))?;
+    let stat = place.client.exists(path, false).await.map_err(|error| CliError::about(error, path))?;
     Ok(stat.map(|stat| (stat.czxid, stat.ctime)))
 }
 
 /// Returns the ensemble's newest zxid. A transaction confirms it with a quorum. If the source is read-only, a `sync` is
 /// used instead.
-async fn position(place: &Place, path: &str) -> Result<i64, CliError> {
+async fn newest_zxid(place: &ZnodeLocation, path: &str) -> Result<i64, CliError> {
     if let Some(zxid) = next_zxid(place, path).await {
         return Ok(zxid);
     }
     let reply = place.client.read(&Request::Sync(SyncRequest { path: Some(path.into()) }), path).await;
-    Ok(reply.map_err(|error| place.problem(error))?.ok_or_else(|| place.missing())?.zxid)
+    Ok(reply.map_err(|error| place.map_error(error))?.ok_or_else(|| place.missing())?.zxid)
 }
 
 /// Commits a transaction that changes nothing, and returns its zxid.
-async fn next_zxid(place: &Place, path: &str) -> Option<i64> {
+async fn next_zxid(place: &ZnodeLocation, path: &str) -> Option<i64> {
     let check = MultiOp::Check(CheckVersionRequest { path: Some(path.into()), version: -1 });
-    place.client.commit(vec![check]).await.ok().map(|(_, zxid)| zxid)
+    place.client.multi(vec![check]).await.ok().map(|(_, zxid)| zxid)
 }

@@ -8,9 +8,9 @@ use tree::code::Code;
 use tree::quota::{LIMITS, QuotaText, ROOT, STATS};
 
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::session::Cli;
-use crate::walk::{Walk, Want};
+use crate::walk::{Walk, WalkDetail};
 
 /// The options for the four limits: soft znode count, soft bytes, hard znode count and hard bytes.
 const KINDS: [&str; 4] = ["n", "b", "N", "B"];
@@ -25,7 +25,7 @@ fn text([count, bytes, count_hard, bytes_hard]: [i64; 4]) -> String {
     format!("count={count},bytes={bytes}=;byteHardLimit={bytes_hard};countHardLimit={count_hard}")
 }
 
-pub(super) async fn set(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     let path = cli.path(shown)?;
     let mut wanted = [-1; 4];
@@ -38,20 +38,20 @@ pub(super) async fn set(cli: &Cli, given: &Given) -> Result<(), CliError> {
     if path.starts_with(ROOT) {
         return Err(format!("cannot set a quota under the path: {ROOT}").into());
     }
-    if cli.client.stat(&path, false).await.map_err(|error| cli.problem(error))?.is_none() {
+    if cli.client.exists(&path, false).await.map_err(|error| cli.map_error(error))?.is_none() {
         return Err(format!("{shown} does not exist.").into());
     }
-    check_neighbours(cli, &path, shown).await?;
+    check_not_nested(cli, &path, shown).await?;
     let node = format!("{ROOT}{path}");
     let (limit_path, stat_path) = (format!("{node}/{LIMITS}"), format!("{node}/{STATS}"));
-    let kept = match cli.client.get(&limit_path, false).await.map_err(|error| cli.problem(error))? {
+    let kept = match cli.client.get(&limit_path, false).await.map_err(|error| cli.map_error(error))? {
         Some(kept) => limits(&kept.data),
         None => {
             for (end, _) in node.match_indices('/').skip(3).chain([(node.len(), "")]) {
-                make(cli, &node[..end], None).await?;
+                create_if_missing(cli, &node[..end], None).await?;
             }
-            make(cli, &limit_path, Some(&text(wanted))).await?;
-            return make(cli, &stat_path, Some("count=0,bytes=0")).await;
+            create_if_missing(cli, &limit_path, Some(&text(wanted))).await?;
+            return create_if_missing(cli, &stat_path, Some("count=0,bytes=0")).await;
         }
     };
     let merged = std::array::from_fn(|at| if wanted[at] >= 0 { wanted[at] } else { kept[at] });
@@ -63,47 +63,49 @@ async fn put(cli: &Cli, path: &str, text: &str) -> Result<(), CliError> {
 }
 
 /// Creates a znode unless it already exists.
-async fn make(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError> {
+async fn create_if_missing(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError> {
     let acl = Some(vec![proto::record::Acl::open()]);
     let request = CreateRequest { path: Some(path.into()), data: text.map(str::as_bytes), acl, flags: 0 };
-    match cli.client.ask(&Request::Create(request)).await {
+    match cli.client.request(&Request::Create(request)).await {
         Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => Ok(()),
         done => done.map(drop).map_err(|failure| CliError::failed(failure, path)),
     }
 }
 
 /// Fails if an ancestor or a descendant has a quota, because quotas cannot be nested.
-async fn check_neighbours(cli: &Cli, path: &str, shown: &str) -> Result<(), CliError> {
+async fn check_not_nested(cli: &Cli, path: &str, shown: &str) -> Result<(), CliError> {
     let mut above = parent(path);
     while !above.is_empty() {
         if cli
             .client
-            .stat(&format!("{ROOT}{above}/{LIMITS}"), false)
+            .exists(&format!("{ROOT}{above}/{LIMITS}"), false)
             .await
-            .map_err(|error| cli.problem(error))?
+            .map_err(|error| cli.map_error(error))?
             .is_some()
         {
-            return Err(format!("{shown} has a parent {} which has a quota", cli.shown(above)).into());
+            return Err(format!("{shown} has a parent {} which has a quota", cli.strip_chroot(above)).into());
         }
         above = parent(above);
     }
-    let mut walk =
-        Walk::new(&cli.client, &format!("{ROOT}{path}"), Want::Names).await.map_err(|error| cli.problem(error))?;
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.problem(error))? {
+    let mut walk = Walk::new(&cli.client, &format!("{ROOT}{path}"), WalkDetail::Names)
+        .await
+        .map_err(|error| cli.map_error(error))?;
+    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         if !visit.path.is_empty() && visit.children.iter().any(|name| name == LIMITS) {
             let child = format!("{path}{}", visit.path);
-            return Err(format!("{shown} has a child {} which has a quota", cli.shown(&child)).into());
+            return Err(format!("{shown} has a child {} which has a quota", cli.strip_chroot(&child)).into());
         }
     }
     Ok(())
 }
 
-pub(super) async fn list(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn list(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     let node = format!("{ROOT}{}", cli.path(shown)?);
     errln!("absolute path is {node}/{LIMITS}");
     for (name, what) in [(LIMITS, "quota"), (STATS, "stat")] {
-        let Some(found) = cli.client.get(&format!("{node}/{name}"), false).await.map_err(|error| cli.problem(error))?
+        let Some(found) =
+            cli.client.get(&format!("{node}/{name}"), false).await.map_err(|error| cli.map_error(error))?
         else {
             errln!("quota for {shown} does not exist.");
             return Ok(());
@@ -114,11 +116,11 @@ pub(super) async fn list(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn delete(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn delete(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     let node = format!("{ROOT}{}", cli.path(shown)?);
     let limit_path = format!("{node}/{LIMITS}");
-    let Some(found) = cli.client.get(&limit_path, false).await.map_err(|error| cli.problem(error))? else {
+    let Some(found) = cli.client.get(&limit_path, false).await.map_err(|error| cli.map_error(error))? else {
         outln!("Quota does not exist for {shown}");
         return Ok(());
     };
@@ -132,7 +134,7 @@ pub(super) async fn delete(cli: &Cli, given: &Given) -> Result<(), CliError> {
         .await;
     }
     for name in [LIMITS, STATS] {
-        cli.client.remove(&format!("{node}/{name}")).await.map_err(|error| cli.problem(error))?;
+        cli.client.remove(&format!("{node}/{name}")).await.map_err(|error| cli.map_error(error))?;
     }
     // Also remove the ancestors in the quota tree that are now empty.
     let mut above = node.as_str();

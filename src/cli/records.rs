@@ -8,7 +8,7 @@ use std::fmt;
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{Life, decoded, parent};
+use client::znodes::{CreateMode, decoded, parent};
 use proto::record::{
     Acl, CreateRequest, CreateTtlRequest, GetAclRequest, GetAclResponse, MultiOp, Request, SetAclRequest,
 };
@@ -20,7 +20,7 @@ use tree::owner::{Owner, OwnerRules, TTL_MAX_MS};
 use crate::failure::CliError;
 use crate::session::data_json;
 use crate::show::{acl_text, from_base64, parse_acl, parse_acl_entry};
-use crate::walk::{Visit, owned};
+use crate::walk::{Visit, owned_acl};
 
 /// How many times a write is attempted. A server closes the connection on an oversized request, so retries must be
 /// bounded.
@@ -30,7 +30,7 @@ const KEYS: [&str; 6] = ["path", "data", "base64", "acl", "kind", "ttl_ms"];
 
 /// The kind of a znode, which determines when the server deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ZnodeKind {
     /// Never deleted automatically.
     Persistent,
     /// Deleted after its last child is deleted.
@@ -41,7 +41,7 @@ pub enum Kind {
 
 /// A znode, independent of its location in a tree.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Record {
+pub struct ZnodeRecord {
     /// The path relative to the subtree's root, with a leading slash. Empty for the root itself.
     pub path: String,
     /// The data, or `None` if it is null.
@@ -49,12 +49,12 @@ pub struct Record {
     /// The znode's ACL.
     pub acl: Vec<Acl<'static>>,
     /// Whether the znode is persistent, a container or has a TTL.
-    pub kind: Kind,
+    pub kind: ZnodeKind,
 }
 
 /// Counts of what happened to the records that were written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct WriteCounts {
     /// Number of znodes that were created.
     pub created: u64,
     /// Number of existing znodes that differed and were overwritten.
@@ -63,17 +63,17 @@ pub struct Written {
     pub same: u64,
 }
 
-impl Record {
+impl ZnodeRecord {
     /// Converts a visited znode to a record. Returns `None` for an ephemeral znode, which belongs to its session.
     ///
     /// # Errors
     /// The server has masked part of the ACL.
-    pub fn of(visit: Visit) -> Result<Option<Record>, CliError> {
+    pub fn from_visit(visit: Visit) -> Result<Option<ZnodeRecord>, CliError> {
         let rules = OwnerRules { extended_types: true, emulate_353: false };
         let kind = match rules.classify(visit.stat.ephemeral_owner) {
-            Owner::None => Kind::Persistent,
-            Owner::Container => Kind::Container,
-            Owner::Ttl(ttl_ms) => Kind::Ttl(ttl_ms),
+            Owner::None => ZnodeKind::Persistent,
+            Owner::Container => ZnodeKind::Container,
+            Owner::Ttl(ttl_ms) => ZnodeKind::Ttl(ttl_ms),
             Owner::Session(_) => return Ok(None),
         };
         // Servers reveal password hashes only to clients that may change the ACL.
@@ -84,7 +84,7 @@ impl Record {
             let path = if visit.path.is_empty() { "the top node" } else { &visit.path };
             return Err(format!("the ACL of {path} is hidden: authenticate as a user with admin permission").into());
         }
-        Ok(Some(Record { path: visit.path, data: visit.data, acl: visit.acl, kind }))
+        Ok(Some(ZnodeRecord { path: visit.path, data: visit.data, acl: visit.acl, kind }))
     }
 
     /// Returns the record as a line of an exported file.
@@ -94,9 +94,9 @@ impl Record {
         let mut json = json!({ "path": self.path, key: data, "acl": acl });
         let fields = json.as_object_mut().expect("the value is an object");
         match self.kind {
-            Kind::Persistent => {}
-            Kind::Container => drop(fields.insert("kind".to_owned(), json!("container"))),
-            Kind::Ttl(ttl_ms) => drop(fields.insert("ttl_ms".to_owned(), json!(ttl_ms))),
+            ZnodeKind::Persistent => {}
+            ZnodeKind::Container => drop(fields.insert("kind".to_owned(), json!("container"))),
+            ZnodeKind::Ttl(ttl_ms) => drop(fields.insert("ttl_ms".to_owned(), json!(ttl_ms))),
         }
         json
     }
@@ -105,7 +105,7 @@ impl Record {
     ///
     /// # Errors
     /// A key is unknown, repeated or has an invalid value. Ignoring it could leave a znode without its ACL or its data.
-    pub fn from_json(line: &str) -> Result<Record, String> {
+    pub fn from_json(line: &str) -> Result<ZnodeRecord, String> {
         let mut parser = serde_json::Deserializer::from_str(line);
         let fields = parser.deserialize_map(KnownKeys).and_then(|fields| parser.end().map(|()| fields));
         let fields = fields.map_err(|error| error.to_string().replace(" at line 1 column ", " at column "))?;
@@ -122,26 +122,28 @@ impl Record {
         };
         let acl = fields.get("acl").map_or_else(|| Ok(vec![Acl::open()]), acl_from_json)?;
         let kind = match (fields.get("kind"), fields.get("ttl_ms")) {
-            (None, None) => Kind::Persistent,
-            (Some(kind), None) if kind == "container" => Kind::Container,
+            (None, None) => ZnodeKind::Persistent,
+            (Some(kind), None) if kind == "container" => ZnodeKind::Container,
             (Some(kind), None) => return Err(format!("\"kind\" must be \"container\", found {kind}")),
             (None, Some(ttl)) => match ttl.as_i64() {
-                Some(ttl_ms @ 1..=TTL_MAX_MS) => Kind::Ttl(ttl_ms),
+                Some(ttl_ms @ 1..=TTL_MAX_MS) => ZnodeKind::Ttl(ttl_ms),
                 _ => return Err(format!("\"ttl_ms\" must be a number from 1 to {TTL_MAX_MS}, found {ttl}")),
             },
             (Some(_), Some(_)) => return Err("\"kind\" and \"ttl_ms\" cannot be combined".to_owned()),
         };
-        Ok(Record { path: path.to_owned(), data, acl, kind })
+        Ok(ZnodeRecord { path: path.to_owned(), data, acl, kind })
     }
 
     fn create(&self, path: String) -> MultiOp<'_> {
         let (path, data, acl) = (Some(path.into()), self.data.as_deref(), Some(self.acl.clone()));
         match self.kind {
-            Kind::Persistent => MultiOp::Create(CreateRequest { path, data, acl, flags: Life::Persistent as i32 }),
-            Kind::Container => {
-                MultiOp::CreateContainer(CreateRequest { path, data, acl, flags: Life::Container as i32 })
+            ZnodeKind::Persistent => {
+                MultiOp::Create(CreateRequest { path, data, acl, flags: CreateMode::Persistent as i32 })
             }
-            Kind::Ttl(ttl_ms) => MultiOp::CreateTtl(CreateTtlRequest { path, data, acl, flags: 5, ttl_ms }),
+            ZnodeKind::Container => {
+                MultiOp::CreateContainer(CreateRequest { path, data, acl, flags: CreateMode::Container as i32 })
+            }
+            ZnodeKind::Ttl(ttl_ms) => MultiOp::CreateTtl(CreateTtlRequest { path, data, acl, flags: 5, ttl_ms }),
         }
     }
 
@@ -183,7 +185,7 @@ fn acl_from_json(list: &Value) -> Result<Vec<Acl<'static>>, String> {
         let text = entry.as_str().ok_or_else(invalid)?;
         // A comma separates entries, or is part of an id such as `CN=alice,O=Example`.
         let entries = parse_acl(text).or_else(|_| parse_acl_entry(text).map(|entry| vec![entry]));
-        acl.extend(entries.map_err(|problem| format!("\"acl\": {problem}"))?.into_iter().map(owned));
+        acl.extend(entries.map_err(|problem| format!("\"acl\": {problem}"))?.into_iter().map(owned_acl));
     }
     Ok(acl)
 }
@@ -201,19 +203,19 @@ fn request(op: MultiOp<'_>) -> Request<'_> {
 ///
 /// # Errors
 /// If a server refuses a node, or a different node exists.
-pub async fn write(client: &Client, root: &str, records: &[Record], force: bool) -> Result<Written, CliError> {
-    let mut written = Written::default();
+pub async fn write(client: &Client, root: &str, records: &[ZnodeRecord], force: bool) -> Result<WriteCounts, CliError> {
+    let mut written = WriteCounts::default();
     let records = match records {
         // The root of the whole tree cannot be created, only compared and overwritten.
         [top, rest @ ..] if root.is_empty() && top.path.is_empty() => {
             let is_replaced = replace(client, "/", top, force).await? == Some(true);
-            written.add(Written::existing(is_replaced));
+            written.add(WriteCounts::existing(is_replaced));
             rest
         }
         all => all,
     };
     let requests: Vec<Request<'_>> = records.iter().map(|record| request(record.op(root))).collect();
-    for (record, answer) in records.iter().zip(client.ask_all(&requests).await) {
+    for (record, answer) in records.iter().zip(client.request_all(&requests).await) {
         match answer {
             Ok(_) => written.created += 1,
             Err(failure) => written.add(recover(client, root, record, force, failure).await?),
@@ -226,28 +228,28 @@ pub async fn write(client: &Client, root: &str, records: &[Record], force: bool)
 async fn recover(
     client: &Client,
     root: &str,
-    record: &Record,
+    record: &ZnodeRecord,
     force: bool,
     mut failure: Failure,
-) -> Result<Written, CliError> {
+) -> Result<WriteCounts, CliError> {
     let path = format!("{root}{}", record.path);
     for attempt in 0..ATTEMPTS_MAX {
         match failure {
             Failure::Code(code) if code == Code::NodeExists.to_i32() => {
                 if let Some(is_replaced) = replace(client, &path, record, force).await? {
-                    return Ok(Written::existing(is_replaced));
+                    return Ok(WriteCounts::existing(is_replaced));
                 }
             }
             // The parent's own create may have been repeated after this one was sent.
             Failure::Code(code) if code == Code::NoNode.to_i32() && attempt == 0 => {}
             Failure::Code(code) if code == Code::NoNode.to_i32() => return Err(CliError::refused(code, parent(&path))),
             Failure::Code(code) => return Err(CliError::refused(code, &path)),
-            Failure::Unknown | Failure::SessionLost => {
+            Failure::ConnectionLoss | Failure::SessionLost => {
                 client.connected().await.map_err(|error| CliError::about(error, &path))?;
             }
         }
-        match client.ask(&request(record.op(root))).await {
-            Ok(_) => return Ok(Written { created: 1, ..Written::default() }),
+        match client.request(&request(record.op(root))).await {
+            Ok(_) => return Ok(WriteCounts { created: 1, ..WriteCounts::default() }),
             Err(next) => failure = next,
         }
     }
@@ -255,19 +257,19 @@ async fn recover(
     Err(format!("creating {path} failed {ATTEMPTS_MAX} times: check that its {bytes} bytes fit jute.maxbuffer").into())
 }
 
-impl fmt::Display for Written {
+impl fmt::Display for WriteCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} created, {} replaced, {} unchanged", self.created, self.replaced, self.same)
     }
 }
 
-impl Written {
-    fn existing(is_replaced: bool) -> Written {
-        Written { created: 0, replaced: is_replaced.into(), same: (!is_replaced).into() }
+impl WriteCounts {
+    fn existing(is_replaced: bool) -> WriteCounts {
+        WriteCounts { created: 0, replaced: is_replaced.into(), same: (!is_replaced).into() }
     }
 
     /// Adds the counts of `other` to these.
-    pub fn add(&mut self, other: Written) {
+    pub fn add(&mut self, other: WriteCounts) {
         self.created += other.created;
         self.replaced += other.replaced;
         self.same += other.same;
@@ -275,7 +277,7 @@ impl Written {
 }
 
 /// Makes an existing node equal to the record. Returns whether it differed, or `None` if it does not exist.
-async fn replace(client: &Client, path: &str, record: &Record, force: bool) -> Result<Option<bool>, CliError> {
+async fn replace(client: &Client, path: &str, record: &ZnodeRecord, force: bool) -> Result<Option<bool>, CliError> {
     let about = |error: ClientError| CliError::about(error, path);
     let Some(node) = client.get(path, false).await.map_err(about)? else { return Ok(None) };
     if node.stat.ephemeral_owner != 0 {
@@ -299,7 +301,7 @@ async fn replace(client: &Client, path: &str, record: &Record, force: bool) -> R
     }
     if !is_same_list {
         let request = SetAclRequest { path: Some(path.into()), acl: Some(record.acl.clone()), version: -1 };
-        client.ask(&Request::SetAcl(request)).await.map_err(|failure| CliError::failed(failure, path))?;
+        client.request(&Request::SetAcl(request)).await.map_err(|failure| CliError::failed(failure, path))?;
     }
     Ok(Some(true))
 }
@@ -310,9 +312,9 @@ async fn replace(client: &Client, path: &str, record: &Record, force: bool) -> R
 /// If a parsed record changes when it is written and parsed again, which is a bug.
 pub fn fuzz_exported(bytes: &[u8]) {
     if let Ok(line) = std::str::from_utf8(bytes)
-        && let Ok(record) = Record::from_json(line)
+        && let Ok(record) = ZnodeRecord::from_json(line)
     {
-        assert_eq!(Record::from_json(&record.to_json().to_string()), Ok(record));
+        assert_eq!(ZnodeRecord::from_json(&record.to_json().to_string()), Ok(record));
     }
 }
 
@@ -321,25 +323,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_exported_is_imported_the_same() {
-        let plain = Record {
+    fn records_round_trip_through_json() {
+        let plain = ZnodeRecord {
             path: "/a".to_owned(),
             data: Some(b"text".to_vec()),
             acl: vec![Acl::open(), Acl::new(1, "digest", "bob:hash="), Acl::new(3, "x509", "CN=a,O=b")],
-            kind: Kind::Persistent,
+            kind: ZnodeKind::Persistent,
         };
         let others = [
             plain.clone(),
-            Record { data: None, kind: Kind::Container, ..plain.clone() },
-            Record { data: Some(vec![0, 255]), kind: Kind::Ttl(7), path: String::new(), ..plain },
+            ZnodeRecord { data: None, kind: ZnodeKind::Container, ..plain.clone() },
+            ZnodeRecord { data: Some(vec![0, 255]), kind: ZnodeKind::Ttl(7), path: String::new(), ..plain },
         ];
         for record in others {
-            assert_eq!(Record::from_json(&record.to_json().to_string()), Ok(record));
+            assert_eq!(ZnodeRecord::from_json(&record.to_json().to_string()), Ok(record));
         }
     }
 
     #[test]
-    fn a_line_that_says_too_little_is_refused() {
+    fn incomplete_or_invalid_lines_are_rejected() {
         for line in [
             "",
             "{}",
@@ -348,8 +350,8 @@ mod tests {
             r#"{"path":"/a","acl":["x"]}"#,
             r#"{"path":"/"}"#,
         ] {
-            assert!(Record::from_json(line).is_err(), "{line}");
+            assert!(ZnodeRecord::from_json(line).is_err(), "{line}");
         }
-        assert!(Record::from_json(r#"{"path":"/a"}"#).is_ok());
+        assert!(ZnodeRecord::from_json(r#"{"path":"/a"}"#).is_ok());
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use client::connect_string::ConnectString;
-use client::core::{State, Wishes};
+use client::core::{SessionConfig, State};
 use client::error::ClientError;
 use client::handle::Client;
 use client::sockets::{self, Sessions};
@@ -14,7 +14,7 @@ use tree::code::Code;
 use crate::failure::CliError;
 
 /// How long a command waits for an ensemble that does not respond.
-const ANSWER_MS: i64 = 5_000;
+const RESPONSE_TIMEOUT_MS: i64 = 5_000;
 
 /// The session and settings with which commands run.
 pub struct Cli {
@@ -25,7 +25,7 @@ pub struct Cli {
     /// The servers of that session, and the chroot that paths are relative to.
     pub target: ConnectString,
     /// The configuration for new sessions.
-    pub wishes: Wishes,
+    pub wishes: SessionConfig,
     /// Whether watch events are printed.
     pub prints_watches: bool,
     /// Whether output is printed as JSON.
@@ -35,7 +35,7 @@ pub struct Cli {
 }
 
 /// The location of a znode, on the current ensemble or on another one.
-pub struct Place {
+pub struct ZnodeLocation {
     /// The session with the znode's ensemble.
     pub client: Client,
     /// The znode's absolute path, including any chroot. Empty for the root.
@@ -44,9 +44,9 @@ pub struct Place {
     pub text: String,
 }
 
-impl Place {
+impl ZnodeLocation {
     /// Converts a client error, and rewrites its path as the user would type it.
-    pub fn problem(&self, error: ClientError) -> CliError {
+    pub fn map_error(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => {
                 let below = path.strip_prefix(&*self.path).unwrap_or(&path);
@@ -69,8 +69,8 @@ impl Place {
 
     /// Returns whether a node exists at this relative path.
     pub(super) async fn exists(&self, relative: &str) -> Result<bool, CliError> {
-        let stat = self.client.stat(&format!("{}{relative}", self.path), false).await;
-        Ok(stat.map_err(|error| self.problem(error))?.is_some())
+        let stat = self.client.exists(&format!("{}{relative}", self.path), false).await;
+        Ok(stat.map_err(|error| self.map_error(error))?.is_some())
     }
 
     /// Waits until the server has caught up with its leader.
@@ -79,10 +79,13 @@ impl Place {
     }
 
     /// Runs `work`, and fails if this ensemble stops responding in the meantime.
-    pub(super) async fn while_served<T>(&self, work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    pub(super) async fn while_responsive<T>(
+        &self,
+        work: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
         let silence = async {
-            self.client.unserved_for(ANSWER_MS).await;
-            let why = self.client.complaint().map_or_else(String::new, |why| format!(" ({why})"));
+            self.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+            let why = self.client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
             Err(format!("no server responds at {}{why}", self.name("")).into())
         };
         future::or(work, silence).await
@@ -91,7 +94,7 @@ impl Place {
 
 impl Cli {
     /// Creates a client that is not yet connected.
-    pub fn new(target: ConnectString, wishes: Wishes, as_json: bool) -> Cli {
+    pub fn new(target: ConnectString, wishes: SessionConfig, as_json: bool) -> Cli {
         let sessions = Sessions::default();
         let client = sockets::client(target.servers.clone(), wishes.clone());
         sessions.add(&client);
@@ -117,7 +120,7 @@ impl Cli {
     }
 
     /// Converts an absolute path to the one that the user sees, by removing the chroot.
-    pub fn shown<'p>(&self, path: &'p str) -> &'p str {
+    pub fn strip_chroot<'p>(&self, path: &'p str) -> &'p str {
         match path.strip_prefix(&*self.target.chroot) {
             Some("") => "/",
             Some(below) => below,
@@ -126,9 +129,9 @@ impl Cli {
     }
 
     /// Converts a client error, and removes the chroot from its path.
-    pub fn problem(&self, error: ClientError) -> CliError {
+    pub fn map_error(&self, error: ClientError) -> CliError {
         match error {
-            ClientError::Refused { code, path } => CliError::refused(code, self.shown(&path)),
+            ClientError::Refused { code, path } => CliError::refused(code, self.strip_chroot(&path)),
             error => error.to_string().into(),
         }
     }
@@ -138,23 +141,25 @@ impl Cli {
     ///
     /// # Errors
     /// `text` has neither form, or no server responds at that address.
-    pub async fn place(&self, text: &str) -> Result<Place, CliError> {
+    pub async fn locate(&self, text: &str) -> Result<ZnodeLocation, CliError> {
         if text.starts_with('/') {
-            return Ok(self.own(&self.path(text)?, text));
+            return Ok(self.local_location(&self.path(text)?, text));
         }
         let target: ConnectString =
             text.parse().map_err(|error| format!("{error}; a path such as /a/b is also accepted"))?;
         let client = sockets::client(target.servers, self.wishes.clone());
         self.sessions.add(&client);
-        let place = Place { client, path: target.chroot.into(), text: text.to_owned() };
-        place.while_served(async { place.client.connected().await.map_err(|error| place.problem(error)) }).await?;
+        let place = ZnodeLocation { client, path: target.chroot.into(), text: text.to_owned() };
+        place
+            .while_responsive(async { place.client.connected().await.map_err(|error| place.map_error(error)) })
+            .await?;
         Ok(place)
     }
 
     /// Returns the location of an absolute path on the current ensemble. `text` is how the user typed it.
-    pub fn own(&self, path: &str, text: &str) -> Place {
+    pub fn local_location(&self, path: &str, text: &str) -> ZnodeLocation {
         let path = path.trim_end_matches('/').to_owned();
-        Place { client: self.client.clone(), path, text: text.trim_end_matches('/').to_owned() }
+        ZnodeLocation { client: self.client.clone(), path, text: text.trim_end_matches('/').to_owned() }
     }
 
     /// Closes the session, and opens one with another ensemble.
@@ -171,7 +176,7 @@ impl Cli {
             State::Connected { is_read_only: false } => "CONNECTED",
             State::Connected { is_read_only: true } => "CONNECTEDREADONLY",
             State::Suspended | State::Lost => "CONNECTING",
-            State::Refused => "AUTH_FAILED",
+            State::AuthFailed => "AUTH_FAILED",
             State::Closed => "CLOSED",
         }
     }

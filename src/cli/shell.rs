@@ -20,14 +20,14 @@ use crate::failure::CliError;
 use crate::session::Cli;
 use crate::watches::event_text;
 use crate::words::words;
-use editor::{Editor, Typed};
+use editor::{Editor, EditorEvent};
 
 /// How long a command waits for a server.
-const ANSWER_MS: i64 = 5_000;
+const RESPONSE_TIMEOUT_MS: i64 = 5_000;
 /// How long the first prompt waits for the connection, so that it can show CONNECTED.
-const FIRST_MS: i64 = 20;
+const FIRST_PROMPT_WAIT_MS: i64 = 20;
 /// Commands that keep running while no server responds.
-const PATIENT: [&str; 2] = ["watch", "top"];
+const COMMANDS_WITHOUT_TIMEOUT: [&str; 2] = ["watch", "top"];
 /// Number of earlier commands that `history` lists.
 const HISTORY: usize = 10;
 /// The exit code of a command that a signal interrupted.
@@ -82,14 +82,14 @@ impl Shell {
     /// The terminal cannot be used.
     pub async fn interactive(&mut self) -> io::Result<u8> {
         let editor = Editor::start()?;
-        let first = self.cli.client.now().plus(FIRST_MS);
+        let first = self.cli.client.now().plus(FIRST_PROMPT_WAIT_MS);
         let connected = async { drop(self.cli.client.connected().await) };
         future::or(connected, self.cli.client.sleep_until(first)).await;
         loop {
             editor.prompt(self.prompt());
-            let line = match self.typed(&editor).await {
-                Typed::Line(line) => line,
-                Typed::Interrupted => continue,
+            let line = match self.next_input(&editor).await {
+                EditorEvent::Line(line) => line,
+                EditorEvent::Interrupted => continue,
                 _ => break,
             };
             if self.line(&line).await == Next::End {
@@ -106,7 +106,7 @@ impl Shell {
     }
 
     /// Waits for the user's next input. Meanwhile, it serves path completion and prints watch events.
-    async fn typed(&self, editor: &Editor) -> Typed {
+    async fn next_input(&self, editor: &Editor) -> EditorEvent {
         loop {
             let event = async {
                 let event = self.events.next().await;
@@ -115,8 +115,8 @@ impl Shell {
                 }
                 None
             };
-            match future::or(async { Some(editor.typed().await) }, event).await {
-                Some(Typed::Asks { parent, answer }) => {
+            match future::or(async { Some(editor.next_event().await) }, event).await {
+                Some(EditorEvent::Asks { parent, answer }) => {
                     let path = self.cli.path(&parent).unwrap_or_default();
                     let names = async { self.cli.client.children(&path, false).await.ok().flatten() };
                     let late = async {
@@ -167,15 +167,15 @@ impl Shell {
     }
 
     async fn run(&mut self, words: &[String]) {
-        let is_patient = PATIENT.contains(&words[0].as_str());
+        let is_patient = COMMANDS_WITHOUT_TIMEOUT.contains(&words[0].as_str());
         let (client, target) = (self.cli.client.clone(), self.cli.target.to_string());
         let done = execute(&mut self.cli, words);
         let silence = async {
             if is_patient {
                 return future::pending().await;
             }
-            client.unserved_for(ANSWER_MS).await;
-            let why = client.complaint().map_or_else(String::new, |why| format!(" ({why})"));
+            client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+            let why = client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
             Err(format!("no server responds at {target}{why}").into())
         };
         let interrupted = async {

@@ -27,7 +27,7 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Formats a value for a terminal: text unchanged, and binary data as a hex dump. Long values are truncated.
-pub fn on_screen(data: &[u8]) -> String {
+pub fn format_for_terminal(data: &[u8]) -> String {
     let begin = &data[..data.len().min(SCREEN_BYTES)];
     // Truncation may have split a UTF-8 character.
     let text = std::str::from_utf8(begin).or_else(|error| match error.error_len() {
@@ -35,7 +35,7 @@ pub fn on_screen(data: &[u8]) -> String {
         _ => Err(error),
     });
     let is_plain = |text: &&str| !text.chars().any(|one| one.is_control() && !matches!(one, '\n' | '\t' | '\r'));
-    let mut shown = text.ok().filter(is_plain).map_or_else(|| dump(begin), str::to_owned);
+    let mut shown = text.ok().filter(is_plain).map_or_else(|| hex_dump(begin), str::to_owned);
     if begin.len() < data.len() {
         write!(shown, "\n… {} bytes in total; pipe the output to a pager or a file to see the rest", data.len())
             .expect("writing to a String cannot fail");
@@ -44,7 +44,7 @@ pub fn on_screen(data: &[u8]) -> String {
 }
 
 /// Formats `data` as a hex dump with an ASCII column.
-pub fn dump(data: &[u8]) -> String {
+pub fn hex_dump(data: &[u8]) -> String {
     let rule = "+--------+-------------------------------------------------+----------------+";
     let mut out = "         +-------------------------------------------------+\n         |".to_owned();
     (0..DUMP_WIDTH).for_each(|column| write!(out, "  {column:x}").expect("writing to a String cannot fail"));
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn access_lists_are_read_as_they_are_written() {
+    fn acls_round_trip_through_text() {
         for text in ["world:anyone:cdrwa", "digest:bob:hash=:r", "ip:::1/128:rw", "auth::"] {
             let list = parse_acl(text).unwrap();
             assert_eq!(list.iter().map(acl_text).collect::<Vec<_>>(), [text]);
@@ -131,10 +131,10 @@ mod tests {
     }
 
     #[test]
-    fn a_screen_gets_text_or_a_dump_and_never_too_much() {
-        assert_eq!(on_screen(b"one\ntwo"), "one\ntwo");
-        assert!(on_screen(b"\x1b[2J").contains("|00000000| 1b 5b 32 4a"));
-        let long = on_screen("é".repeat(100_000).as_bytes());
+    fn terminal_output_is_text_or_a_hex_dump_and_is_truncated() {
+        assert_eq!(format_for_terminal(b"one\ntwo"), "one\ntwo");
+        assert!(format_for_terminal(b"\x1b[2J").contains("|00000000| 1b 5b 32 4a"));
+        let long = format_for_terminal("é".repeat(100_000).as_bytes());
         assert!(long.len() < 2 * SCREEN_BYTES && long.contains("200000 bytes in total"), "{}", long.len());
     }
 }

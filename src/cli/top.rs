@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use client::survey::{ClientFacts, ServerFacts, clients, facts, survey};
+use client::survey::{ClientConnectionStats, ServerStats, clients, server_stats, survey};
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use output::answer::is_reader_gone;
+use output::answer::is_pipe_closed;
 use output::outln;
 use proto::record::{AddWatchRequest, Request};
 use serde_json::json;
 
 use crate::failure::CliError;
-use crate::options::Given;
+use crate::options::ParsedArgs;
 use crate::session::Cli;
 
 /// Default refresh interval, in seconds.
@@ -34,21 +34,21 @@ pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     table.trim_fmt()
 }
 
-pub(super) async fn top(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let rounds: u64 = given.number("n")?.unwrap_or(if cli.is_terminal { u64::MAX } else { 1 });
     let pause_ms = given.number("d")?.unwrap_or(PAUSE_S).max(1) * 1000;
     let events = cli.client.events();
     if given.has("p") {
         let request = AddWatchRequest { path: Some("/".into()), mode: RECURSIVE };
-        cli.ask(&Request::AddWatch(request), "/").await?;
+        cli.request(&Request::AddWatch(request), "/").await?;
     }
     let mut before: BTreeMap<usize, u64> = BTreeMap::new();
     let mut paths: BTreeMap<String, u64> = BTreeMap::new();
     for round in 0..rounds {
-        if is_reader_gone() {
+        if is_pipe_closed() {
             break;
         }
-        let servers = survey(&cli.target.servers, facts).await;
+        let servers = survey(&cli.target.servers, server_stats).await;
         let seen = survey(&cli.target.servers, clients).await;
         while let Some(event) = events.take() {
             let end = event.path.match_indices('/').nth(2).map_or(event.path.len(), |(at, _)| at);
@@ -80,7 +80,7 @@ pub(super) async fn top(cli: &Cli, given: &Given) -> Result<(), CliError> {
     Ok(())
 }
 
-fn row(name: String, server: &ServerFacts, rate: String) -> Vec<String> {
+fn row(name: String, server: &ServerStats, rate: String) -> Vec<String> {
     let mode = if server.mode.is_empty() { "not serving" } else { &server.mode };
     let (average, longest) = server.latency_ms;
     vec![
@@ -96,7 +96,7 @@ fn row(name: String, server: &ServerFacts, rate: String) -> Vec<String> {
 }
 
 /// Formats a table of the clients that have sent the most requests.
-fn busiest(mut all: Vec<ClientFacts>) -> String {
+fn busiest(mut all: Vec<ClientConnectionStats>) -> String {
     if all.is_empty() {
         return "\n\nno clients reported; check that cons is in the servers' 4lw.commands.whitelist".to_owned();
     }
@@ -105,7 +105,7 @@ fn busiest(mut all: Vec<ClientFacts>) -> String {
     format!("\n\n{}", table(&head, all.iter().take(LINES).map(client_row).collect()))
 }
 
-fn client_row(client: &ClientFacts) -> Vec<String> {
+fn client_row(client: &ClientConnectionStats) -> Vec<String> {
     vec![
         client.address.clone(),
         format!("{:#x}", client.session),
@@ -126,7 +126,8 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
     all.sort_unstable_by_key(|client| client.session);
     if cli.as_json {
         for client in &all {
-            let ClientFacts { address, session, received, queued, timeout_ms, last_op, latency_max_ms } = client;
+            let ClientConnectionStats { address, session, received, queued, timeout_ms, last_op, latency_max_ms } =
+                client;
             outln!(
                 "{}",
                 json!({ "session": format!("{session:#x}"), "address": address, "received": received, "queued": queued,

@@ -12,16 +12,16 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::thread;
 
-use client::znodes::{Life, parent};
+use client::znodes::{CreateMode, parent};
 use futures_channel::oneshot;
 use output::{errln, outln};
 
 use crate::copying::{Copier, progress};
 use crate::failure::CliError;
-use crate::options::Given;
-use crate::records::{Record, Written};
-use crate::session::{Cli, Place};
-use crate::walk::{Walk, Want};
+use crate::options::ParsedArgs;
+use crate::records::{WriteCounts, ZnodeRecord};
+use crate::session::{Cli, ZnodeLocation};
+use crate::walk::{Walk, WalkDetail};
 
 /// Maximum line length: enough for a base64 value at the largest `jute.maxbuffer` in practical use.
 const LINE_MAX: usize = 96 << 20;
@@ -31,11 +31,11 @@ pub(super) fn order(one: &str, other: &str) -> Ordering {
     one.split('/').cmp(other.split('/'))
 }
 
-pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn export(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    let place = cli.own(&cli.path(shown)?, shown);
-    let mut walk = Walk::new(&cli.client, &place.path, Want::All).await.map_err(|error| cli.problem(error))?;
-    let mut root = Some(walk.next_node().await.map_err(|error| cli.problem(error))?.ok_or_else(|| place.missing())?);
+    let place = cli.local_location(&cli.path(shown)?, shown);
+    let mut walk = Walk::new(&cli.client, &place.path, WalkDetail::All).await.map_err(|error| cli.map_error(error))?;
+    let mut root = Some(walk.next_node().await.map_err(|error| cli.map_error(error))?.ok_or_else(|| place.missing())?);
     let mut file = match given.words.get(1) {
         None => None,
         Some(name) => Some(open(name, given.has("c")).map_err(|problem| format!("{name}: {problem}"))?),
@@ -44,7 +44,7 @@ pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
     let last = file.as_mut().and_then(|(_, last)| last.take());
     let (bar, mut count, mut ephemerals) = (progress("exported"), 0u64, 0);
     while let Some(visit) = match root.take() {
-        None => walk.next_node().await.map_err(|error| cli.problem(error))?,
+        None => walk.next_node().await.map_err(|error| cli.map_error(error))?,
         root => root,
     } {
         if let Some(last) = &last
@@ -55,7 +55,7 @@ pub(super) async fn export(cli: &Cli, given: &Given) -> Result<(), CliError> {
             }
             continue;
         }
-        let Some(record) = Record::of(visit)? else {
+        let Some(record) = ZnodeRecord::from_visit(visit)? else {
             ephemerals += 1;
             continue;
         };
@@ -94,7 +94,7 @@ fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
     while let Some(line) = lines.next()? {
         // An incomplete last line is discarded and written again.
         let Some(text) = line.strip_suffix('\n') else { break };
-        last = Some(Record::from_json(text)?.path);
+        last = Some(ZnodeRecord::from_json(text)?.path);
         whole += line.len() as u64;
     }
     file.set_len(whole).map_err(say)?;
@@ -132,14 +132,14 @@ impl<'n, R: Read> Records<'n, R> {
         Records { name, lines: Lines::new(from), number: 0 }
     }
 
-    fn next(&mut self) -> Result<Option<Record>, String> {
+    fn next(&mut self) -> Result<Option<ZnodeRecord>, String> {
         loop {
             self.number += 1;
             let located = |problem| format!("{}, line {}: {problem}", self.name, self.number);
             let Some(line) = self.lines.next().map_err(located)? else { return Ok(None) };
             let line = line.trim_start_matches('\u{feff}').trim();
             if !line.is_empty() {
-                return Record::from_json(line).map(Some).map_err(located);
+                return ZnodeRecord::from_json(line).map(Some).map_err(located);
             }
         }
     }
@@ -152,9 +152,9 @@ struct Validated {
     required: BTreeSet<String>,
 }
 
-pub(super) async fn import(cli: &Cli, given: &Given) -> Result<(), CliError> {
+pub(super) async fn import(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let (name, shown) = (&given.words[0], &given.words[1]);
-    let to = cli.own(&cli.path(shown)?, shown);
+    let to = cli.local_location(&cli.path(shown)?, shown);
     let file = check(name, &to).await.map_err(|error| error.followed_by("Nothing was imported"))?;
     let outcome = "Earlier lines may have been imported. After fixing the cause, run import again";
     let written = write_all(Records::new(name, file), &to, given.has("f")).await;
@@ -163,7 +163,7 @@ pub(super) async fn import(cli: &Cli, given: &Given) -> Result<(), CliError> {
 }
 
 /// Checks everything that can be known before the first write, and returns a file to read the records from.
-async fn check(name: &str, to: &Place) -> Result<File, CliError> {
+async fn check(name: &str, to: &ZnodeLocation) -> Result<File, CliError> {
     let Validated { file, required } = validate_in_background(name).await?;
     to.sync().await?;
     for path in required {
@@ -175,12 +175,12 @@ async fn check(name: &str, to: &Place) -> Result<File, CliError> {
     Ok(file)
 }
 
-async fn write_all(mut records: Records<'_, File>, to: &Place, force: bool) -> Result<Written, CliError> {
+async fn write_all(mut records: Records<'_, File>, to: &ZnodeLocation, force: bool) -> Result<WriteCounts, CliError> {
     let (mut copier, mut has_top) = (Copier::start(to, force).await?, to.path.is_empty());
     while let Some(record) = records.next()? {
         // A file without a line for the top node gets an empty one.
         if !std::mem::replace(&mut has_top, true) && !record.path.is_empty() {
-            to.client.ensure(&to.path, Life::Persistent).await.map_err(|error| to.problem(error))?;
+            to.client.ensure(&to.path, CreateMode::Persistent).await.map_err(|error| to.map_error(error))?;
         }
         copier.push(record).await?;
     }
@@ -228,7 +228,7 @@ fn spool(name: &str, input: impl Read) -> Result<Validated, String> {
 fn for_each_record(
     name: &str,
     input: impl Read,
-    mut take: impl FnMut(&Record) -> Result<(), String>,
+    mut take: impl FnMut(&ZnodeRecord) -> Result<(), String>,
 ) -> Result<BTreeSet<String>, String> {
     let (mut records, mut seen, mut required) = (Records::new(name, input), HashSet::new(), BTreeSet::new());
     while let Some(record) = records.next()? {
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_export_goes_on_behind_its_last_whole_line() {
+    fn an_export_resumes_after_its_last_complete_line() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("x");
         let name = path.to_str().unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_come_before_children_and_those_before_siblings() {
+    fn paths_sort_in_depth_first_order() {
         let mut paths = ["/a-b", "/a/b", "", "/b", "/a"];
         paths.sort_by(|a, b| order(a, b));
         assert_eq!(paths, ["", "/a", "/a/b", "/a-b", "/b"]);

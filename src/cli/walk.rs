@@ -23,7 +23,7 @@ use proto::record::{
 
 /// What to fetch for each znode, in addition to the names of its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Want {
+pub enum WalkDetail {
     /// Nothing else.
     Names,
     /// The stat.
@@ -34,10 +34,10 @@ pub enum Want {
     All,
 }
 
-impl Want {
+impl WalkDetail {
     /// Returns how many znodes are read in one batch. Batches with data are small, because a value can be a megabyte.
-    fn at_once(self) -> usize {
-        if self >= Want::Data { 16 } else { 200 }
+    fn batch_len(self) -> usize {
+        if self >= WalkDetail::Data { 16 } else { 200 }
     }
 }
 
@@ -60,7 +60,7 @@ pub struct Visit {
 
 /// One step of a [`Walk`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum WalkStep {
     /// The walk has reached a znode. Its descendants follow.
     Enter(Visit),
     /// All descendants of the znode at this path have been visited.
@@ -78,7 +78,7 @@ pub struct Walk {
     client: Client,
     /// The absolute path of the walk's root. Empty for the whole tree.
     root: String,
-    want: Want,
+    want: WalkDetail,
     levels: Vec<Level>,
     watches: bool,
     children_max: usize,
@@ -89,7 +89,7 @@ impl Walk {
     ///
     /// # Errors
     /// The server rejects a request.
-    pub async fn new(client: &Client, root: &str, want: Want) -> Result<Walk, ClientError> {
+    pub async fn new(client: &Client, root: &str, want: WalkDetail) -> Result<Walk, ClientError> {
         let mut walk = Walk {
             client: client.clone(),
             root: root.trim_end_matches('/').to_owned(),
@@ -121,7 +121,7 @@ impl Walk {
     ///
     /// # Errors
     /// The server rejects a request.
-    pub async fn next(&mut self) -> Result<Option<Step>, ClientError> {
+    pub async fn next(&mut self) -> Result<Option<WalkStep>, ClientError> {
         loop {
             let Some(level) = self.levels.last_mut() else { return Ok(None) };
             if let Some(mut visit) = level.ready.pop_front() {
@@ -131,16 +131,16 @@ impl Walk {
                 let names: Vec<String> = visit.children.iter().take(self.children_max).cloned().collect();
                 let names = names.into_iter();
                 self.levels.push(Level { parent: visit.path.clone(), names, ready: VecDeque::new() });
-                return Ok(Some(Step::Enter(visit)));
+                return Ok(Some(WalkStep::Enter(visit)));
             }
             let below = |name| format!("{}/{name}", level.parent);
-            let next: Vec<String> = level.names.by_ref().take(self.want.at_once()).map(below).collect();
+            let next: Vec<String> = level.names.by_ref().take(self.want.batch_len()).map(below).collect();
             if next.is_empty() {
                 let left = self.levels.pop().expect("the level was checked above");
                 if self.levels.is_empty() {
                     return Ok(None);
                 }
-                return Ok(Some(Step::Leave(left.parent)));
+                return Ok(Some(WalkStep::Leave(left.parent)));
             }
             let ready = self.read(next).await?;
             self.levels.last_mut().expect("reading does not remove levels").ready = ready;
@@ -154,8 +154,8 @@ impl Walk {
     pub async fn next_node(&mut self) -> Result<Option<Visit>, ClientError> {
         loop {
             match self.next().await? {
-                Some(Step::Enter(visit)) => return Ok(Some(visit)),
-                Some(Step::Leave(_)) => {}
+                Some(WalkStep::Enter(visit)) => return Ok(Some(visit)),
+                Some(WalkStep::Leave(_)) => {}
                 None => return Ok(None),
             }
         }
@@ -173,18 +173,18 @@ impl Walk {
         let visit = |path| Visit { path, ..Visit::default() };
         let mut visits: Vec<Visit> = paths.into_iter().map(visit).collect();
         match self.want {
-            Want::Names => {}
-            Want::Stat => {
+            WalkDetail::Names => {}
+            WalkDetail::Stat => {
                 let request = |path| Request::Exists(ExistsRequest { path, watch: false });
-                self.ask(&mut visits, request, |visit, record, path| {
+                self.request_each(&mut visits, request, |visit, record, path| {
                     visit.stat = decoded::<ExistsResponse>(record, path)?.stat;
                     Ok(())
                 })
                 .await?;
             }
-            Want::Data | Want::All => {
+            WalkDetail::Data | WalkDetail::All => {
                 let request = |path| Request::GetData(GetDataRequest { path, watch: false });
-                self.ask(&mut visits, request, |visit, record, path| {
+                self.request_each(&mut visits, request, |visit, record, path| {
                     let response: GetDataResponse<'_> = decoded(record, path)?;
                     (visit.data, visit.stat) = (response.data.map(<[u8]>::to_vec), response.stat);
                     Ok(())
@@ -192,21 +192,21 @@ impl Walk {
                 .await?;
             }
         }
-        if self.want == Want::All {
-            self.ask(
+        if self.want == WalkDetail::All {
+            self.request_each(
                 &mut visits,
                 |path| Request::GetAcl(GetAclRequest { path }),
                 |visit, record, path| {
-                    visit.acl = decoded::<GetAclResponse<'_>>(record, path)?.acl.into_iter().map(owned).collect();
+                    visit.acl = decoded::<GetAclResponse<'_>>(record, path)?.acl.into_iter().map(owned_acl).collect();
                     Ok(())
                 },
             )
             .await?;
         }
-        let may_have_children = |visit: &Visit| self.want == Want::Names || visit.stat.num_children > 0;
+        let may_have_children = |visit: &Visit| self.want == WalkDetail::Names || visit.stat.num_children > 0;
         let (mut parents, leaves): (Vec<Visit>, Vec<Visit>) = visits.into_iter().partition(may_have_children);
         let request = |path| Request::GetChildren(GetChildrenRequest { path, watch: self.watches });
-        self.ask(&mut parents, request, |visit, record, path| {
+        self.request_each(&mut parents, request, |visit, record, path| {
             let names = decoded::<GetChildrenResponse<'_>>(record, path)?.children;
             visit.children = names.into_iter().map(Cow::into_owned).collect();
             visit.children.sort_unstable();
@@ -220,7 +220,7 @@ impl Walk {
 
     /// Sends one request per znode, and passes each response to `take`. Znodes that no longer exist are removed from
     /// `visits`.
-    async fn ask(
+    async fn request_each(
         &self,
         visits: &mut Vec<Visit>,
         request: impl Fn(Cow<'static, str>) -> Request<'static>,
@@ -250,7 +250,7 @@ impl Walk {
 }
 
 /// Converts an ACL entry to one that owns its strings.
-pub fn owned(acl: Acl<'_>) -> Acl<'static> {
+pub fn owned_acl(acl: Acl<'_>) -> Acl<'static> {
     let own = |text: Option<Cow<'_, str>>| text.map(|text| Cow::Owned(text.into_owned()));
     Acl { perms: acl.perms, id: Id { scheme: own(acl.id.scheme), id: own(acl.id.id) } }
 }

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_keep_blanks() {
+    fn quotes_preserve_whitespace() {
         assert_eq!(
             words(r#"  create /a "one two"  'three "3"' x"y "#),
             ["create", "/a", "one two", r#"three "3""#, r#"x"y"#]
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_quoted_is_read_again() {
+    fn quoted_words_parse_back_unchanged() {
         for word in ["plain", "", "with blank", "it's", "\"", "say \"x\"", "é\u{a0}é"] {
             assert_eq!(words(&quoted(word)), [word], "{word:?}");
         }

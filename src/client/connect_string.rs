@@ -42,7 +42,7 @@ impl fmt::Display for ConnectStringError {
 
 impl std::error::Error for ConnectStringError {}
 
-fn wrong(found: &str, expected: &'static str) -> ConnectStringError {
+fn invalid(found: &str, expected: &'static str) -> ConnectStringError {
     ConnectStringError { found: found.into(), expected }
 }
 
@@ -53,14 +53,14 @@ impl FromStr for Address {
         const EXPECTED: &str = "a server as host:port, or [address]:port for IPv6";
         let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, "")) => (host, None),
-            Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| wrong(text, EXPECTED))?)),
+            Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| invalid(text, EXPECTED))?)),
             // Text with several colons and no brackets is an IPv6 address without a port.
             None if text.matches(':').count() > 1 => (text, None),
             None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
         };
-        let port = port.map_or(Ok(PORT), str::parse).map_err(|_| wrong(text, EXPECTED))?;
+        let port = port.map_or(Ok(PORT), str::parse).map_err(|_| invalid(text, EXPECTED))?;
         let is_name = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "[]/,".contains(c));
-        is_name.then(|| Address { host: host.into(), port }).ok_or_else(|| wrong(text, EXPECTED))
+        is_name.then(|| Address { host: host.into(), port }).ok_or_else(|| invalid(text, EXPECTED))
     }
 }
 
@@ -81,13 +81,13 @@ impl FromStr for ConnectString {
         let (servers, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
         let chroot = if chroot == "/" { "" } else { chroot };
         if !chroot.is_empty() && tree::path::validate(chroot).is_err() {
-            return Err(wrong(chroot, "a znode path after the servers, as in host:port/a/b"));
+            return Err(invalid(chroot, "a znode path after the servers, as in host:port/a/b"));
         }
         // A trailing comma is allowed, as in ZooKeeper.
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         let servers = servers.map(str::parse).collect::<Result<Vec<Address>, _>>()?;
         if servers.is_empty() {
-            return Err(wrong(text, "at least one server, as host:port"));
+            return Err(invalid(text, "at least one server, as host:port"));
         }
         Ok(ConnectString { servers, chroot: chroot.into() })
     }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_server_says_what_would() {
+    fn an_invalid_connect_string_reports_the_expected_form() {
         for text in ["", ",", "/a", "one:", "one:70000", "one:1:2]", "[::1]7", "one/a/", "one//a", "one two"] {
             let error = text.parse::<ConnectString>().expect_err(text).to_string();
             assert!(error.contains("expected"), "{error}");

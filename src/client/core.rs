@@ -34,26 +34,26 @@ use proto::jute::decode;
 use proto::record::{
     ConnectRequest, ConnectResponse, ExistsRequest, PASSWORD_LEN, ReplyHeader, Request, WatcherEvent, xid,
 };
-use sasl::gssapi::Introduction;
+use sasl::gssapi::GssContext;
 use tree::code::Code;
 
 use crate::balance::Policy;
 use crate::connect_string::Address;
 use crate::servers::Servers;
-use crate::watches::{Kind, Watches};
-use frames::{Effect, bare, effect_of, framed, introduction, login, number};
+use crate::watches::{WatchKind, Watches};
+use frames::{WatchEffect, auth_frame, bare, effect_of, framed, sasl_frame, set_xid};
 use lease::{Lease, Reach};
-pub use messages::{Action, Event, Failure, Reply, State, Ticket, Wishes};
+pub use messages::{Action, Event, Failure, Reply, RequestId, SessionConfig, State};
 
 /// Maximum length of a reply, in bytes. This is the largest `jute.maxbuffer` used in practice.
-const ANSWER_LEN_MAX: usize = 64 << 20;
+const REPLY_LEN_MAX: usize = 64 << 20;
 /// Safety margin on the session timeout. A member reports active sessions to its leader twice per tick, and may crash
 /// before it does.
 const MARGIN_MS: i64 = 1_000;
 /// Initial and maximum interval between probes for a writable server. The interval doubles each time.
-const LOOKS_MS: (i64, i64) = (100, 60_000);
+const PROBE_INTERVAL_MS: (i64, i64) = (100, 60_000);
 /// Minimum timeout of a connection attempt.
-const TRY_MIN_MS: i64 = 200;
+const ATTEMPT_MIN_MS: i64 = 200;
 /// The scheme for SASL authentication, which proves knowledge of a password without sending it.
 const SASL: &str = "sasl";
 /// Length of a reply's header.
@@ -62,21 +62,21 @@ const HEADER_LEN: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     /// Waiting until the given time before the next connection attempt.
-    Resting(Millis),
+    Backoff(Millis),
     /// Connecting. The deadline covers both the connection and the handshake.
     Connecting(Address, Millis),
-    Greeting(Address, Millis),
+    Handshaking(Address, Millis),
     /// The session is established and SASL authentication is in progress. The fields are the server, the deadline, the
     /// expected final token and whether the server is read-only. The token is `None` until the client has answered the
     /// challenge, and empty for Kerberos.
-    Proving(Address, Millis, Option<String>, bool),
+    Authenticating(Address, Millis, Option<String>, bool),
     Serving(Address),
     Ended,
 }
 
 /// A session that a server has established.
 #[derive(Clone, Copy, Debug)]
-struct Granted {
+struct EstablishedSession {
     id: i64,
     password: [u8; PASSWORD_LEN],
     timeout_ms: i64,
@@ -86,112 +86,118 @@ struct Granted {
 
 /// A request that has no reply yet. It is kept small, because the load generator holds many.
 #[derive(Debug)]
-struct Asked {
+struct PendingRequest {
     /// `None` if the caller no longer waits for the reply.
-    ticket: Option<Ticket>,
+    id: Option<RequestId>,
     /// The request's effect on the watches if it succeeds.
-    watch: Option<Box<(Effect, Box<str>)>>,
+    watch: Option<Box<(WatchEffect, Box<str>)>>,
     /// Whether the request closes the session.
-    is_last: bool,
+    closes_session: bool,
     /// Whether the caller needs the body of the reply.
     is_record_wanted: bool,
     reach: Reach,
 }
 
-impl Asked {
+impl PendingRequest {
     fn end(self, outcome: Result<Reply, Failure>) -> Option<Action> {
-        self.ticket.map(|ticket| Action::Answer(ticket, outcome))
+        self.id.map(|ticket| Action::Answer(ticket, outcome))
     }
 }
 
 /// The state machine of one client session. It performs no I/O.
 #[derive(Debug)]
 pub struct Core {
-    wishes: Wishes,
+    config: SessionConfig,
     servers: Servers,
     phase: Phase,
-    granted: Option<Granted>,
+    established: Option<EstablishedSession>,
     lease: Lease,
     /// The highest zxid seen from any server.
-    seen: i64,
+    last_zxid_seen: i64,
     watches: Watches,
-    tickets: u64,
+    last_request_id: u64,
     next_xid: i32,
     /// Queued requests with their encoded frames.
-    unsent: VecDeque<(Vec<u8>, Asked)>,
+    unsent: VecDeque<(Vec<u8>, PendingRequest)>,
     /// Requests in flight, with their xids and send times.
-    sent: VecDeque<(i32, Millis, Asked)>,
+    sent: VecDeque<(i32, Millis, PendingRequest)>,
     /// When the outstanding ping was sent, if there is one.
     pinged: Option<Millis>,
     /// When data was last sent, and last received.
-    spoke: Millis,
-    heard: Millis,
+    last_sent: Millis,
+    last_received: Millis,
     received: Vec<u8>,
     /// The Kerberos context for the current server, if the client uses Kerberos.
-    introduction: Option<Introduction>,
+    gss_context: Option<GssContext>,
     /// While connected to a read-only server: the time of the next probe for a writable one, and the interval after
     /// that probe.
-    look: Option<(Millis, i64)>,
+    writable_probe: Option<(Millis, i64)>,
 }
 
 impl Core {
     /// Creates a session that is not yet connected. The first call to [`on_time`](Core::on_time) starts connecting.
-    pub fn new(servers: Servers, wishes: Wishes, now: Millis) -> Core {
+    pub fn new(servers: Servers, wishes: SessionConfig, now: Millis) -> Core {
         Core {
-            wishes,
+            config: wishes,
             servers,
-            phase: Phase::Resting(now),
-            granted: None,
+            phase: Phase::Backoff(now),
+            established: None,
             lease: Lease::default(),
-            seen: 0,
-            introduction: None,
+            last_zxid_seen: 0,
+            gss_context: None,
             watches: Watches::default(),
-            tickets: 0,
+            last_request_id: 0,
             next_xid: 1,
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
             pinged: None,
-            spoke: now,
-            heard: now,
+            last_sent: now,
+            last_received: now,
             received: Vec::new(),
-            look: None,
+            writable_probe: None,
         }
     }
 
     /// Returns whether another request may be submitted.
     pub fn has_room(&self) -> bool {
-        self.unsent.len() + self.sent.len() < self.wishes.requests_max
+        self.unsent.len() + self.sent.len() < self.config.requests_max
     }
 
     /// Returns the session id, or `None` if there is no session.
     pub fn session(&self) -> Option<i64> {
-        self.granted.map(|granted| granted.id)
+        self.established.map(|granted| granted.id)
     }
 
     /// Returns the negotiated session timeout, in ms.
     pub fn timeout_ms(&self) -> Option<i64> {
-        self.granted.map(|granted| granted.timeout_ms)
+        self.established.map(|granted| granted.timeout_ms)
     }
 
     /// Returns when the session is considered lost, unless a server responds first. This does not prove that the
     /// session is alive: see [`Core::lease_until`].
     pub fn lives_until(&self) -> Option<Millis> {
-        self.granted.map(|granted| granted.lives_until)
+        self.established.map(|granted| granted.lives_until)
     }
 
     /// Queues a request after all earlier ones.
     ///
     /// # Panics
     /// If [`has_room`](Core::has_room) is false.
-    pub fn submit(&mut self, request: &Request<'_>, now: Millis, out: &mut Vec<Action>) -> Ticket {
-        let ticket = self.take_ticket();
+    pub fn submit(&mut self, request: &Request<'_>, now: Millis, out: &mut Vec<Action>) -> RequestId {
+        let ticket = self.next_request_id();
         if self.phase == Phase::Ended {
             out.push(Action::Answer(ticket, Err(Failure::SessionLost)));
             return ticket;
         }
         let is_last = *request == Request::CloseSession;
         let watch = effect_of(request).map(Box::new);
-        let asked = Asked { ticket: Some(ticket), watch, is_last, is_record_wanted: true, reach: Reach::of(request) };
+        let asked = PendingRequest {
+            id: Some(ticket),
+            watch,
+            closes_session: is_last,
+            is_record_wanted: true,
+            reach: Reach::of(request),
+        };
         self.unsent.push_back((framed(0, request), asked));
         self.send_waiting(now, out);
         ticket
@@ -204,27 +210,32 @@ impl Core {
     ///
     /// # Panics
     /// Like `submit`, and if the session has ended.
-    pub fn submit_frame(&mut self, frame: &mut [u8], now: Millis) -> (Ticket, bool) {
+    pub fn submit_frame(&mut self, frame: &mut [u8], now: Millis) -> (RequestId, bool) {
         assert!(self.phase != Phase::Ended, "a frame was submitted after the session ended");
-        let ticket = self.take_ticket();
-        let asked =
-            Asked { ticket: Some(ticket), watch: None, is_last: false, is_record_wanted: false, reach: Reach::Member };
+        let ticket = self.next_request_id();
+        let asked = PendingRequest {
+            id: Some(ticket),
+            watch: None,
+            closes_session: false,
+            is_record_wanted: false,
+            reach: Reach::Member,
+        };
         let is_served = matches!(self.phase, Phase::Serving(_));
         if is_served {
             let xid = self.take_xid();
-            number(frame, xid);
+            set_xid(frame, xid);
             self.sent.push_back((xid, now, asked));
-            self.spoke = now;
+            self.last_sent = now;
         } else {
             self.unsent.push_back((frame.to_vec(), asked));
         }
         (ticket, is_served)
     }
 
-    fn take_ticket(&mut self) -> Ticket {
+    fn next_request_id(&mut self) -> RequestId {
         assert!(self.has_room(), "the caller must check has_room before it submits a request");
-        self.tickets += 1;
-        Ticket(self.tickets)
+        self.last_request_id += 1;
+        RequestId(self.last_request_id)
     }
 
     fn take_xid(&mut self) -> i32 {
@@ -237,52 +248,52 @@ impl Core {
     pub fn replace_servers(&mut self, servers: Vec<Address>, now: Millis, out: &mut Vec<Action>) {
         let present = if let Phase::Serving(server) = &self.phase { Some(server) } else { None };
         if self.servers.replace(servers, present) {
-            self.leave(now, out);
+            self.disconnect(now, out);
         }
     }
 
     /// Called when a probe finds a writable server. Moves to it if the current server is read-only.
-    pub fn on_better(&mut self, server: Address, now: Millis, out: &mut Vec<Action>) {
-        if self.look.is_some() {
+    pub fn on_writable_server(&mut self, server: Address, now: Millis, out: &mut Vec<Action>) {
+        if self.writable_probe.is_some() {
             self.servers.prefer(server);
-            self.leave(now, out);
+            self.disconnect(now, out);
         }
     }
 
     /// Adds credentials for this and every later connection. If a server rejects them, the session ends.
     pub fn authenticate(&mut self, scheme: &str, proof: &[u8], now: Millis, out: &mut Vec<Action>) {
-        self.wishes.identities.push((scheme.into(), proof.into()));
+        self.config.identities.push((scheme.into(), proof.into()));
         match self.phase {
             // SASL must be the first exchange on a connection, so reconnect.
-            Phase::Serving(_) if scheme == SASL => self.leave(now, out),
-            Phase::Serving(_) => out.push(Action::Send(introduction(scheme, proof))),
+            Phase::Serving(_) if scheme == SASL => self.disconnect(now, out),
+            Phase::Serving(_) => out.push(Action::Send(auth_frame(scheme, proof))),
             _ => {}
         }
     }
 
     /// Cancels a request: its reply is discarded, and if it has not been sent yet it never will be.
-    pub fn forget(&mut self, ticket: Ticket) {
-        self.unsent.retain(|(_, asked)| asked.ticket != Some(ticket));
-        let sent = self.sent.iter_mut().find(|(_, _, asked)| asked.ticket == Some(ticket));
-        sent.into_iter().for_each(|(_, _, asked)| asked.ticket = None);
+    pub fn forget(&mut self, ticket: RequestId) {
+        self.unsent.retain(|(_, asked)| asked.id != Some(ticket));
+        let sent = self.sent.iter_mut().find(|(_, _, asked)| asked.id == Some(ticket));
+        sent.into_iter().for_each(|(_, _, asked)| asked.id = None);
     }
 
     /// Called when the requested connection is established.
     pub fn on_connected(&mut self, now: Millis, out: &mut Vec<Action>) {
         let Phase::Connecting(server, until) = &self.phase else { return };
-        self.phase = Phase::Greeting(server.clone(), *until);
+        self.phase = Phase::Handshaking(server.clone(), *until);
         self.received.clear();
         let (session_id, password) =
-            self.granted.map_or((0, [0; PASSWORD_LEN]), |granted| (granted.id, granted.password));
+            self.established.map_or((0, [0; PASSWORD_LEN]), |granted| (granted.id, granted.password));
         let request = ConnectRequest {
             protocol_version: 0,
-            last_zxid_seen: self.seen,
-            timeout_ms: self.wishes.timeout_ms,
+            last_zxid_seen: self.last_zxid_seen,
+            timeout_ms: self.config.timeout_ms,
             session_id,
             password: Some(&password),
-            read_only: Some(self.wishes.is_read_enough),
+            read_only: Some(self.config.is_read_enough),
         };
-        self.spoke = now;
+        self.last_sent = now;
         out.push(Action::Send(bare(&request)));
     }
 
@@ -295,21 +306,21 @@ impl Core {
             out.push(Action::Become(State::Suspended));
         }
         let sent = std::mem::take(&mut self.sent);
-        out.extend(sent.into_iter().filter_map(|(_, _, asked)| asked.end(Err(Failure::Unknown))));
-        (self.pinged, self.look) = (None, None);
-        let rest_ms = if self.servers.is_round_over() { self.wishes.rest_ms } else { 0 };
-        self.phase = Phase::Resting(now.plus(rest_ms));
+        out.extend(sent.into_iter().filter_map(|(_, _, asked)| asked.end(Err(Failure::ConnectionLoss))));
+        (self.pinged, self.writable_probe) = (None, None);
+        let rest_ms = if self.servers.is_round_over() { self.config.rest_ms } else { 0 };
+        self.phase = Phase::Backoff(now.plus(rest_ms));
         self.on_time(now, out);
     }
 
     /// Handles received bytes. This is for drivers that do not split the stream into frames.
     pub fn on_bytes(&mut self, bytes: &[u8], now: Millis, out: &mut Vec<Action>) {
-        self.heard = now;
+        self.last_received = now;
         self.received.extend_from_slice(bytes);
         let mut received = std::mem::take(&mut self.received);
         let mut rest = &received[..];
         loop {
-            match frame::split(rest, ANSWER_LEN_MAX) {
+            match frame::split(rest, REPLY_LEN_MAX) {
                 Ok(Split::Frame { body_len }) => {
                     let (message, behind) = rest[frame::HEADER_LEN..].split_at(body_len);
                     rest = behind;
@@ -318,7 +329,7 @@ impl Core {
                     }
                 }
                 Ok(Split::Partial { .. }) => break,
-                Err(_) => return self.leave(now, out),
+                Err(_) => return self.disconnect(now, out),
             }
         }
         // A large reply arrives in many reads. Reuse the buffer, so that the partial frame is not copied on each one.
@@ -329,23 +340,23 @@ impl Core {
 
     /// Handles one message, without its length prefix. Returns false if the connection must no longer be used.
     pub fn on_message(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> bool {
-        self.heard = now;
-        if self.take(message, now, out).is_none() {
-            self.leave(now, out);
+        self.last_received = now;
+        if self.handle_message(message, now, out).is_none() {
+            self.disconnect(now, out);
             return false;
         }
         self.phase != Phase::Ended
     }
 
     /// Returns `None` if the message is invalid or the server rejects the session.
-    fn take(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
-        if let Phase::Greeting(server, _) = &self.phase {
+    fn handle_message(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
+        if let Phase::Handshaking(server, _) = &self.phase {
             let server = server.clone();
             let response: ConnectResponse<'_> = decode(message).ok()?;
-            return self.on_granted(server, &response, now, out);
+            return self.on_connect_response(server, &response, now, out);
         }
-        if let Phase::Proving(..) = &self.phase {
-            return self.on_proof(message, now, out);
+        if let Phase::Authenticating(..) = &self.phase {
+            return self.on_sasl_response(message, now, out);
         }
         let header: ReplyHeader = decode(message.get(..HEADER_LEN)?).ok()?;
         let record = &message[HEADER_LEN..];
@@ -361,12 +372,12 @@ impl Core {
                     self.note_answer(Reach::Member, pinged, now);
                 }
             }
-            xid::AUTH if header.err != 0 => self.refuse(out),
+            xid::AUTH if header.err != 0 => self.fail_authentication(out),
             xid::AUTH | xid::SET_WATCHES => {}
             xid => {
                 self.sent.front().filter(|(sent, ..)| *sent == xid)?;
                 let (_, at, asked) = self.sent.pop_front()?;
-                self.seen = self.seen.max(header.zxid);
+                self.last_zxid_seen = self.last_zxid_seen.max(header.zxid);
                 self.note_answer(asked.reach.answered(header.err, record), at, now);
                 self.on_answer(asked, header, record, out);
             }
@@ -375,14 +386,16 @@ impl Core {
         Some(())
     }
 
-    fn on_answer(&mut self, asked: Asked, header: ReplyHeader, record: &[u8], out: &mut Vec<Action>) {
+    fn on_answer(&mut self, asked: PendingRequest, header: ReplyHeader, record: &[u8], out: &mut Vec<Action>) {
         match asked.watch.as_deref() {
-            Some((Effect::Sets(Kind::Exist), path)) if header.err == 0 => self.watches.add(Kind::Data, path),
-            Some((Effect::Sets(Kind::Exist), path)) if header.err == Code::NoNode.to_i32() => {
-                self.watches.add(Kind::Exist, path);
+            Some((WatchEffect::Sets(WatchKind::Exist), path)) if header.err == 0 => {
+                self.watches.add(WatchKind::Data, path)
             }
-            Some((Effect::Sets(kind), path)) if header.err == 0 => self.watches.add(*kind, path),
-            Some((Effect::Ends(kinds), path)) if header.err == 0 => {
+            Some((WatchEffect::Sets(WatchKind::Exist), path)) if header.err == Code::NoNode.to_i32() => {
+                self.watches.add(WatchKind::Exist, path);
+            }
+            Some((WatchEffect::Sets(kind), path)) if header.err == 0 => self.watches.add(*kind, path),
+            Some((WatchEffect::Ends(kinds), path)) if header.err == 0 => {
                 kinds.iter().for_each(|kind| self.watches.remove(*kind, path));
             }
             _ => {}
@@ -390,7 +403,7 @@ impl Core {
         let record = if asked.is_record_wanted { record } else { &[] };
         let reply = || Reply { zxid: header.zxid, record: record.to_vec() };
         let outcome = if header.err == 0 { Ok(reply()) } else { Err(Failure::Code(header.err)) };
-        let is_last = asked.is_last;
+        let is_last = asked.closes_session;
         out.extend(asked.end(outcome));
         if is_last {
             out.push(Action::Close);
@@ -399,7 +412,7 @@ impl Core {
     }
 
     /// Handles the handshake response, which either establishes the session or reports that it has expired.
-    fn on_granted(
+    fn on_connect_response(
         &mut self,
         server: Address,
         response: &ConnectResponse<'_>,
@@ -408,24 +421,24 @@ impl Core {
     ) -> Option<()> {
         if response.session_id == 0 || response.timeout_ms <= 0 {
             // If there was no session yet, the server is full or is not serving, and this counts as a failed attempt.
-            if self.granted.is_some() {
+            if self.established.is_some() {
                 self.servers.on_connected();
             }
-            self.lose(out);
+            self.lose_session(out);
             return None;
         }
         let password = response.password.and_then(|password| password.try_into().ok()).unwrap_or_default();
         let timeout_ms = i64::from(response.timeout_ms);
-        self.lease.on_handshake(self.spoke, timeout_ms, self.session() == Some(response.session_id));
-        self.granted = Some(Granted { id: response.session_id, password, timeout_ms, lives_until: now });
-        self.note_answer(Reach::Member, self.spoke, now);
+        self.lease.on_handshake(self.last_sent, timeout_ms, self.session() == Some(response.session_id));
+        self.established = Some(EstablishedSession { id: response.session_id, password, timeout_ms, lives_until: now });
+        self.note_answer(Reach::Member, self.last_sent, now);
         self.servers.on_connected();
         let is_read_only = response.read_only == Some(true);
-        let has_password = self.wishes.identities.iter().any(|(scheme, _)| &**scheme == SASL);
-        let first = self.introduction.as_ref().map(|introduction| &*introduction.ticket);
+        let has_password = self.config.identities.iter().any(|(scheme, _)| &**scheme == SASL);
+        let first = self.gss_context.as_ref().map(|introduction| &*introduction.ticket);
         if let Some(first) = first.or_else(|| has_password.then_some(b"")) {
-            self.phase = Phase::Proving(server, now.plus(timeout_ms / 3), None, is_read_only);
-            out.push(Action::Send(login(first)));
+            self.phase = Phase::Authenticating(server, now.plus(timeout_ms / 3), None, is_read_only);
+            out.push(Action::Send(sasl_frame(first)));
         } else {
             self.serve(server, is_read_only, now, out);
         }
@@ -435,11 +448,11 @@ impl Core {
     /// Starts using the connection: sends the credentials, the watches and the queued requests.
     fn serve(&mut self, server: Address, is_read_only: bool, now: Millis, out: &mut Vec<Action>) {
         self.phase = Phase::Serving(server);
-        let identities = self.wishes.identities.iter().filter(|(scheme, _)| &**scheme != SASL);
-        out.extend(identities.map(|(scheme, proof)| Action::Send(introduction(scheme, proof))));
-        let again = self.watches.requests(self.seen);
+        let identities = self.config.identities.iter().filter(|(scheme, _)| &**scheme != SASL);
+        out.extend(identities.map(|(scheme, proof)| Action::Send(auth_frame(scheme, proof))));
+        let again = self.watches.requests(self.last_zxid_seen);
         out.extend(again.iter().map(|request| Action::Send(framed(xid::SET_WATCHES, request))));
-        self.look = is_read_only.then_some((now.plus(LOOKS_MS.0), LOOKS_MS.0));
+        self.writable_probe = is_read_only.then_some((now.plus(PROBE_INTERVAL_MS.0), PROBE_INTERVAL_MS.0));
         out.push(Action::Become(State::Connected { is_read_only }));
         self.send_waiting(now, out);
     }
@@ -447,7 +460,7 @@ impl Core {
     /// Records that the server has answered a request that was sent at `sent_at`.
     fn note_answer(&mut self, reach: Reach, sent_at: Millis, now: Millis) {
         self.lease.on_answer(reach, sent_at, now);
-        if let Some(granted) = &mut self.granted {
+        if let Some(granted) = &mut self.established {
             let margin_ms = MARGIN_MS.min(granted.timeout_ms / 4);
             granted.lives_until = granted.lives_until.max(sent_at.plus(granted.timeout_ms - margin_ms));
         }
@@ -458,22 +471,22 @@ impl Core {
         while let Some((mut frame, mut asked)) = self.unsent.pop_front() {
             self.lease.on_send(&mut asked.reach);
             let xid = self.take_xid();
-            number(&mut frame, xid);
+            set_xid(&mut frame, xid);
             out.push(Action::Send(frame));
             self.sent.push_back((xid, now, asked));
-            self.spoke = now;
+            self.last_sent = now;
         }
     }
 
     /// Closes the connection and moves on to the next server.
-    fn leave(&mut self, now: Millis, out: &mut Vec<Action>) {
+    fn disconnect(&mut self, now: Millis, out: &mut Vec<Action>) {
         out.push(Action::Close);
         self.on_closed(now, out);
     }
 
     /// Drops the session and its watches, and fails the unsent requests.
-    fn lose(&mut self, out: &mut Vec<Action>) {
-        if self.granted.take().is_some() {
+    fn lose_session(&mut self, out: &mut Vec<Action>) {
+        if self.established.take().is_some() {
             out.push(Action::Become(State::Lost));
         }
         self.watches.clear();
@@ -483,10 +496,10 @@ impl Core {
 
     fn end(&mut self, state: State, out: &mut Vec<Action>) {
         self.phase = Phase::Ended;
-        self.granted = None;
+        self.established = None;
         let sent = std::mem::take(&mut self.sent).into_iter().map(|(_, _, asked)| asked);
         let unsent = std::mem::take(&mut self.unsent).into_iter().map(|(_, asked)| asked);
-        let left: Vec<Asked> = sent.chain(unsent).collect();
+        let left: Vec<PendingRequest> = sent.chain(unsent).collect();
         out.extend(left.into_iter().filter_map(|asked| asked.end(Err(Failure::SessionLost))));
         out.push(Action::Become(state));
     }
@@ -494,59 +507,65 @@ impl Core {
     /// Handles all timers that are due at `now`.
     pub fn on_time(&mut self, now: Millis, out: &mut Vec<Action>) {
         let is_served = matches!(self.phase, Phase::Serving(_));
-        if !is_served && self.granted.is_some_and(|granted| now >= granted.lives_until) {
-            self.lose(out);
-            if let Phase::Greeting(..) | Phase::Proving(..) = self.phase {
+        if !is_served && self.established.is_some_and(|granted| now >= granted.lives_until) {
+            self.lose_session(out);
+            if let Phase::Handshaking(..) | Phase::Authenticating(..) = self.phase {
                 // Abort the handshake. Otherwise the server might resume the abandoned session and keep its ephemeral
                 // znodes alive.
-                return self.leave(now, out);
+                return self.disconnect(now, out);
             }
         }
         match &self.phase {
-            Phase::Resting(until) if now >= *until => {
+            Phase::Backoff(until) if now >= *until => {
                 let server = self.servers.next_try();
-                let share_ms = i64::from(self.wishes.timeout_ms) / self.servers.count() as i64;
+                let share_ms = i64::from(self.config.timeout_ms) / self.servers.count() as i64;
                 let share_ms = self.lease.attempt_limit_ms(share_ms, self.servers.count());
-                self.phase = Phase::Connecting(server.clone(), now.plus(share_ms.max(TRY_MIN_MS)));
+                self.phase = Phase::Connecting(server.clone(), now.plus(share_ms.max(ATTEMPT_MIN_MS)));
                 out.push(Action::Connect(server));
             }
-            Phase::Connecting(_, until) | Phase::Greeting(_, until) | Phase::Proving(_, until, ..) if now >= *until => {
-                self.leave(now, out)
+            Phase::Connecting(_, until) | Phase::Handshaking(_, until) | Phase::Authenticating(_, until, ..)
+                if now >= *until =>
+            {
+                self.disconnect(now, out)
             }
             Phase::Serving(server) => {
-                let timeout_ms = self.granted.map_or(0, |granted| granted.timeout_ms);
-                if now >= self.heard.plus(timeout_ms * 2 / 3) {
-                    return self.leave(now, out);
+                let timeout_ms = self.established.map_or(0, |granted| granted.timeout_ms);
+                if now >= self.last_received.plus(timeout_ms * 2 / 3) {
+                    return self.disconnect(now, out);
                 }
-                if let Some((at, pause_ms)) = self.look.filter(|(at, _)| now >= *at) {
-                    self.look = Some((at.plus(pause_ms), (pause_ms * 2).min(LOOKS_MS.1)));
+                if let Some((at, pause_ms)) = self.writable_probe.filter(|(at, _)| now >= *at) {
+                    self.writable_probe = Some((at.plus(pause_ms), (pause_ms * 2).min(PROBE_INTERVAL_MS.1)));
                     out.extend(self.servers.another(server).map(Action::Look));
                 }
-                if self.pinged.is_none() && now >= self.spoke.plus(self.lease.ping_interval_ms()) {
-                    (self.pinged, self.spoke) = (Some(now), now);
+                if self.pinged.is_none() && now >= self.last_sent.plus(self.lease.ping_interval_ms()) {
+                    (self.pinged, self.last_sent) = (Some(now), now);
                     out.push(Action::Send(framed(xid::PING, &Request::Ping)));
                 }
             }
-            Phase::Resting(_) | Phase::Connecting(..) | Phase::Greeting(..) | Phase::Proving(..) | Phase::Ended => {}
+            Phase::Backoff(_)
+            | Phase::Connecting(..)
+            | Phase::Handshaking(..)
+            | Phase::Authenticating(..)
+            | Phase::Ended => {}
         }
     }
 
     /// Returns when [`on_time`](Core::on_time) must next be called.
     pub fn next_time(&self) -> Option<Millis> {
-        let timeout_ms = self.granted.map_or(0, |granted| granted.timeout_ms);
+        let timeout_ms = self.established.map_or(0, |granted| granted.timeout_ms);
         let next = match &self.phase {
-            Phase::Resting(until)
+            Phase::Backoff(until)
             | Phase::Connecting(_, until)
-            | Phase::Greeting(_, until)
-            | Phase::Proving(_, until, ..) => *until,
+            | Phase::Handshaking(_, until)
+            | Phase::Authenticating(_, until, ..) => *until,
             Phase::Serving(_) => {
-                let silence = self.heard.plus(timeout_ms * 2 / 3);
-                let ping = self.pinged.is_none().then(|| self.spoke.plus(self.lease.ping_interval_ms()));
-                return ping.into_iter().chain(self.look.map(|(at, _)| at)).chain([silence]).min();
+                let silence = self.last_received.plus(timeout_ms * 2 / 3);
+                let ping = self.pinged.is_none().then(|| self.last_sent.plus(self.lease.ping_interval_ms()));
+                return ping.into_iter().chain(self.writable_probe.map(|(at, _)| at)).chain([silence]).min();
             }
             Phase::Ended => return None,
         };
-        Some(self.granted.map_or(next, |granted| next.min(granted.lives_until)))
+        Some(self.established.map_or(next, |granted| next.min(granted.lives_until)))
     }
 }
 
@@ -557,7 +576,7 @@ impl Core {
 pub fn fuzz_answers(bytes: &[u8]) {
     let server = Address { host: "a".into(), port: 1 };
     let servers = Servers::new(vec![server], Policy::Random, 0);
-    let wishes = Wishes::of_timeout(10_000);
+    let wishes = SessionConfig::with_timeout(10_000);
     let (now, mut out) = (Millis::new(0), Vec::new());
     let mut core = Core::new(servers, wishes, now);
     for path in ["/a", "/b"] {

@@ -16,11 +16,11 @@ pub enum ClientError {
         path: Box<str>,
     },
     /// The server rejected the credentials.
-    NotBelieved,
+    AuthFailed,
     /// The connection was lost before the reply, so the operation may or may not have been applied.
-    Unknown,
+    ConnectionLoss,
     /// The session is closed, or expired while the operation depended on it.
-    Over,
+    SessionExpired,
     /// A znode's data or a reply is not in the expected format.
     Nonsense {
         /// The path of the znode.
@@ -31,7 +31,7 @@ pub enum ClientError {
 }
 
 /// User-facing descriptions of error codes.
-const MEANINGS: [(Code, &str); 17] = [
+const CODE_DESCRIPTIONS: [(Code, &str); 17] = [
     (Code::NoNode, "no such znode"),
     (Code::NodeExists, "the znode already exists"),
     (Code::NotEmpty, "the znode has children"),
@@ -52,8 +52,8 @@ const MEANINGS: [(Code, &str); 17] = [
 ];
 
 /// Returns a user-facing description of a ZooKeeper error code.
-pub fn meaning(code: i32) -> String {
-    let known = MEANINGS.iter().find(|(known, _)| known.to_i32() == code);
+pub fn describe_code(code: i32) -> String {
+    let known = CODE_DESCRIPTIONS.iter().find(|(known, _)| known.to_i32() == code);
     known.map_or_else(|| format!("the server returned error code {code}"), |(_, meaning)| (*meaning).to_owned())
 }
 
@@ -64,7 +64,7 @@ impl ClientError {
     }
 
     /// Creates the error for unexpected data in the znode at `path`.
-    pub fn nonsense(path: &str, problem: impl Into<Box<str>>) -> ClientError {
+    pub fn invalid_data(path: &str, problem: impl Into<Box<str>>) -> ClientError {
         ClientError::Nonsense { path: path.into(), problem: problem.into() }
     }
 
@@ -77,16 +77,16 @@ impl ClientError {
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ClientError::Refused { code, path } if path.is_empty() => f.write_str(&meaning(*code)),
-            ClientError::Refused { code, path } => write!(f, "{path}: {}", meaning(*code)),
-            ClientError::NotBelieved => {
+            ClientError::Refused { code, path } if path.is_empty() => f.write_str(&describe_code(*code)),
+            ClientError::Refused { code, path } => write!(f, "{path}: {}", describe_code(*code)),
+            ClientError::AuthFailed => {
                 f.write_str("authentication failed: the server rejected the credentials; check --auth")
             }
-            ClientError::Unknown => f.write_str(
+            ClientError::ConnectionLoss => f.write_str(
                 "the connection was lost before the reply; the operation may have been applied, so check before \
                      you retry",
             ),
-            ClientError::Over => f.write_str("the session has expired or was closed"),
+            ClientError::SessionExpired => f.write_str("the session has expired or was closed"),
             ClientError::Nonsense { path, problem } => write!(f, "{path}: {problem}"),
         }
     }

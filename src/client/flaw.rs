@@ -9,17 +9,17 @@ use crate::znodes::parent;
 
 /// A typical client bug that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum InjectedClientBug {
     /// Retries a request after a connection loss, although it may already have been applied.
     RepeatsBlindly,
     /// Watches the parent's data instead of the znode's.
     WatchesTheParent,
 }
 
-impl Flaw {
+impl InjectedClientBug {
     /// Returns whether the client retries the request after this result.
     pub fn repeats(self, answer: &Result<Reply, Failure>) -> bool {
-        self == Flaw::RepeatsBlindly && *answer == Err(Failure::Unknown)
+        self == InjectedClientBug::RepeatsBlindly && *answer == Err(Failure::ConnectionLoss)
     }
 
     /// Returns the altered request to send instead, if this bug alters it.
@@ -31,6 +31,6 @@ impl Flaw {
             _ => return None,
         };
         *path = Cow::Owned(parent(path).to_owned());
-        (self == Flaw::WatchesTheParent).then_some(request)
+        (self == InjectedClientBug::WatchesTheParent).then_some(request)
     }
 }

@@ -23,15 +23,15 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::connect_string::Address;
-use crate::core::{Action, Core, Event, Failure, Reply, State, Ticket, Wishes};
-use crate::flaw::Flaw;
+use crate::core::{Action, Core, Event, Failure, Reply, RequestId, SessionConfig, State};
+use crate::flaw::InjectedClientBug;
 use crate::servers::Servers;
 
 /// How long `close` waits for the server's reply.
-const FAREWELL_MS: i64 = 1_000;
+const CLOSE_TIMEOUT_MS: i64 = 1_000;
 /// The most requests that one [`request_all`](Client::request_all) keeps in flight, which leaves room for other
 /// callers.
-const AT_ONCE_MAX: usize = 200;
+const PIPELINE_MAX: usize = 200;
 
 /// The most events buffered per listener. Further events are dropped.
 const EVENTS_MAX: usize = 10_000;
@@ -44,11 +44,11 @@ struct Inner {
     core: RefCell<Core>,
     /// Actions that the driver has not taken yet.
     actions: RefCell<Vec<Action>>,
-    answers: RefCell<HashMap<Ticket, Result<Reply, Failure>>>,
+    answers: RefCell<HashMap<RequestId, Result<Reply, Failure>>>,
     waiting: RefCell<Vec<Waker>>,
     state: Cell<State>,
     /// The number of watch events and state changes so far.
-    happened: Cell<u64>,
+    change_count: Cell<u64>,
     now: Cell<Millis>,
     /// The earliest deadline of any sleeping future.
     alarm: Cell<Option<Millis>>,
@@ -56,8 +56,8 @@ struct Inner {
     listeners: RefCell<Vec<Weak<RefCell<VecDeque<Event>>>>>,
     random: RefCell<SmallRng>,
     /// Why the last connection attempt failed.
-    complaint: RefCell<Option<Box<str>>>,
-    flaw: Cell<Option<Flaw>>,
+    connect_error: RefCell<Option<Box<str>>>,
+    injected_bug: Cell<Option<InjectedClientBug>>,
     /// The ACL of new nodes.
     acl: RefCell<Vec<Acl<'static>>>,
     /// The first node that was created, not counting parents.
@@ -67,7 +67,7 @@ struct Inner {
 /// A stream of the watch events that the session receives after the call to [`Client::events`].
 pub struct Events {
     client: Client,
-    kept: Rc<RefCell<VecDeque<Event>>>,
+    queue: Rc<RefCell<VecDeque<Event>>>,
 }
 
 impl Events {
@@ -78,26 +78,26 @@ impl Events {
 
     /// Returns the next event if one is queued.
     pub fn take(&self) -> Option<Event> {
-        self.kept.borrow_mut().pop_front()
+        self.queue.borrow_mut().pop_front()
     }
 }
 
 impl Client {
     /// Creates a client that is not yet connected. It connects once a driver runs it.
-    pub fn new(servers: Servers, wishes: Wishes, now: Millis, seed: u64) -> Client {
+    pub fn new(servers: Servers, wishes: SessionConfig, now: Millis, seed: u64) -> Client {
         Client(Rc::new(Inner {
             core: RefCell::new(Core::new(servers, wishes, now)),
             actions: RefCell::default(),
             answers: RefCell::default(),
             waiting: RefCell::default(),
             state: Cell::new(State::Suspended),
-            happened: Cell::new(0),
+            change_count: Cell::new(0),
             now: Cell::new(now),
             alarm: Cell::new(None),
             listeners: RefCell::default(),
             random: RefCell::new(SmallRng::seed_from_u64(seed)),
-            complaint: RefCell::default(),
-            flaw: Cell::new(None),
+            connect_error: RefCell::default(),
+            injected_bug: Cell::new(None),
             acl: RefCell::new(vec![Acl::open()]),
             created: OnceCell::new(),
         }))
@@ -111,10 +111,10 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped before the request is sent, it is never sent. If it is dropped later, the request may
     /// still be applied.
-    pub async fn ask(&self, request: &Request<'_>) -> Result<Reply, Failure> {
+    pub async fn request(&self, request: &Request<'_>) -> Result<Reply, Failure> {
         loop {
             let answer = self.submit(request).await.answer().await;
-            if !self.0.flaw.get().is_some_and(|flaw| flaw.repeats(&answer)) {
+            if !self.0.injected_bug.get().is_some_and(|flaw| flaw.repeats(&answer)) {
                 return answer;
             }
         }
@@ -124,13 +124,13 @@ impl Client {
     ///
     /// # Cancel safety
     /// The same as [`request`](Client::request), for each request.
-    pub async fn ask_all(&self, requests: &[Request<'_>]) -> Vec<Result<Reply, Failure>> {
+    pub async fn request_all(&self, requests: &[Request<'_>]) -> Vec<Result<Reply, Failure>> {
         let mut asked = Vec::with_capacity(requests.len());
         let mut answers = Vec::with_capacity(requests.len());
         for request in requests {
             // When the window is full, wait for the oldest reply.
-            if asked.len() - answers.len() == AT_ONCE_MAX {
-                let first: &Asked<'_> = &asked[answers.len()];
+            if asked.len() - answers.len() == PIPELINE_MAX {
+                let first: &PendingReply<'_> = &asked[answers.len()];
                 answers.push(first.answer().await);
             }
             asked.push(self.submit(request).await);
@@ -141,18 +141,18 @@ impl Client {
         answers
     }
 
-    async fn submit(&self, request: &Request<'_>) -> Asked<'_> {
+    async fn submit(&self, request: &Request<'_>) -> PendingReply<'_> {
         self.wait_until(|inner| inner.core.borrow().has_room().then_some(())).await;
-        let tampered = self.0.flaw.get().and_then(|flaw| flaw.tampered(request));
+        let tampered = self.0.injected_bug.get().and_then(|flaw| flaw.tampered(request));
         let request = tampered.as_ref().unwrap_or(request);
-        Asked { client: self, ticket: self.act(|core, now, out| core.submit(request, now, out)) }
+        PendingReply { client: self, ticket: self.with_core(|core, now, out| core.submit(request, now, out)) }
     }
 
     /// Subscribes to all future watch events.
     pub fn events(&self) -> Events {
         let kept = Rc::new(RefCell::default());
         self.0.listeners.borrow_mut().push(Rc::downgrade(&kept));
-        Events { client: self.clone(), kept }
+        Events { client: self.clone(), queue: kept }
     }
 
     /// Returns 64 random bits from the client's seeded generator.
@@ -161,23 +161,23 @@ impl Client {
     }
 
     /// Returns why the last connection attempt failed.
-    pub fn complaint(&self) -> Option<Box<str>> {
-        self.0.complaint.borrow().clone()
+    pub fn connect_error(&self) -> Option<Box<str>> {
+        self.0.connect_error.borrow().clone()
     }
 
     /// For drivers: records why a connection attempt failed.
-    pub fn complain(&self, why: impl Into<Box<str>>) {
-        *self.0.complaint.borrow_mut() = Some(why.into());
+    pub fn set_connect_error(&self, why: impl Into<Box<str>>) {
+        *self.0.connect_error.borrow_mut() = Some(why.into());
     }
 
     /// For the simulator: injects a client bug.
-    pub fn plant(&self, flaw: Flaw) {
-        self.0.flaw.set(Some(flaw));
+    pub fn inject_bug(&self, flaw: InjectedClientBug) {
+        self.0.injected_bug.set(Some(flaw));
     }
 
     /// Adds credentials that apply to all later requests. If the server rejects them, the session ends.
     pub fn authenticate(&self, scheme: &str, proof: &[u8]) {
-        self.act(|core, now, out| core.authenticate(scheme, proof, now, out));
+        self.with_core(|core, now, out| core.authenticate(scheme, proof, now, out));
     }
 
     /// Sets the ACL of the nodes that this client and the recipes on it create. The default is open to all.
@@ -208,13 +208,13 @@ impl Client {
 
     /// Closes the session, which deletes its ephemeral znodes. Waits briefly for the server's reply.
     pub async fn close(&self) {
-        let closed = async { drop(self.ask(&Request::CloseSession).await) };
-        future::or(closed, self.sleep_until(self.now().plus(FAREWELL_MS))).await;
+        let closed = async { drop(self.request(&Request::CloseSession).await) };
+        future::or(closed, self.sleep_until(self.now().plus(CLOSE_TIMEOUT_MS))).await;
     }
 
     /// Replaces the server list. Reconnects to another server if that is needed to keep clients evenly distributed.
     pub fn replace_servers(&self, servers: Vec<Address>) {
-        self.act(|core, now, out| core.replace_servers(servers, now, out));
+        self.with_core(|core, now, out| core.replace_servers(servers, now, out));
     }
 
     /// Returns whether both handles share one session.
@@ -255,32 +255,32 @@ impl Client {
 
     /// Returns a counter that increases with each watch event and state change. Read it before reading the tree, so
     /// that no change is missed.
-    pub fn happened(&self) -> u64 {
-        self.0.happened.get()
+    pub fn change_count(&self) -> u64 {
+        self.0.change_count.get()
     }
 
     /// Waits until the [change counter](Client::change_count) exceeds `before`.
-    pub async fn happened_since(&self, before: u64) {
-        self.wait_until(|inner| (inner.happened.get() > before).then_some(())).await;
+    pub async fn wait_for_change(&self, before: u64) {
+        self.wait_until(|inner| (inner.change_count.get() > before).then_some(())).await;
     }
 
-    /// Like [`wait_for_change`](Client::wait_for_change), but returns false once the deadline `give_up` is reached.
-    pub async fn happened_until(&self, before: u64, give_up: Option<Millis>) -> bool {
+    /// Like [`wait_for_change`](Client::wait_for_change), but returns false once the deadline `deadline` is reached.
+    pub async fn wait_for_change_until(&self, before: u64, give_up: Option<Millis>) -> bool {
         let Some(give_up) = give_up else {
-            self.happened_since(before).await;
+            self.wait_for_change(before).await;
             return true;
         };
-        future::or(self.happened_since(before), self.sleep_until(give_up)).await;
+        future::or(self.wait_for_change(before), self.sleep_until(give_up)).await;
         self.now() < give_up
     }
 
-    /// Waits until the client has been disconnected for `patience_ms`.
-    pub async fn unserved_for(&self, patience_ms: i64) {
+    /// Waits until the client has been disconnected for `silence_limit_ms`.
+    pub async fn disconnected_for(&self, patience_ms: i64) {
         loop {
-            let happened = self.happened();
+            let happened = self.change_count();
             let is_served = matches!(self.state(), State::Connected { .. });
             let until = (!is_served).then(|| self.now().plus(patience_ms));
-            if !self.happened_until(happened, until).await {
+            if !self.wait_for_change_until(happened, until).await {
                 return;
             }
         }
@@ -319,7 +319,7 @@ impl Client {
     }
 
     /// For drivers: calls a method of the core with the current time, and dispatches the resulting actions.
-    pub fn act<T>(&self, act: impl FnOnce(&mut Core, Millis, &mut Vec<Action>) -> T) -> T {
+    pub fn with_core<T>(&self, act: impl FnOnce(&mut Core, Millis, &mut Vec<Action>) -> T) -> T {
         let mut out = Vec::new();
         let result = act(&mut self.0.core.borrow_mut(), self.0.now.get(), &mut out);
         let is_for_driver =
@@ -329,12 +329,12 @@ impl Client {
             match action {
                 Action::Answer(ticket, outcome) => drop(self.0.answers.borrow_mut().insert(ticket, outcome)),
                 Action::Event(event) => {
-                    self.0.happened.update(|count| count + 1);
-                    self.tell(&event);
+                    self.0.change_count.update(|count| count + 1);
+                    self.notify_listeners(&event);
                 }
                 Action::Become(state) => {
                     self.0.state.set(state);
-                    self.0.happened.update(|count| count + 1);
+                    self.0.change_count.update(|count| count + 1);
                 }
                 Action::Connect(_) | Action::Send(_) | Action::Close | Action::Look(_) => {
                     self.0.actions.borrow_mut().push(action);
@@ -347,7 +347,7 @@ impl Client {
         result
     }
 
-    fn tell(&self, event: &Event) {
+    fn notify_listeners(&self, event: &Event) {
         self.0.listeners.borrow_mut().retain(|listener| {
             let Some(kept) = listener.upgrade() else { return false };
             let kept = &mut *kept.borrow_mut();
@@ -364,20 +364,20 @@ impl Client {
 
     /// For drivers: sets the time before an I/O event is reported. Timers do not run, because they might close the
     /// connection that the event belongs to.
-    pub fn at(&self, now: Millis) {
+    pub fn set_time(&self, now: Millis) {
         self.0.now.set(now);
     }
 
     /// For drivers: sets the time and runs the timers that are due. The driver must perform the resulting actions
     /// before it reports another event.
     pub fn on_time(&self, now: Millis) {
-        self.at(now);
+        self.set_time(now);
         if self.0.alarm.get().is_some_and(|alarm| now >= alarm) {
             // Futures with a later deadline register it again when they are polled.
             self.0.alarm.set(None);
             self.wake();
         }
-        self.act(Core::on_time);
+        self.with_core(Core::on_time);
     }
 
     /// For drivers: returns when [`on_time`](Client::on_time) must next be called.
@@ -393,18 +393,18 @@ impl Client {
 }
 
 /// A submitted request whose caller waits for the reply. Dropping it cancels the wait.
-struct Asked<'c> {
+struct PendingReply<'c> {
     client: &'c Client,
-    ticket: Ticket,
+    ticket: RequestId,
 }
 
-impl Asked<'_> {
+impl PendingReply<'_> {
     async fn answer(&self) -> Result<Reply, Failure> {
         self.client.wait_until(|inner| inner.answers.borrow_mut().remove(&self.ticket)).await
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
         self.client.0.core.borrow_mut().forget(self.ticket);
         self.client.0.answers.borrow_mut().remove(&self.ticket);

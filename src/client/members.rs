@@ -17,14 +17,14 @@ use ids::Sid;
 use proto::record::{GetDataResponse, ReconfigRequest, Request};
 use tree::code::Code;
 use tree::tree::CONFIG;
-use zab::change::{Change, ChangeError};
+use zab::change::{ChangeError, MembershipChange};
 use zab::config::{EnsembleConfig, MemberSpec};
 
 use crate::connect_string::Address;
 use crate::core::Failure;
 use crate::error::ClientError;
 use crate::handle::Client;
-use crate::word::word;
+use crate::word::send_command;
 use crate::znodes::decoded;
 
 /// The version that matches any configuration.
@@ -34,35 +34,35 @@ const NO_VERSION: u64 = 1 << 63;
 /// A version that no znode reaches.
 const NO_NODE_VERSION: i32 = i32::MIN;
 /// The most transactions that a joining member may lag by before it would delay commits that need its vote.
-const CLOSE_ZXIDS: u64 = 1000;
+const CAUGHT_UP_LAG_MAX: u64 = 1000;
 
 /// A member's status, as reported by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ReportedMember {
     /// `up`, `lagging` or `down`.
     pub state: Box<str>,
     /// The number of transactions by which the member lags.
     pub lag_zxids: u64,
 }
 
-impl Seen {
-    fn is_close(&self) -> bool {
-        &*self.state == "up" && self.lag_zxids <= CLOSE_ZXIDS
+impl ReportedMember {
+    fn is_caught_up(&self) -> bool {
+        &*self.state == "up" && self.lag_zxids <= CAUGHT_UP_LAG_MAX
     }
 }
 
 /// The leader's report on the ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Survey {
+pub struct LeaderReport {
     /// The leader's id.
     pub leader: Sid,
     /// The status of every other member that the leader knows.
-    pub others: BTreeMap<Sid, Seen>,
+    pub others: BTreeMap<Sid, ReportedMember>,
 }
 
 /// Errors that the leader would return for a change regardless of the new member list.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Objections {
+pub struct PreflightErrors {
     /// Checked before the member list: reconfiguration is disabled or in progress, or the configuration version does
     /// not match.
     first: Option<i32>,
@@ -72,9 +72,9 @@ pub struct Objections {
 
 /// The predicted result of a reconfiguration.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum ReconfigPrediction {
     /// The leader would accept it.
-    Done,
+    Accepted,
     /// The leader would reject it, for the given reason.
     Refused(String),
     /// The result cannot be predicted. The text explains what it depends on.
@@ -83,13 +83,13 @@ pub enum Verdict {
 
 /// A preview of what a reconfiguration would do.
 #[derive(Clone, Debug)]
-pub struct Outlook {
+pub struct ReconfigPreview {
     now: EnsembleConfig,
     /// The next configuration, or why the change is invalid.
     next: Result<EnsembleConfig, ChangeError>,
     /// `None` if no leader reported the members' status.
-    survey: Option<Survey>,
-    objections: Objections,
+    survey: Option<LeaderReport>,
+    objections: PreflightErrors,
 }
 
 /// Reads the current configuration.
@@ -103,24 +103,28 @@ pub async fn current(client: &Client) -> Result<EnsembleConfig, ClientError> {
 
 fn parse(data: &[u8]) -> Result<EnsembleConfig, ClientError> {
     let text = String::from_utf8_lossy(data);
-    EnsembleConfig::parse(&text).map_err(|error| ClientError::nonsense(CONFIG, error.to_string()))
+    EnsembleConfig::parse(&text).map_err(|error| ClientError::invalid_data(CONFIG, error.to_string()))
 }
 
 /// Reconfigures the ensemble. If `version` is given, the change applies only to that version of the configuration.
 ///
 /// # Errors
 /// If the leader rejects the change. The error carries its code.
-pub async fn change(client: &Client, change: &Change<'_>, version: Option<u64>) -> Result<EnsembleConfig, ClientError> {
+pub async fn change(
+    client: &Client,
+    change: &MembershipChange<'_>,
+    version: Option<u64>,
+) -> Result<EnsembleConfig, ClientError> {
     let request = ReconfigRequest {
         joining_servers: change.joining.map(Into::into),
         leaving_servers: change.leaving.map(Into::into),
         new_members: change.members.map(Into::into),
         cur_config_id: version.map_or(ANY_VERSION, u64::cast_signed),
     };
-    let reply = client.ask(&Request::Reconfig(request)).await.map_err(|failure| match failure {
+    let reply = client.request(&Request::Reconfig(request)).await.map_err(|failure| match failure {
         Failure::Code(code) => ClientError::refused(code, ""),
-        Failure::Unknown => ClientError::Unknown,
-        Failure::SessionLost => ClientError::Over,
+        Failure::ConnectionLoss => ClientError::ConnectionLoss,
+        Failure::SessionLost => ClientError::SessionExpired,
     })?;
     let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG)?;
     parse(response.data.unwrap_or_default())
@@ -132,33 +136,33 @@ pub async fn change(client: &Client, change: &Change<'_>, version: Option<u64>) 
 ///
 /// # Errors
 /// If the server does not respond.
-pub async fn objections(
+pub async fn preflight(
     client: &Client,
-    wish: &Change<'_>,
+    wish: &MembershipChange<'_>,
     now: &EnsembleConfig,
     if_version: Option<u64>,
-) -> Result<Objections, ClientError> {
+) -> Result<PreflightErrors, ClientError> {
     let is_outdated = if_version.is_some_and(|version| version != now.version());
     let first = match change(client, wish, Some(NO_VERSION)).await {
         Ok(_) => None,
-        Err(ClientError::Refused { code, .. }) => objection(code),
+        Err(ClientError::Refused { code, .. }) => unexpected_error(code),
         Err(error) => return Err(error),
     };
     let last = match client.set(CONFIG, &[], NO_NODE_VERSION).await {
         Ok(_) => None,
-        Err(Failure::Code(code)) => objection(code),
-        Err(_) => return Err(ClientError::Unknown),
+        Err(Failure::Code(code)) => unexpected_error(code),
+        Err(_) => return Err(ClientError::ConnectionLoss),
     };
-    Ok(Objections { first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())), last })
+    Ok(PreflightErrors { first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())), last })
 }
 
 /// Ignores `BadVersion`, which the probe provokes on purpose.
-fn objection(code: i32) -> Option<i32> {
+fn unexpected_error(code: i32) -> Option<i32> {
     Some(code).filter(|code| *code != Code::BadVersion.to_i32())
 }
 
 /// Descriptions of the error codes that a reconfig can return.
-const REFUSALS: [(Code, &str); 7] = [
+const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
     (Code::BadArguments, "the resulting member list is invalid; use --dry-run or see the leader's log for the reason"),
     (Code::NewConfigNoQuorum, "the new configuration has no quorum of connected, synced members"),
     (Code::ReconfigInProgress, "another reconfiguration is in progress"),
@@ -170,7 +174,7 @@ const REFUSALS: [(Code, &str); 7] = [
 
 /// Returns a user-facing description of a reconfig error code.
 pub fn explain(code: i32) -> String {
-    let known = REFUSALS.iter().find(|(known, _)| known.to_i32() == code);
+    let known = ERROR_DESCRIPTIONS.iter().find(|(known, _)| known.to_i32() == code);
     known.map_or_else(|| format!("the server returned error code {code}"), |(_, why)| (*why).to_owned())
 }
 
@@ -181,7 +185,7 @@ pub fn explain(code: i32) -> String {
 pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     let (mut known, mut seen, events) = (servers.to_vec(), None, client.events());
     loop {
-        let happened = client.happened();
+        let happened = client.change_count();
         let is_told = std::iter::from_fn(|| events.take()).any(|event| &*event.path == CONFIG);
         let session = client.session();
         if session.is_some() && (is_told || seen != session) {
@@ -197,7 +201,7 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
             }
             seen = session;
         }
-        client.happened_since(happened).await;
+        client.wait_for_change(happened).await;
     }
 }
 
@@ -214,15 +218,15 @@ pub fn client_address(spec: &MemberSpec, known: &Address) -> Address {
 }
 
 /// Finds the leader among `servers` and the members' client addresses, and returns its report.
-pub fn survey(servers: &[Address], now: &EnsembleConfig) -> Option<Survey> {
+pub fn query_leader(servers: &[Address], now: &EnsembleConfig) -> Option<LeaderReport> {
     let known = servers.first()?;
     let clients = now.members().values().map(|spec| client_address(spec, known));
     let addresses = servers.iter().cloned().chain(clients);
-    addresses.into_iter().find_map(|address| read_survey(&word(&address, "mntr").ok()??))
+    addresses.into_iter().find_map(|address| parse_leader_report(&send_command(&address, "mntr").ok()??))
 }
 
 /// Parses the members' status from a leader's `mntr` output. Returns `None` if the server is not a leader.
-fn read_survey(text: &str) -> Option<Survey> {
+fn parse_leader_report(text: &str) -> Option<LeaderReport> {
     let mut values = text.lines().filter_map(|line| line.split_once('\t'));
     let facts: BTreeMap<&str, &str> = values.by_ref().collect();
     let leader = facts.get("zk_leader_id").filter(|_| facts.get("zk_server_state") == Some(&"leader"))?;
@@ -231,44 +235,44 @@ fn read_survey(text: &str) -> Option<Survey> {
         let id = key.strip_prefix("zk_member_").and_then(|rest| rest.strip_suffix("_state"));
         let Some(id) = id.and_then(|id| id.parse().ok()) else { continue };
         let lag = facts.get(&*format!("zk_member_{id}_lag_zxids")).and_then(|lag| lag.parse().ok());
-        others.insert(Sid::new(id), Seen { state: (*state).into(), lag_zxids: lag.unwrap_or(u64::MAX) });
+        others.insert(Sid::new(id), ReportedMember { state: (*state).into(), lag_zxids: lag.unwrap_or(u64::MAX) });
     }
     // A Java leader does not report on other members.
-    (!others.is_empty()).then_some(Survey { leader: Sid::new(leader.parse().ok()?), others })
+    (!others.is_empty()).then_some(LeaderReport { leader: Sid::new(leader.parse().ok()?), others })
 }
 
-impl Outlook {
+impl ReconfigPreview {
     /// Previews applying `change` to the current configuration `now`.
     pub fn new(
         now: EnsembleConfig,
-        change: &Change<'_>,
+        change: &MembershipChange<'_>,
         voters_min: usize,
-        survey: Option<Survey>,
-        objections: Objections,
-    ) -> Outlook {
+        survey: Option<LeaderReport>,
+        objections: PreflightErrors,
+    ) -> ReconfigPreview {
         let next = change.apply(&now, now.version(), voters_min).map(|next| EnsembleConfig::clone(&next));
-        Outlook { now, next, survey, objections }
+        ReconfigPreview { now, next, survey, objections }
     }
 
     /// Predicts the result of the change, as far as it can be known.
-    pub fn verdict(&self) -> Verdict {
-        let refused = |code: &i32| Verdict::Refused(explain(*code));
+    pub fn predict(&self) -> ReconfigPrediction {
+        let refused = |code: &i32| ReconfigPrediction::Refused(explain(*code));
         if let Some(code) = &self.objections.first {
             return refused(code);
         }
         let next = match &self.next {
             Ok(next) => next,
-            Err(error) => return Verdict::Refused(error.to_string()),
+            Err(error) => return ReconfigPrediction::Refused(error.to_string()),
         };
         let quorum = self.has_quorum(next);
         match &self.objections.last {
             _ if quorum == Some(false) => refused(&Code::NewConfigNoQuorum.to_i32()),
             Some(code) => refused(code),
-            None if quorum == Some(true) => Verdict::Done,
+            None if quorum == Some(true) => ReconfigPrediction::Accepted,
             None if self.survey.is_some() => {
-                Verdict::Unknown("The change succeeds if the lagging members catch up in time".to_owned())
+                ReconfigPrediction::Unknown("The change succeeds if the lagging members catch up in time".to_owned())
             }
-            None => Verdict::Unknown(
+            None => ReconfigPrediction::Unknown(
                 "No leader reported which members are synced. Pass the leader's address with --server; its \
                      4lw.commands.whitelist must include mntr"
                     .to_owned(),
@@ -307,7 +311,7 @@ impl Outlook {
         let state = self.survey.as_ref().map(|survey| match survey.others.get(&sid) {
             _ if sid == survey.leader => "is the current leader".to_owned(),
             Some(seen) if &*seen.state == "down" => "is not connected".to_owned(),
-            Some(seen) if seen.is_close() => format!("is synced, {} transactions behind", seen.lag_zxids),
+            Some(seen) if seen.is_caught_up() => format!("is synced, {} transactions behind", seen.lag_zxids),
             Some(seen) => format!("has not caught up: {}, {} transactions behind", seen.state, seen.lag_zxids),
             None => "is not connected: start it first".to_owned(),
         });
@@ -316,24 +320,24 @@ impl Outlook {
 }
 
 /// Returns how many voters may fail under majority quorums.
-fn spare(config: &EnsembleConfig) -> usize {
+fn tolerated_failures(config: &EnsembleConfig) -> usize {
     config.voters().len().saturating_sub(1) / 2
 }
 
-impl fmt::Display for Outlook {
+impl fmt::Display for ReconfigPreview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Ok(next) = &self.next {
             self.write_members(f, next)?;
         }
-        match self.verdict() {
-            Verdict::Done => f.write_str("The leader would accept the change."),
-            Verdict::Refused(why) => write!(f, "The leader would reject the change: {why}."),
-            Verdict::Unknown(what) => write!(f, "{what}."),
+        match self.predict() {
+            ReconfigPrediction::Accepted => f.write_str("The leader would accept the change."),
+            ReconfigPrediction::Refused(why) => write!(f, "The leader would reject the change: {why}."),
+            ReconfigPrediction::Unknown(what) => write!(f, "{what}."),
         }
     }
 }
 
-impl Outlook {
+impl ReconfigPreview {
     fn write_members(&self, f: &mut fmt::Formatter<'_>, next: &EnsembleConfig) -> fmt::Result {
         writeln!(f, "{} voters instead of {}:", next.voters().len(), self.now.voters().len())?;
         let mut sids: Vec<Sid> = self.now.members().keys().chain(next.members().keys()).copied().collect();
@@ -343,7 +347,12 @@ impl Outlook {
             self.write_member(f, sid, next)?;
         }
         if !next.is_hierarchical() {
-            writeln!(f, "Tolerated failures: {} (currently {}).", spare(next), spare(&self.now))?;
+            writeln!(
+                f,
+                "Tolerated failures: {} (currently {}).",
+                tolerated_failures(next),
+                tolerated_failures(&self.now)
+            )?;
         }
         if self.survey.as_ref().is_some_and(|survey| !next.voters().contains(&survey.leader)) {
             writeln!(f, "The leader would hand over to another member.")?;
@@ -359,33 +368,33 @@ mod tests {
     const NOW: &str =
         "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3\nversion=5";
 
-    fn survey(mntr: &str) -> Option<Survey> {
-        read_survey(&format!("zk_server_state\tleader\nzk_leader_id\t3\n{mntr}"))
+    fn survey(mntr: &str) -> Option<LeaderReport> {
+        parse_leader_report(&format!("zk_server_state\tleader\nzk_leader_id\t3\n{mntr}"))
     }
 
-    fn outlook(change: Change<'_>, mntr: &str) -> Outlook {
-        Outlook::new(EnsembleConfig::parse(NOW).unwrap(), &change, 2, survey(mntr), Objections::default())
+    fn outlook(change: MembershipChange<'_>, mntr: &str) -> ReconfigPreview {
+        ReconfigPreview::new(EnsembleConfig::parse(NOW).unwrap(), &change, 2, survey(mntr), PreflightErrors::default())
     }
 
-    fn is_refused(outlook: &Outlook) -> bool {
-        matches!(outlook.verdict(), Verdict::Refused(_))
+    fn is_refused(outlook: &ReconfigPreview) -> bool {
+        matches!(outlook.predict(), ReconfigPrediction::Refused(_))
     }
 
     const TWO_UP: &str =
         "zk_member_1_state\tup\nzk_member_1_lag_zxids\t0\nzk_member_2_state\tup\nzk_member_2_lag_zxids\t1\n";
 
     #[test]
-    fn only_a_leader_tells_of_others() {
-        assert_eq!(read_survey("zk_server_state\tfollower\nzk_leader_id\t3"), None);
+    fn only_a_leader_reports_on_other_members() {
+        assert_eq!(parse_leader_report("zk_server_state\tfollower\nzk_leader_id\t3"), None);
         let told = survey(TWO_UP).unwrap();
         assert_eq!((told.leader, told.others.len()), (Sid::new(3), 2));
         assert_eq!(told.others[&Sid::new(2)].lag_zxids, 1);
     }
 
     #[test]
-    fn a_joiner_far_behind_is_told_of() {
+    fn a_lagging_joiner_is_reported() {
         let joining = Some("server.4=d:1:2;3");
-        let text = |mntr| outlook(Change { joining, ..Change::default() }, mntr).to_string();
+        let text = |mntr| outlook(MembershipChange { joining, ..MembershipChange::default() }, mntr).to_string();
         let absent = text(TWO_UP);
         assert!(absent.contains("server.4  joins and votes; is not connected: start it first"), "{absent}");
         assert!(
@@ -397,28 +406,33 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_refused_says_why() {
-        let leaving = |leaving, mntr| outlook(Change { leaving: Some(leaving), ..Change::default() }, mntr);
+    fn a_rejected_change_reports_the_reason() {
+        let leaving =
+            |leaving, mntr| outlook(MembershipChange { leaving: Some(leaving), ..MembershipChange::default() }, mntr);
         let few = leaving("1,2", TWO_UP);
         assert!(few.to_string().contains("1 would vote, and 2 must") && is_refused(&few), "{few}");
         let down = leaving("1", "zk_member_1_state\tup\nzk_member_2_state\tdown\n");
         assert!(is_refused(&down), "{down}");
         let leader = leaving("3", TWO_UP);
-        assert!(leader.to_string().contains("hand over") && leader.verdict() == Verdict::Done, "{leader}");
+        assert!(
+            leader.to_string().contains("hand over") && leader.predict() == ReconfigPrediction::Accepted,
+            "{leader}"
+        );
     }
     #[test]
-    fn the_first_objection_is_the_one_that_counts() {
-        let change = Change { leaving: Some("1"), ..Change::default() };
-        let objections = Objections { first: Some(Code::ReconfigDisabled.to_i32()), last: Some(Code::NoAuth.to_i32()) };
-        let text = |outlook: Outlook| outlook.to_string();
-        let with = |objections, change| text(Outlook { objections, ..outlook(change, TWO_UP) });
+    fn the_error_that_the_leader_checks_first_is_reported() {
+        let change = MembershipChange { leaving: Some("1"), ..MembershipChange::default() };
+        let objections =
+            PreflightErrors { first: Some(Code::ReconfigDisabled.to_i32()), last: Some(Code::NoAuth.to_i32()) };
+        let text = |outlook: ReconfigPreview| outlook.to_string();
+        let with = |objections, change| text(ReconfigPreview { objections, ..outlook(change, TWO_UP) });
         assert!(with(objections, change).ends_with("change: the servers have reconfigEnabled=false."));
-        let objections = Objections { first: None, ..objections };
+        let objections = PreflightErrors { first: None, ..objections };
         assert!(
             with(objections, change)
                 .ends_with("change: no permission to write /zookeeper/config; give credentials with --auth.")
         );
-        let few = Change { leaving: Some("1,2"), ..Change::default() };
+        let few = MembershipChange { leaving: Some("1,2"), ..MembershipChange::default() };
         assert!(
             with(objections, few).ends_with("change: 1 would vote, and 2 must."),
             "the leader checks the member list first"
@@ -426,13 +440,16 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_or_observes_is_not_counted_on() {
+    fn lagging_members_and_observers_do_not_guarantee_a_quorum() {
         let behind = "zk_member_1_state\tlagging\nzk_member_2_state\tdown\n";
-        let three = outlook(Change { joining: Some("server.1=a:1:2;4"), ..Change::default() }, behind);
-        assert!(matches!(three.verdict(), Verdict::Unknown(_)), "{three}");
+        let three =
+            outlook(MembershipChange { joining: Some("server.1=a:1:2;4"), ..MembershipChange::default() }, behind);
+        assert!(matches!(three.predict(), ReconfigPrediction::Unknown(_)), "{three}");
         let now = EnsembleConfig::parse(&format!("{NOW}\nserver.4=d:1:2:observer;3")).unwrap();
-        let wish = Change { joining: Some("server.4=d:1:2;3"), leaving: Some("1,2"), ..Change::default() };
-        let outlook = Outlook::new(now, &wish, 2, survey("zk_member_4_state\tup\n"), Objections::default());
+        let wish =
+            MembershipChange { joining: Some("server.4=d:1:2;3"), leaving: Some("1,2"), ..MembershipChange::default() };
+        let outlook =
+            ReconfigPreview::new(now, &wish, 2, survey("zk_member_4_state\tup\n"), PreflightErrors::default());
         assert!(is_refused(&outlook), "{outlook}");
     }
 }

@@ -34,7 +34,7 @@ pub fn settings() -> Option<Arc<ClientConfig>> {
 ///
 /// # Errors
 /// If `host` is not a valid host name or IP address.
-pub fn name(host: &str) -> io::Result<ServerName<'static>> {
+pub fn server_name(host: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.to_owned()).map_err(|_| io::Error::other(format!("{host:?} is not a valid host name")))
 }
 
@@ -61,7 +61,7 @@ impl Stream {
     /// If the handshake fails.
     pub fn open(socket: TcpStream, host: &str) -> io::Result<Stream> {
         let Some(settings) = settings() else { return Ok(Stream::Plain(socket)) };
-        let session = ClientConnection::new(settings, name(host)?).map_err(io::Error::other)?;
+        let session = ClientConnection::new(settings, server_name(host)?).map_err(io::Error::other)?;
         let mut stream = StreamOwned::new(session, socket);
         while stream.conn.is_handshaking() {
             let done = stream.conn.complete_io(&mut stream.sock);
@@ -84,7 +84,7 @@ impl Stream {
     }
 
     /// Returns whether the stream uses TLS. If so, data may be buffered even when the socket is not readable.
-    pub fn is_sealed(&self) -> bool {
+    pub fn is_tls(&self) -> bool {
         matches!(self, Stream::Sealed(_))
     }
 }

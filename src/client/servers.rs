@@ -17,7 +17,7 @@ use crate::balance::{Balancer, Policy};
 use crate::connect_string::Address;
 
 /// The fixed time passed to the balancer. There is no ramp-up here: all servers are equal at the start of each round.
-const ALWAYS: Millis = Millis::new(0);
+const FIXED_TIME: Millis = Millis::new(0);
 
 /// A client's server list, and its progress through the current round of attempts.
 #[derive(Clone, Debug)]
@@ -64,18 +64,18 @@ impl Servers {
             self.begin_round();
             self.pick().expect("the server list is not empty")
         });
-        self.balancer.mark(&server.to_string(), false, ALWAYS);
+        self.balancer.mark(&server.to_string(), false, FIXED_TIME);
         server
     }
 
     fn pick(&mut self) -> Option<Address> {
-        let name = self.balancer.pick(&self.seed.to_le_bytes(), ALWAYS, &mut self.random)?.to_owned();
+        let name = self.balancer.pick(&self.seed.to_le_bytes(), FIXED_TIME, &mut self.random)?.to_owned();
         self.balancer.release(&name);
         self.all.iter().find(|server| server.to_string() == name).cloned()
     }
 
     fn begin_round(&mut self) {
-        self.all.iter().for_each(|server| self.balancer.mark(&server.to_string(), true, ALWAYS));
+        self.all.iter().for_each(|server| self.balancer.mark(&server.to_string(), true, FIXED_TIME));
     }
 
     /// Returns a random server other than `last`, for a probe. Returns `None` if there is no other server.
@@ -91,7 +91,7 @@ impl Servers {
 
     /// Tries all other servers before this one.
     pub fn avoid(&mut self, server: &Address) {
-        self.balancer.mark(&server.to_string(), false, ALWAYS);
+        self.balancer.mark(&server.to_string(), false, FIXED_TIME);
     }
 
     /// Returns whether a full round of attempts has just failed.

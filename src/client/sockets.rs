@@ -24,15 +24,15 @@ use ids::Millis;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::fd::OwnedFd;
 use rustix::time::{ClockId, Timespec, clock_gettime};
-use sasl::gssapi::{self, Introduction, Service, Source};
+use sasl::gssapi::{self, GssContext, Service, Source};
 
 use crate::balance::Policy;
 use crate::connect_string::Address;
-use crate::core::{Action, Core, State, Wishes};
+use crate::core::{Action, Core, SessionConfig, State};
 use crate::handle::Client;
 use crate::secure::{self, Stream};
 use crate::servers::Servers;
-use crate::word::word;
+use crate::word::send_command;
 
 /// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
@@ -44,9 +44,9 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Wakes the thread that runs a future.
-struct Bell(OwnedFd);
+struct EventFdWaker(OwnedFd);
 
-impl Wake for Bell {
+impl Wake for EventFdWaker {
     fn wake(self: Arc<Self>) {
         // The write fails only if the eventfd counter is full, and then a wake-up is already pending.
         let _ = rustix::io::write(&self.0, &1u64.to_ne_bytes());
@@ -54,17 +54,17 @@ impl Wake for Bell {
 }
 
 /// A session and its I/O state.
-struct Driven {
+struct DrivenSession {
     client: Client,
-    line: Line,
+    connection: ConnectionState,
     /// The result of the running probe for a writable server.
-    look: Option<Receiver<Address>>,
+    writable_probe: Option<Receiver<Address>>,
 }
 
 /// The state of the connection to a server.
-enum Line {
+enum ConnectionState {
     None,
-    Dialling(Receiver<io::Result<(Stream, Option<Introduction>)>>),
+    Connecting(Receiver<io::Result<(Stream, Option<GssContext>)>>),
     Open { stream: Stream, unsent: Vec<u8> },
 }
 
@@ -78,7 +78,7 @@ pub fn now() -> Millis {
 ///
 /// # Panics
 /// If `servers` is empty.
-pub fn client(servers: Vec<Address>, wishes: Wishes) -> Client {
+pub fn client(servers: Vec<Address>, wishes: SessionConfig) -> Client {
     let servers = Servers::new(servers, Policy::Random, random::bits());
     Client::new(servers, wishes, now(), random::bits())
 }
@@ -98,26 +98,30 @@ impl Sessions {
     /// # Errors
     /// If the eventfd cannot be created, or polling fails.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
-        let bell = Arc::new(Bell(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?));
+        let bell = Arc::new(EventFdWaker(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?));
         let waker = Waker::from(Arc::clone(&bell));
         let mut future = pin!(future);
-        let mut driven: Vec<Driven> = Vec::new();
+        let mut driven: Vec<DrivenSession> = Vec::new();
         loop {
             let now = now();
             driven.iter().for_each(|driven| driven.client.on_time(now));
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
             let new = std::mem::take(&mut *self.0.borrow_mut());
-            driven.extend(new.into_iter().map(|client| Driven { client, line: Line::None, look: None }));
+            driven.extend(new.into_iter().map(|client| DrivenSession {
+                client,
+                connection: ConnectionState::None,
+                writable_probe: None,
+            }));
             for driven in &mut driven {
                 driven.client.on_time(now);
-                driven.act(&waker);
+                driven.run_actions(&waker);
             }
             if let Poll::Ready(result) = polled {
                 return Ok(result);
             }
             driven.retain(|driven| driven.client.state() != State::Closed);
             wait(&bell, &driven)?;
-            driven.iter_mut().for_each(Driven::hear);
+            driven.iter_mut().for_each(DrivenSession::poll_io);
         }
     }
 }
@@ -133,10 +137,10 @@ pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T>
 }
 
 /// Sleeps until there is something to do.
-fn wait(bell: &Bell, driven: &[Driven]) -> io::Result<()> {
+fn wait(bell: &EventFdWaker, driven: &[DrivenSession]) -> io::Result<()> {
     let mut descriptors = vec![PollFd::new(&bell.0, PollFlags::IN)];
-    for Driven { line, .. } in driven {
-        if let Line::Open { stream, unsent } = line {
+    for DrivenSession { connection: line, .. } in driven {
+        if let ConnectionState::Open { stream, unsent } = line {
             let is_sent = unsent.is_empty() && !stream.has_unsent();
             let writes = if is_sent { PollFlags::empty() } else { PollFlags::OUT };
             descriptors.push(PollFd::new(stream.socket(), PollFlags::IN | writes));
@@ -153,36 +157,38 @@ fn wait(bell: &Bell, driven: &[Driven]) -> io::Result<()> {
     Ok(())
 }
 
-impl Driven {
+impl DrivenSession {
     /// Performs the session's pending actions.
-    fn act(&mut self, waker: &Waker) {
+    fn run_actions(&mut self, waker: &Waker) {
         loop {
             let actions = self.client.take_actions();
             if actions.is_empty() {
                 return;
             }
-            actions.into_iter().for_each(|action| self.carry_out(action, waker));
+            actions.into_iter().for_each(|action| self.perform(action, waker));
             // A failed write closes the connection, which produces more actions.
             self.flush();
         }
     }
 
-    fn carry_out(&mut self, action: Action, waker: &Waker) {
+    fn perform(&mut self, action: Action, waker: &Waker) {
         match action {
             Action::Connect(address) => {
-                let service = self.client.act(|core, _, _| core.service().cloned());
-                self.line = Line::Dialling(elsewhere(waker, move || Some(connect(&address, service.as_ref()))));
+                let service = self.client.with_core(|core, _, _| core.service().cloned());
+                self.connection = ConnectionState::Connecting(spawn_blocking(waker, move || {
+                    Some(connect(&address, service.as_ref()))
+                }));
             }
             Action::Send(bytes) => {
-                if let Line::Open { unsent, .. } = &mut self.line {
+                if let ConnectionState::Open { unsent, .. } = &mut self.connection {
                     unsent.extend(bytes);
                 }
             }
-            Action::Close => self.line = Line::None,
+            Action::Close => self.connection = ConnectionState::None,
             Action::Look(address) => {
                 let takes_writes =
-                    |address: &Address| word(address, "isro").is_ok_and(|said| said.as_deref() == Some("rw"));
-                self.look = Some(elsewhere(waker, move || takes_writes(&address).then_some(address)));
+                    |address: &Address| send_command(address, "isro").is_ok_and(|said| said.as_deref() == Some("rw"));
+                self.writable_probe = Some(spawn_blocking(waker, move || takes_writes(&address).then_some(address)));
             }
             Action::Answer(..) | Action::Event(_) | Action::Become(_) => {
                 unreachable!("the client handles these actions itself")
@@ -191,62 +197,62 @@ impl Driven {
     }
 
     /// Feeds the results of probes, connection attempts and reads to the session.
-    fn hear(&mut self) {
-        self.client.at(now());
-        if let Some(better) = self.look.as_ref().and_then(|look| look.try_recv().ok()) {
-            self.look = None;
+    fn poll_io(&mut self) {
+        self.client.set_time(now());
+        if let Some(better) = self.writable_probe.as_ref().and_then(|look| look.try_recv().ok()) {
+            self.writable_probe = None;
             // The resulting actions must run before any other event is reported.
-            return self.client.act(|core, now, out| core.on_better(better, now, out));
+            return self.client.with_core(|core, now, out| core.on_writable_server(better, now, out));
         }
-        match &mut self.line {
-            Line::None => {}
-            Line::Dialling(dialled) => match dialled.try_recv() {
+        match &mut self.connection {
+            ConnectionState::None => {}
+            ConnectionState::Connecting(dialled) => match dialled.try_recv() {
                 Ok(Ok((stream, introduction))) => {
-                    self.line = Line::Open { stream, unsent: Vec::new() };
-                    self.client.act(|core, now, out| {
-                        core.bring(introduction);
+                    self.connection = ConnectionState::Open { stream, unsent: Vec::new() };
+                    self.client.with_core(|core, now, out| {
+                        core.set_gss_context(introduction);
                         core.on_connected(now, out);
                     });
                 }
                 Err(mpsc::TryRecvError::Empty) => {}
-                Err(mpsc::TryRecvError::Disconnected) => self.lose(),
+                Err(mpsc::TryRecvError::Disconnected) => self.disconnect(),
                 Ok(Err(error)) => {
-                    self.client.complain(error.to_string());
-                    self.lose();
+                    self.client.set_connect_error(error.to_string());
+                    self.disconnect();
                 }
             },
-            Line::Open { .. } => while self.read() {},
+            ConnectionState::Open { .. } => while self.read() {},
         }
     }
 
     /// Reads once. Returns whether more data may be buffered in the TLS layer, where poll cannot see it.
     fn read(&mut self) -> bool {
-        let Line::Open { stream, .. } = &mut self.line else { return false };
+        let ConnectionState::Open { stream, .. } = &mut self.connection else { return false };
         let mut piece = vec![0; READ_BYTES];
         match stream.read(&mut piece) {
             Ok(count @ 1..) => {
-                let is_sealed = stream.is_sealed();
-                self.client.act(|core, now, out| core.on_bytes(&piece[..count], now, out));
+                let is_sealed = stream.is_tls();
+                self.client.with_core(|core, now, out| core.on_bytes(&piece[..count], now, out));
                 return is_sealed;
             }
-            Err(error) if is_later(&error) => {}
+            Err(error) if is_retryable(&error) => {}
             Err(error) => self.fail(&error),
-            Ok(_) => self.lose(),
+            Ok(_) => self.disconnect(),
         }
         false
     }
 
     fn flush(&mut self) {
-        let Line::Open { stream, unsent } = &mut self.line else { return };
+        let ConnectionState::Open { stream, unsent } = &mut self.connection else { return };
         while !unsent.is_empty() {
             match stream.write(unsent) {
                 Ok(count) => drop(unsent.drain(..count)),
-                Err(error) if is_later(&error) => return,
+                Err(error) if is_retryable(&error) => return,
                 Err(error) => return self.fail(&error),
             }
         }
         if let Err(error) = stream.flush()
-            && !is_later(&error)
+            && !is_retryable(&error)
         {
             self.fail(&error);
         }
@@ -254,23 +260,23 @@ impl Driven {
 
     fn fail(&mut self, error: &io::Error) {
         if let Some(why) = secure::explain(error) {
-            self.client.complain(why);
+            self.client.set_connect_error(why);
         }
-        self.lose();
+        self.disconnect();
     }
 
-    fn lose(&mut self) {
-        self.line = Line::None;
-        self.client.act(Core::on_closed);
+    fn disconnect(&mut self) {
+        self.connection = ConnectionState::None;
+        self.client.with_core(Core::on_closed);
     }
 }
 
-fn is_later(error: &io::Error) -> bool {
+fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
 /// Runs blocking work on a new thread. The caller abandons the result by dropping the receiver.
-fn elsewhere<T: Send + 'static>(waker: &Waker, work: impl FnOnce() -> Option<T> + Send + 'static) -> Receiver<T> {
+fn spawn_blocking<T: Send + 'static>(waker: &Waker, work: impl FnOnce() -> Option<T> + Send + 'static) -> Receiver<T> {
     let ((sender, receiver), waker) = (mpsc::channel(), waker.clone());
     let work = move || {
         // The send fails if the caller has abandoned the result.
@@ -285,9 +291,9 @@ fn elsewhere<T: Send + 'static>(waker: &Waker, work: impl FnOnce() -> Option<T> 
 
 /// Resolves the server's name and connects to one of its addresses. If `service` is given, first obtains a Kerberos
 /// ticket for it.
-fn connect(address: &Address, service: Option<&Service>) -> io::Result<(Stream, Option<Introduction>)> {
-    let client = gssapi::Client { principal: None, source: Source::Cache(None) };
-    let introduction = service.map(|service| Introduction::begin(&client, service, &address.host));
+fn connect(address: &Address, service: Option<&Service>) -> io::Result<(Stream, Option<GssContext>)> {
+    let client = gssapi::KerberosIdentity { principal: None, source: Source::Cache(None) };
+    let introduction = service.map(|service| GssContext::begin(&client, service, &address.host));
     let introduction = introduction.transpose().map_err(|error| io::Error::other(format!("{address}: {error}")))?;
     let connected = connect_any(address);
     let stream = connected.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;

@@ -11,11 +11,11 @@ use std::{io, thread};
 use futures_channel::oneshot;
 
 use crate::connect_string::Address;
-use crate::word::word;
+use crate::word::send_command;
 
 /// The statistics that one server reports.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ServerFacts {
+pub struct ServerStats {
     /// `leader`, `follower`, `observer`, `standalone` or `read-only`. Empty if the server is not serving.
     pub mode: String,
     /// The server's version, up to the first comma.
@@ -40,7 +40,7 @@ pub struct ServerFacts {
 
 /// The statistics that a server reports for one client connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientFacts {
+pub struct ClientConnectionStats {
     /// The client's address.
     pub address: String,
     /// The session id, or 0 if there is no session yet.
@@ -87,23 +87,23 @@ pub async fn survey<T: Send + 'static>(
 ///
 /// # Errors
 /// If the server is unreachable, or answers neither `srvr` nor `mntr`.
-pub fn facts(server: &Address) -> io::Result<ServerFacts> {
-    let summary = word(server, "srvr")?.unwrap_or_default();
-    let monitored = word(server, "mntr")?.unwrap_or_default();
+pub fn server_stats(server: &Address) -> io::Result<ServerStats> {
+    let summary = send_command(server, "srvr")?.unwrap_or_default();
+    let monitored = send_command(server, "mntr")?.unwrap_or_default();
     if summary.is_empty() && monitored.is_empty() {
         return Err(io::Error::other("the server answers neither srvr nor mntr; check its 4lw.commands.whitelist"));
     }
-    let sizes = word(server, "dirs")?.unwrap_or_default();
-    Ok(ServerFacts::read(&summary, &monitored, &sizes))
+    let sizes = send_command(server, "dirs")?.unwrap_or_default();
+    Ok(ServerStats::read(&summary, &monitored, &sizes))
 }
 
 fn number<T: std::str::FromStr + Default>(text: Option<&str>) -> T {
     text.and_then(|text| text.trim().parse().ok()).unwrap_or_default()
 }
 
-impl ServerFacts {
+impl ServerStats {
     /// Parses the output of `srvr`, `mntr` and `dirs`. Any of them may be empty.
-    pub fn read(summary: &str, monitored: &str, sizes: &str) -> ServerFacts {
+    pub fn read(summary: &str, monitored: &str, sizes: &str) -> ServerStats {
         let lines: BTreeMap<&str, &str> = summary.lines().filter_map(|line| line.split_once(": ")).collect();
         let line = |name| lines.get(name).copied();
         let monitored: BTreeMap<String, String> = monitored
@@ -115,7 +115,7 @@ impl ServerFacts {
         let mut latency = latency.split('/').skip(1);
         let zxid = line("Zxid").and_then(|zxid| u64::from_str_radix(zxid.trim_start_matches("0x"), 16).ok());
         let sizes: Vec<u64> = sizes.lines().filter_map(|line| line.split_once(": ")?.1.trim().parse().ok()).collect();
-        ServerFacts {
+        ServerStats {
             mode: line("Mode").unwrap_or_default().to_owned(),
             version: line("Zookeeper version").unwrap_or_default().split(',').next().unwrap_or_default().to_owned(),
             zxid: zxid.unwrap_or_default(),
@@ -134,21 +134,21 @@ impl ServerFacts {
 ///
 /// # Errors
 /// If the server is unreachable, or does not allow `cons`.
-pub fn clients(server: &Address) -> io::Result<Vec<ClientFacts>> {
-    let answer = word(server, "cons")?;
+pub fn clients(server: &Address) -> io::Result<Vec<ClientConnectionStats>> {
+    let answer = send_command(server, "cons")?;
     let answer = answer.ok_or_else(|| io::Error::other("cons is not in the server's 4lw.commands.whitelist"))?;
     Ok(answer.lines().filter_map(client).collect())
 }
 
 /// Parses a line such as ` /127.0.0.1:50328[1](queued=0,recved=1,…)`.
-fn client(line: &str) -> Option<ClientFacts> {
+fn client(line: &str) -> Option<ClientConnectionStats> {
     let (before, facts) = line.trim().trim_start_matches('/').split_once('(')?;
     let (address, _) = before.rsplit_once('[')?;
     let facts: BTreeMap<&str, &str> =
         facts.trim_end_matches(')').split(',').filter_map(|fact| fact.split_once('=')).collect();
     let fact = |name| facts.get(name).copied();
     let session = fact("sid").and_then(|sid| u64::from_str_radix(sid.trim_start_matches("0x"), 16).ok());
-    Some(ClientFacts {
+    Some(ClientConnectionStats {
         address: address.to_owned(),
         session: session.unwrap_or_default(),
         received: number(fact("recved")),
@@ -162,7 +162,7 @@ fn client(line: &str) -> Option<ClientFacts> {
 /// Fuzz target: parses arbitrary bytes as four-letter command output, which must not panic.
 pub fn fuzz_survey(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let facts = ServerFacts::read(&text, &text, &text);
+    let facts = ServerStats::read(&text, &text, &text);
     assert!(facts.monitored.len() <= text.lines().count(), "each value needs at least one line");
     text.lines().filter_map(client).for_each(drop);
 }
@@ -172,20 +172,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_read_from_what_servers_write() {
+    fn statistics_are_parsed_from_server_output() {
         let summary = "Zookeeper version: 3.9.5-abc, built on 2024\nLatency min/avg/max: 0/0.7143/18\nReceived: 372\n\
                        Sent: 397\nConnections: 1\nOutstanding: 0\nZxid: 0x2000000ca\nMode: leader\nNode count: 31\n";
-        let facts = ServerFacts::read(summary, "zk_global_sessions\t4\n", "datadir_size: 10\nlogdir_size: 32\n");
+        let facts = ServerStats::read(summary, "zk_global_sessions\t4\n", "datadir_size: 10\nlogdir_size: 32\n");
         assert_eq!((facts.mode.as_str(), facts.version.as_str(), facts.zxid), ("leader", "3.9.5-abc", 0x2_0000_00ca));
         assert_eq!((facts.latency_ms, facts.received, facts.nodes), ((0.7143, 18), 372, 31));
         assert_eq!((facts.monitored["global_sessions"].as_str(), facts.disk_bytes), ("4", Some(42)));
-        assert_eq!(ServerFacts::read("", "", "").mode, "");
+        assert_eq!(ServerStats::read("", "", "").mode, "");
     }
 
     #[test]
     fn clients_are_read_with_and_without_a_session() {
         let known = client(" /127.0.0.1:50328[1](queued=2,recved=7,sent=0,sid=0x1ab,lop=PING,est=5,to=4000,maxlat=3)");
-        let expected = ClientFacts {
+        let expected = ClientConnectionStats {
             address: "127.0.0.1:50328".to_owned(),
             session: 0x1ab,
             received: 7,

@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::record::{Request, SetWatches, SetWatches2, WatcherEvent};
 
 /// The maximum total length of the paths in one `setWatches` request, in bytes.
-const PIECE_BYTES: usize = 128 << 10;
+const BATCH_BYTES: usize = 128 << 10;
 
 /// The kind of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum WatchKind {
     /// A one-time data watch, set by getData, or by exists on an existing znode.
     Data,
     /// A one-time watch for creation, set by exists on a missing znode.
@@ -28,17 +28,18 @@ pub enum Kind {
     Recursive,
 }
 
-impl Kind {
-    const ALL: [Kind; 5] = [Kind::Data, Kind::Exist, Kind::Child, Kind::Persistent, Kind::Recursive];
+impl WatchKind {
+    const ALL: [WatchKind; 5] =
+        [WatchKind::Data, WatchKind::Exist, WatchKind::Child, WatchKind::Persistent, WatchKind::Recursive];
 
     /// Returns the kinds that a removeWatches watcher type selects.
-    pub fn of_type(watcher_type: i32) -> &'static [Kind] {
+    pub fn of_type(watcher_type: i32) -> &'static [WatchKind] {
         match watcher_type {
-            1 => &[Kind::Child],
-            2 => &[Kind::Data, Kind::Exist],
-            4 => &[Kind::Persistent],
-            5 => &[Kind::Recursive],
-            _ => &Kind::ALL,
+            1 => &[WatchKind::Child],
+            2 => &[WatchKind::Data, WatchKind::Exist],
+            4 => &[WatchKind::Persistent],
+            5 => &[WatchKind::Recursive],
+            _ => &WatchKind::ALL,
         }
     }
 }
@@ -63,34 +64,34 @@ impl Change {
     }
 
     /// Returns the one-time watches that this change fires.
-    fn uses_up(self) -> &'static [Kind] {
+    fn fired_kinds(self) -> &'static [WatchKind] {
         match self {
-            Change::Created | Change::Data => &[Kind::Data, Kind::Exist],
-            Change::Deleted => &[Kind::Data, Kind::Exist, Kind::Child],
-            Change::Children => &[Kind::Child],
+            Change::Created | Change::Data => &[WatchKind::Data, WatchKind::Exist],
+            Change::Deleted => &[WatchKind::Data, WatchKind::Exist, WatchKind::Child],
+            Change::Children => &[WatchKind::Child],
         }
     }
 }
 
 /// The watched paths of one session, by kind.
 #[derive(Clone, Debug, Default)]
-pub struct Watches(BTreeMap<Kind, BTreeSet<Box<str>>>);
+pub struct Watches(BTreeMap<WatchKind, BTreeSet<Box<str>>>);
 
 impl Watches {
     /// Records a watch that the server has set.
-    pub fn add(&mut self, kind: Kind, path: &str) {
+    pub fn add(&mut self, kind: WatchKind, path: &str) {
         self.0.entry(kind).or_default().insert(path.into());
     }
 
     /// Forgets a watch that the server has removed.
-    pub fn remove(&mut self, kind: Kind, path: &str) {
+    pub fn remove(&mut self, kind: WatchKind, path: &str) {
         self.0.entry(kind).or_default().remove(path);
     }
 
     /// Removes the one-time watches that a notification fires, and returns its kind of change.
     pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
         let change = Change::from_wire(event.event)?;
-        change.uses_up().iter().for_each(|kind| self.remove(*kind, &event.path));
+        change.fired_kinds().iter().for_each(|kind| self.remove(*kind, &event.path));
         Some(change)
     }
 
@@ -103,10 +104,10 @@ impl Watches {
     /// zxid `seen`. `setWatches2` is used only for persistent watches, because servers before 3.6 support neither.
     pub fn requests(&self, seen: i64) -> Vec<Request<'_>> {
         let mut pieces: Vec<[Vec<Option<Cow<'_, str>>>; 5]> = Vec::new();
-        let mut len = PIECE_BYTES;
+        let mut len = BATCH_BYTES;
         for (kind, paths) in &self.0 {
             for path in paths {
-                if len + path.len() > PIECE_BYTES {
+                if len + path.len() > BATCH_BYTES {
                     pieces.push(Default::default());
                     len = 0;
                 }
@@ -118,7 +119,7 @@ impl Watches {
     }
 }
 
-fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; Kind::ALL.len()]) -> Request<'_> {
+fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; WatchKind::ALL.len()]) -> Request<'_> {
     let [data, exist, child, persistent, recursive] = piece;
     let (data_watches, exist_watches, child_watches) = (Some(data), Some(exist), Some(child));
     if persistent.is_empty() && recursive.is_empty() {
@@ -138,35 +139,41 @@ fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; Kind::ALL.len(
 mod tests {
     use super::*;
 
-    fn kinds(watches: &Watches, path: &str) -> Vec<Kind> {
-        Kind::ALL.into_iter().filter(|kind| watches.0.get(kind).is_some_and(|paths| paths.contains(path))).collect()
+    fn kinds(watches: &Watches, path: &str) -> Vec<WatchKind> {
+        WatchKind::ALL
+            .into_iter()
+            .filter(|kind| watches.0.get(kind).is_some_and(|paths| paths.contains(path)))
+            .collect()
     }
 
     #[test]
     fn a_watch_is_set_again_until_it_has_fired() {
         let mut watches = Watches::default();
-        Kind::ALL.into_iter().for_each(|kind| watches.add(kind, "/a"));
+        WatchKind::ALL.into_iter().for_each(|kind| watches.add(kind, "/a"));
         let event = |change: Change| WatcherEvent::new(change as i32, "/a");
         assert_eq!(watches.on_event(&event(Change::Children)), Some(Change::Children));
-        assert_eq!(kinds(&watches, "/a"), [Kind::Data, Kind::Exist, Kind::Persistent, Kind::Recursive]);
+        assert_eq!(
+            kinds(&watches, "/a"),
+            [WatchKind::Data, WatchKind::Exist, WatchKind::Persistent, WatchKind::Recursive]
+        );
         watches.on_event(&event(Change::Data));
-        assert_eq!(kinds(&watches, "/a"), [Kind::Persistent, Kind::Recursive]);
+        assert_eq!(kinds(&watches, "/a"), [WatchKind::Persistent, WatchKind::Recursive]);
         assert!(matches!(watches.requests(7)[..], [Request::SetWatches2(SetWatches2 { relative_zxid: 7, .. })]));
-        watches.remove(Kind::Persistent, "/a");
-        watches.remove(Kind::Recursive, "/a");
+        watches.remove(WatchKind::Persistent, "/a");
+        watches.remove(WatchKind::Recursive, "/a");
         assert!(watches.requests(7).is_empty());
     }
 
     #[test]
-    fn many_watches_are_set_in_pieces_that_old_servers_know() {
+    fn many_watches_are_restored_in_batches_that_old_servers_accept() {
         let mut watches = Watches::default();
-        (0..10_000).for_each(|number| watches.add(Kind::Data, &format!("/a-rather-long-parent/node-{number:08}")));
+        (0..10_000).for_each(|number| watches.add(WatchKind::Data, &format!("/a-rather-long-parent/node-{number:08}")));
         let (mut count, requests) = (0, watches.requests(1));
         for request in &requests {
             let Request::SetWatches(SetWatches { data_watches: Some(paths), .. }) = request else {
                 panic!("{request:?}")
             };
-            assert!(paths.iter().flatten().map(|path| path.len()).sum::<usize>() <= PIECE_BYTES);
+            assert!(paths.iter().flatten().map(|path| path.len()).sum::<usize>() <= BATCH_BYTES);
             count += paths.len();
         }
         assert_eq!((count, requests.len()), (10_000, 3));

@@ -8,7 +8,7 @@ use crate::connect_string::Address;
 use crate::secure::Stream;
 
 /// The timeout for connecting, and for each read and write.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum length of a response, in bytes. It is enough to list 100,000 connections.
 const ANSWER_LEN_MAX: u64 = 64 << 20;
 
@@ -17,9 +17,9 @@ const ANSWER_LEN_MAX: u64 = 64 << 20;
 ///
 /// # Errors
 /// If the server is unreachable.
-pub fn word(server: &Address, word: &str) -> io::Result<Option<String>> {
+pub fn send_command(server: &Address, send_command: &str) -> io::Result<Option<String>> {
     let mut stream = Stream::open(connect(server)?, &server.host)?;
-    stream.write_all(word.as_bytes())?;
+    stream.write_all(send_command.as_bytes())?;
     let mut answer = Vec::new();
     stream.take(ANSWER_LEN_MAX).read_to_end(&mut answer)?;
     let answer = String::from_utf8_lossy(&answer).into_owned();
@@ -29,10 +29,10 @@ pub fn word(server: &Address, word: &str) -> io::Result<Option<String>> {
 fn connect(server: &Address) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for address in (&*server.host, server.port).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, LIMIT) {
+        match TcpStream::connect_timeout(&address, TIMEOUT) {
             Ok(stream) => {
-                stream.set_read_timeout(Some(LIMIT))?;
-                stream.set_write_timeout(Some(LIMIT))?;
+                stream.set_read_timeout(Some(TIMEOUT))?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(stream);
             }
             Err(error) => failure = error,

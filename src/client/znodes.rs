@@ -21,7 +21,7 @@ use crate::handle::Client;
 
 /// The lifetime and naming of a new znode. The values are those of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum CreateMode {
     /// Exists until it is deleted.
     Persistent = 0,
     /// Exists until its session ends.
@@ -45,7 +45,7 @@ pub struct Znode {
 
 /// The result of one operation in a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum OpOutcome {
     /// A znode was created at this path.
     Created(Box<str>),
     /// The result of any other operation.
@@ -54,7 +54,7 @@ pub enum Done {
 
 /// Why a multi failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommitError {
+pub enum MultiError {
     /// The server rejected one of the operations, so none was applied.
     Refused {
         /// The index of the operation.
@@ -63,17 +63,17 @@ pub enum CommitError {
         code: i32,
     },
     /// The connection was lost before the reply, so the multi may have been applied.
-    Unknown,
+    ConnectionLoss,
     /// The session ended before the multi was sent.
     SessionLost,
 }
 
 /// Builds a create operation for a multi, with the open ACL. [`Client::create_op`] uses the client's ACL.
-pub fn create(path: impl Into<String>, data: &[u8], life: Life) -> MultiOp<'_> {
+pub fn create(path: impl Into<String>, data: &[u8], life: CreateMode) -> MultiOp<'_> {
     MultiOp::Create(create_request(path.into(), data, life, vec![Acl::open()]))
 }
 
-fn create_request<'a>(path: String, data: &'a [u8], life: Life, acl: Vec<Acl<'a>>) -> CreateRequest<'a> {
+fn create_request<'a>(path: String, data: &'a [u8], life: CreateMode, acl: Vec<Acl<'a>>) -> CreateRequest<'a> {
     CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(acl), flags: life as i32 }
 }
 
@@ -104,12 +104,12 @@ impl Client {
     /// If authentication failed or the client is closed.
     pub async fn connected(&self) -> Result<i64, ClientError> {
         loop {
-            let happened = self.happened();
+            let happened = self.change_count();
             match (self.state(), self.session()) {
                 (State::Connected { .. }, Some(session)) => return Ok(session),
-                (State::Refused, _) => return Err(ClientError::NotBelieved),
-                (State::Closed, _) => return Err(ClientError::Over),
-                _ => self.happened_since(happened).await,
+                (State::AuthFailed, _) => return Err(ClientError::AuthFailed),
+                (State::Closed, _) => return Err(ClientError::SessionExpired),
+                _ => self.wait_for_change(happened).await,
             }
         }
     }
@@ -120,11 +120,11 @@ impl Client {
     /// If the server rejects the request.
     pub async fn read(&self, request: &Request<'_>, path: &str) -> Result<Option<Reply>, ClientError> {
         loop {
-            match self.ask(request).await {
+            match self.request(request).await {
                 Ok(reply) => return Ok(Some(reply)),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),
-                Err(Failure::Unknown | Failure::SessionLost) => drop(self.connected().await?),
+                Err(Failure::ConnectionLoss | Failure::SessionLost) => drop(self.connected().await?),
             }
         }
     }
@@ -139,12 +139,12 @@ impl Client {
         paths: &[String],
     ) -> Vec<Result<Option<Reply>, ClientError>> {
         let mut answers = Vec::with_capacity(requests.len());
-        for ((request, path), answer) in requests.iter().zip(paths).zip(self.ask_all(requests).await) {
+        for ((request, path), answer) in requests.iter().zip(paths).zip(self.request_all(requests).await) {
             answers.push(match answer {
                 Ok(reply) => Ok(Some(reply)),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => Ok(None),
                 Err(Failure::Code(code)) => Err(ClientError::refused(code, path)),
-                Err(Failure::Unknown | Failure::SessionLost) => self.read(request, path).await,
+                Err(Failure::ConnectionLoss | Failure::SessionLost) => self.read(request, path).await,
             });
         }
         answers
@@ -166,7 +166,7 @@ impl Client {
     ///
     /// # Errors
     /// The same as [`read`](Client::read).
-    pub async fn stat(&self, path: &str, watch: bool) -> Result<Option<Stat>, ClientError> {
+    pub async fn exists(&self, path: &str, watch: bool) -> Result<Option<Stat>, ClientError> {
         let request = Request::Exists(ExistsRequest { path: path.into(), watch });
         let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
         Ok(Some(decoded::<ExistsResponse>(&reply.record, path)?.stat))
@@ -195,13 +195,13 @@ impl Client {
     ///
     /// # Errors
     /// See [`MultiError`].
-    pub async fn commit(&self, ops: Vec<MultiOp<'_>>) -> Result<(Vec<Done>, i64), CommitError> {
-        let undecodable = CommitError::Refused { op: 0, code: Code::MarshallingError.to_i32() };
-        let reply = match self.ask(&Request::Multi(MultiRequest { ops })).await {
+    pub async fn multi(&self, ops: Vec<MultiOp<'_>>) -> Result<(Vec<OpOutcome>, i64), MultiError> {
+        let undecodable = MultiError::Refused { op: 0, code: Code::MarshallingError.to_i32() };
+        let reply = match self.request(&Request::Multi(MultiRequest { ops })).await {
             Ok(reply) => reply,
-            Err(Failure::Code(code)) => return Err(CommitError::Refused { op: 0, code }),
-            Err(Failure::Unknown) => return Err(CommitError::Unknown),
-            Err(Failure::SessionLost) => return Err(CommitError::SessionLost),
+            Err(Failure::Code(code)) => return Err(MultiError::Refused { op: 0, code }),
+            Err(Failure::ConnectionLoss) => return Err(MultiError::ConnectionLoss),
+            Err(Failure::SessionLost) => return Err(MultiError::SessionLost),
         };
         let response: MultiResponse<'_> = decode(&reply.record).map_err(|_| undecodable)?;
         // A failed multi has no error in its header, only in its results. Operations before the failed one have code 0.
@@ -212,22 +212,22 @@ impl Client {
         if let Some((op, code)) =
             response.results.iter().enumerate().find_map(|(op, result)| Some((op, failed(result)?)))
         {
-            return Err(CommitError::Refused { op, code });
+            return Err(MultiError::Refused { op, code });
         }
         let done = response.results.into_iter().map(|result| match result {
-            MultiResult::Create(response) => Done::Created(response.path.into()),
-            MultiResult::Create2(response) => Done::Created(response.path.into()),
-            _ => Done::Other,
+            MultiResult::Create(response) => OpOutcome::Created(response.path.into()),
+            MultiResult::Create2(response) => OpOutcome::Created(response.path.into()),
+            _ => OpOutcome::Other,
         });
-        let done: Vec<Done> = done.collect();
-        if let Some(Done::Created(path)) = done.iter().rfind(|done| **done != Done::Other) {
+        let done: Vec<OpOutcome> = done.collect();
+        if let Some(OpOutcome::Created(path)) = done.iter().rfind(|done| **done != OpOutcome::Other) {
             self.note_created(path);
         }
         Ok((done, reply.zxid))
     }
 
     /// Builds a create operation for a multi, with the [default ACL](Client::set_default_acl).
-    pub fn create_op<'a>(&self, path: impl Into<String>, data: &'a [u8], life: Life) -> MultiOp<'a> {
+    pub fn create_op<'a>(&self, path: impl Into<String>, data: &'a [u8], life: CreateMode) -> MultiOp<'a> {
         MultiOp::Create(create_request(path.into(), data, life, self.default_acl()))
     }
 
@@ -235,15 +235,15 @@ impl Client {
     ///
     /// # Errors
     /// The same as [`request`](Client::request).
-    pub async fn create(&self, path: &str, data: &[u8], life: Life) -> Result<(Box<str>, Stat), Failure> {
+    pub async fn create(&self, path: &str, data: &[u8], life: CreateMode) -> Result<(Box<str>, Stat), Failure> {
         self.send_create(path, data, life).await.inspect(|(path, _)| self.note_created(path))
     }
 
-    async fn send_create(&self, path: &str, data: &[u8], life: Life) -> Result<(Box<str>, Stat), Failure> {
+    async fn send_create(&self, path: &str, data: &[u8], life: CreateMode) -> Result<(Box<str>, Stat), Failure> {
         let request = create_request(path.to_owned(), data, life, self.default_acl());
-        let is_container = life == Life::Container;
+        let is_container = life == CreateMode::Container;
         let request = if is_container { Request::CreateContainer(request) } else { Request::Create2(request) };
-        let reply = self.ask(&request).await?;
+        let reply = self.request(&request).await?;
         let response: Create2Response<'_> =
             decode(&reply.record).map_err(|_| Failure::Code(Code::MarshallingError.to_i32()))?;
         Ok((response.path.into(), response.stat))
@@ -255,7 +255,7 @@ impl Client {
     /// The same as [`request`](Client::request).
     pub async fn set(&self, path: &str, data: &[u8], version: i32) -> Result<Stat, Failure> {
         let request = SetDataRequest { path: Some(path.into()), data: Some(data), version };
-        let reply = self.ask(&Request::SetData(request)).await?;
+        let reply = self.request(&Request::SetData(request)).await?;
         let response: SetDataResponse =
             decode(&reply.record).map_err(|_| Failure::Code(Code::MarshallingError.to_i32()))?;
         Ok(response.stat)
@@ -273,7 +273,7 @@ impl Client {
     ///
     /// # Errors
     /// If the server rejects a create.
-    pub async fn ensure(&self, path: &str, life: Life) -> Result<(), ClientError> {
+    pub async fn ensure(&self, path: &str, life: CreateMode) -> Result<(), ClientError> {
         let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
         for end in ends {
             loop {
@@ -281,12 +281,14 @@ impl Client {
                     Ok(_) => break,
                     Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => break,
                     // Servers check the parent's ACL first, so they also refuse a node that exists.
-                    Err(Failure::Code(code)) if code == Code::NoAuth.to_i32() && self.exists(&path[..end]).await? => {
+                    Err(Failure::Code(code))
+                        if code == Code::NoAuth.to_i32() && self.is_present(&path[..end]).await? =>
+                    {
                         break;
                     }
                     Err(Failure::Code(code)) => return Err(ClientError::refused(code, &path[..end])),
                     // Retrying is safe, because `NodeExists` counts as success.
-                    Err(Failure::Unknown | Failure::SessionLost) => drop(self.connected().await?),
+                    Err(Failure::ConnectionLoss | Failure::SessionLost) => drop(self.connected().await?),
                 }
             }
         }
@@ -294,9 +296,9 @@ impl Client {
     }
 
     /// Returns whether a znode exists, even if the client may not read it.
-    async fn exists(&self, path: &str) -> Result<bool, ClientError> {
+    async fn is_present(&self, path: &str) -> Result<bool, ClientError> {
         self.sync(path).await?;
-        match self.stat(path, false).await {
+        match self.exists(path, false).await {
             Err(error) if error.is(Code::NoAuth) => Ok(true),
             result => result.map(|stat| stat.is_some()),
         }

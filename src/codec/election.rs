@@ -5,7 +5,7 @@
 use ids::Sid;
 use proto::election as wire;
 use zab::config::MemberSpec;
-use zab::origin::{EnsembleId, Holds};
+use zab::origin::{EnsembleId, HeldData};
 use zab::switchboard::DialAddress;
 use zab::vote::{Notification, PeerState, Vote};
 
@@ -13,11 +13,11 @@ use zab::vote::{Notification, PeerState, Vote};
 const HAS_DATA: i32 = 1;
 
 /// The id sent by an observer that has no server id. Java assigns such an observer an id, but we reject it.
-const NO_NUMBER: i64 = i64::MAX;
+const NO_SID: i64 = i64::MAX;
 
 /// Returns the sender's id and election addresses, or `None` if the id is not a valid server id.
 pub fn to_introduction(wire: wire::InitialMessage) -> Option<(Sid, Vec<DialAddress>)> {
-    let sid = u64::try_from(wire.sid).ok().filter(|_| wire.sid != NO_NUMBER).map(Sid::new)?;
+    let sid = u64::try_from(wire.sid).ok().filter(|_| wire.sid != NO_SID).map(Sid::new)?;
     let address = |wire: wire::ElectionAddress| DialAddress { host: wire.host, port: wire.port };
     Some((sid, wire.addresses.into_iter().map(address).collect()))
 }
@@ -47,9 +47,9 @@ pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
         config: wire.config.as_deref().map(Into::into),
         is_ringkeeper: wire.capabilities.is_some(),
         holds: match wire.ensemble {
-            Some(id) => Holds::DataOf(EnsembleId::new(id.cast_unsigned())),
-            None if wire.capabilities.is_some_and(|bits| bits & HAS_DATA != 0) => Holds::Data,
-            None => Holds::Nothing,
+            Some(id) => HeldData::DataOf(EnsembleId::new(id.cast_unsigned())),
+            None if wire.capabilities.is_some_and(|bits| bits & HAS_DATA != 0) => HeldData::Data,
+            None => HeldData::Nothing,
         },
     })
 }
@@ -58,9 +58,9 @@ pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
 pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
     let Notification { state, vote, round, version, ref config, is_ringkeeper, holds } = *notification;
     let (capabilities, ensemble) = match holds {
-        Holds::Nothing => (0, None),
-        Holds::Data => (HAS_DATA, None),
-        Holds::DataOf(id) => (HAS_DATA | wire::NAMES_ENSEMBLE, Some(id.to_u64().cast_signed())),
+        HeldData::Nothing => (0, None),
+        HeldData::Data => (HAS_DATA, None),
+        HeldData::DataOf(id) => (HAS_DATA | wire::NAMES_ENSEMBLE, Some(id.to_u64().cast_signed())),
     };
     let wire = wire::Notification {
         state: state.to_wire(),
@@ -93,12 +93,12 @@ mod tests {
     fn notifications_arrive_as_they_were_sent() {
         let vote = Vote { leader: 3, zxid: 0x1_0000_0005, epoch: 1 };
         let config = Some("version=0".into());
-        let holds = Holds::Nothing;
+        let holds = HeldData::Nothing;
         let ours =
             Notification { state: PeerState::Looking, vote, round: 7, version: 2, config, is_ringkeeper: true, holds };
         let javas = Notification { vote: Vote::NONE, state: PeerState::Leading, is_ringkeeper: false, ..ours.clone() };
-        let with_data = Notification { holds: Holds::Data, ..ours.clone() };
-        let named = Notification { holds: Holds::DataOf(EnsembleId::new(u64::MAX)), ..ours.clone() };
+        let with_data = Notification { holds: HeldData::Data, ..ours.clone() };
+        let named = Notification { holds: HeldData::DataOf(EnsembleId::new(u64::MAX)), ..ours.clone() };
         for notification in [ours, javas, with_data, named] {
             let body = sent(&notification);
             assert_eq!(to_notification(&wire::decode_notification(&body).unwrap()), Some(notification));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_introduces_itself_with_its_election_addresses() {
+    fn the_initial_message_has_the_election_addresses() {
         let many = ("server.4=a:1:2|[::1]:3:5", -65535i64, &[("::1", 5), ("a", 2)][..]);
         for (line, version, expected) in [many, ("server.4=a:1:2", -65536, &[("a", 2)])] {
             let config = EnsembleConfig::parse(line).unwrap();
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn servers_without_a_number_are_not_known() {
+    fn invalid_server_ids_are_rejected() {
         for sid in [-1, i64::MIN, i64::MAX] {
             assert_eq!(to_introduction(wire::InitialMessage { sid, addresses: Vec::new() }), None);
         }
     }
 
     #[test]
-    fn states_that_there_are_not_are_passed_over() {
+    fn unknown_states_are_ignored() {
         let odd = wire::Notification {
             state: 4,
             leader: 1,

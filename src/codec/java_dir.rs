@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 
 use flate2::read::MultiGzDecoder;
 use ids::{Epoch, Zxid};
-use tree::loader::{Source, TreeLoader};
+use tree::loader::{SnapshotSource, TreeLoader};
 use tree::tree::{Tree, TreeOptions};
 
-use crate::java_file::{FileError, Noted, read_snapshot};
-use crate::progress::Watched;
+use crate::java_file::{FileError, RecordedDigest, read_snapshot};
+use crate::progress::ProgressReader;
 use crate::snappy::Snappy;
 use crate::snapshot::Item;
 use replay::Replay;
@@ -37,7 +37,7 @@ pub const CURRENT_EPOCH: &str = "currentEpoch";
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// The state read from ZooKeeper's files.
-pub struct Found {
+pub struct ImportedState {
     /// The tree, including every logged transaction.
     pub tree: Tree,
     /// The snapshot that it was built from.
@@ -58,7 +58,7 @@ pub struct Found {
 ///
 /// # Errors
 /// If the snapshot is damaged.
-pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<Found, Unreadable> {
+pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<ImportedState, UnreadableData> {
     let mut newest = 0;
     let source = open(path, "").map_err(|error| unreadable(path, error))?;
     let noted = read_snapshot(source, |item| {
@@ -71,12 +71,12 @@ pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<Foun
     let zxid = noted.map_or(Zxid::from_wire(newest), |noted| noted.zxid);
     let (tree, noted) = load(path, zxid, options).map_err(|problem| unreadable(path, problem))?;
     let replay = Replay::new(tree, noted, zxid, Vec::new());
-    Ok(Found { went_on: Some(went_on.max(zxid)), ..replay.finish(path, [zxid.epoch(); 2]) })
+    Ok(ImportedState { went_on: Some(went_on.max(zxid)), ..replay.finish(path, [zxid.epoch(); 2]) })
 }
 
 /// Why ZooKeeper's files cannot be loaded.
 #[derive(Debug)]
-pub struct Unreadable {
+pub struct UnreadableData {
     /// The file or directory.
     pub path: PathBuf,
     /// What is wrong.
@@ -120,7 +120,12 @@ pub fn has_files(dir: &Path) -> bool {
 ///
 /// # Errors
 /// If ZooKeeper could not start from these files.
-pub fn read(data_dir: &Path, log_dir: &Path, options: TreeOptions, upto: Zxid) -> Result<Found, Unreadable> {
+pub fn read(
+    data_dir: &Path,
+    log_dir: &Path,
+    options: TreeOptions,
+    upto: Zxid,
+) -> Result<ImportedState, UnreadableData> {
     let (data_dir, log_dir) = (version_dir(data_dir), version_dir(log_dir));
     let list = |dir: &Path, kind| files(dir, kind).map_err(|error| unreadable(dir, error));
     let snapshots = list(&data_dir, SNAPSHOT)?;
@@ -133,10 +138,14 @@ pub fn read(data_dir: &Path, log_dir: &Path, options: TreeOptions, upto: Zxid) -
 }
 
 /// A snapshot's file, its tree and its recorded digest.
-type State<'f> = (&'f Path, Tree, Option<Noted>);
+type LoadedSnapshot<'f> = (&'f Path, Tree, Option<RecordedDigest>);
 
 /// Loads the newest readable snapshot up to `upto`. Also returns a warning for each damaged one that is newer.
-fn newest_state(snapshots: &[(u64, PathBuf)], options: TreeOptions, upto: Zxid) -> (Option<State<'_>>, Vec<String>) {
+fn newest_state(
+    snapshots: &[(u64, PathBuf)],
+    options: TreeOptions,
+    upto: Zxid,
+) -> (Option<LoadedSnapshot<'_>>, Vec<String>) {
     let mut warnings = Vec::new();
     for (zxid, path) in snapshots.iter().rev().filter(|(zxid, _)| *zxid <= upto.to_u64()) {
         match load(path, Zxid::from_u64(*zxid), options) {
@@ -149,22 +158,22 @@ fn newest_state(snapshots: &[(u64, PathBuf)], options: TreeOptions, upto: Zxid) 
     (None, warnings)
 }
 
-fn no_snapshot(data_dir: &Path, warnings: &[String]) -> Unreadable {
+fn no_snapshot(data_dir: &Path, warnings: &[String]) -> UnreadableData {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     unreadable(data_dir, io::Error::other("found no readable snapshot. Check that this is the right directory"))
 }
 
-fn epochs(data_dir: &Path) -> Result<[Epoch; 2], Unreadable> {
+fn epochs(data_dir: &Path) -> Result<[Epoch; 2], UnreadableData> {
     Ok([epoch(&data_dir.join(ACCEPTED_EPOCH))?, epoch(&data_dir.join(CURRENT_EPOCH))?])
 }
 
-fn unreadable(path: &Path, problem: impl Into<FileError>) -> Unreadable {
-    Unreadable { path: path.to_owned(), problem: problem.into() }
+fn unreadable(path: &Path, problem: impl Into<FileError>) -> UnreadableData {
+    UnreadableData { path: path.to_owned(), problem: problem.into() }
 }
 
 /// Reads an epoch file. A missing file means epoch 0. Any other problem is an error, because a promised epoch must not
 /// be lost.
-fn epoch(path: &Path) -> Result<Epoch, Unreadable> {
+fn epoch(path: &Path) -> Result<Epoch, UnreadableData> {
     let text = match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Epoch::new(0)),
         text => text.map_err(|error| unreadable(path, error))?,
@@ -181,7 +190,7 @@ fn epoch(path: &Path) -> Result<Epoch, Unreadable> {
 /// # Errors
 /// If the file cannot be opened.
 pub fn open(path: &Path, ending: &str) -> io::Result<Box<dyn Read>> {
-    let file = BufReader::with_capacity(BUFFER_BYTES, Watched::open(path)?);
+    let file = BufReader::with_capacity(BUFFER_BYTES, ProgressReader::open(path)?);
     Ok(match ending {
         ".gz" => Box::new(MultiGzDecoder::new(file)),
         ".snappy" => Box::new(Snappy::new(file)?),
@@ -193,8 +202,8 @@ pub fn open(path: &Path, ending: &str) -> io::Result<Box<dyn Read>> {
 ///
 /// # Errors
 /// If the snapshot is damaged.
-pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Option<Noted>), FileError> {
-    let mut loader = TreeLoader::of(Source::Leader, random::bits(), options, 0);
+pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Option<RecordedDigest>), FileError> {
+    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, random::bits(), options, 0);
     let name = path.to_string_lossy();
     let ending = [".gz", ".snappy"].into_iter().find(|ending| name.ends_with(ending)).unwrap_or_default();
     let noted = read_snapshot(open(path, ending)?, |item| {
@@ -217,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promise_is_read_or_refused_and_never_forgotten() {
+    fn a_damaged_epoch_file_is_an_error_and_a_missing_one_is_zero() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(ACCEPTED_EPOCH);
         assert_eq!(epoch(&path).unwrap(), Epoch::new(0), "the file does not exist");

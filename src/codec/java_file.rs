@@ -50,9 +50,9 @@ pub enum FileError {
     /// An I/O error.
     Io(io::Error),
     /// The file does not start with the expected magic number.
-    Foreign,
+    BadMagic,
     /// The file is truncated.
-    Cut,
+    Truncated,
     /// A checksum does not match.
     Checksum {
         /// Where the affected part starts.
@@ -70,8 +70,8 @@ impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FileError::Io(error) => error.fmt(f),
-            FileError::Foreign => f.write_str("the file does not start with a ZooKeeper file header"),
-            FileError::Cut => f.write_str("the file is truncated"),
+            FileError::BadMagic => f.write_str("the file does not start with a ZooKeeper file header"),
+            FileError::Truncated => f.write_str("the file is truncated"),
             FileError::Checksum { offset_bytes } => write!(f, "checksum mismatch at byte {offset_bytes}"),
             FileError::Body(error) => error.fmt(f),
             FileError::Damaged(error) => error.fmt(f),
@@ -84,7 +84,7 @@ impl std::error::Error for FileError {}
 
 impl From<io::Error> for FileError {
     fn from(error: io::Error) -> FileError {
-        if error.kind() == io::ErrorKind::UnexpectedEof { FileError::Cut } else { FileError::Io(error) }
+        if error.kind() == io::ErrorKind::UnexpectedEof { FileError::Truncated } else { FileError::Io(error) }
     }
 }
 
@@ -96,17 +96,17 @@ impl From<DecodeError> for FileError {
 
 /// A tree's digest at a given zxid, as recorded in a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Noted {
+pub struct RecordedDigest {
     /// The last transaction that the digest includes.
     pub zxid: Zxid,
     /// The digest.
     pub digest: u64,
 }
 
-impl Noted {
+impl RecordedDigest {
     /// Returns `None` if `digest` is 0, which means that digests are disabled.
-    pub fn of(zxid: Zxid, digest: u64) -> Option<Noted> {
-        (digest != 0).then_some(Noted { zxid, digest })
+    pub fn of(zxid: Zxid, digest: u64) -> Option<RecordedDigest> {
+        (digest != 0).then_some(RecordedDigest { zxid, digest })
     }
 }
 
@@ -121,7 +121,7 @@ fn header(magic: &[u8; 4], dbid: i64) -> [u8; HEADER_LEN] {
 fn read_header(source: &mut impl Read, magic: &[u8; 4]) -> Result<[u8; HEADER_LEN], FileError> {
     let mut header = [0; HEADER_LEN];
     source.read_exact(&mut header)?;
-    if header.starts_with(magic) { Ok(header) } else { Err(FileError::Foreign) }
+    if header.starts_with(magic) { Ok(header) } else { Err(FileError::BadMagic) }
 }
 
 /// Reads an uncompressed snapshot and passes each item to `take`. Returns the recorded digest, if there is one.
@@ -131,13 +131,13 @@ fn read_header(source: &mut impl Read, magic: &[u8; 4]) -> Result<[u8; HEADER_LE
 pub fn read_snapshot(
     mut source: impl Read,
     mut take: impl FnMut(Item<'_>) -> Result<(), FileError>,
-) -> Result<Option<Noted>, FileError> {
+) -> Result<Option<RecordedDigest>, FileError> {
     let (mut sum, mut decoder, mut chunk) = (Adler32::new(), Decoder::new(), vec![0; CHUNK_LEN]);
     sum.write(&read_header(&mut source, SNAPSHOT_MAGIC)?);
     let mut tail = loop {
         let len = source.read(&mut chunk)?;
         if len == 0 {
-            return Err(FileError::Cut);
+            return Err(FileError::Truncated);
         }
         decoder.push(&chunk[..len]);
         while let Some(item) = decoder.next_item().map_err(FileError::Body)? {
@@ -163,11 +163,11 @@ pub fn read_snapshot(
     let (zxid, version, digest) = (reader.i64()?, reader.i32()?, reader.i64()?);
     check_seal(&mut reader, &mut sum, at + (SEAL_LEN + DIGEST_LEN) as u64)?;
     let is_known = version == DIGEST_VERSION && zxid != 0;
-    Ok(is_known.then(|| Noted { zxid: Zxid::from_wire(zxid), digest: digest.cast_unsigned() }))
+    Ok(is_known.then(|| RecordedDigest { zxid: Zxid::from_wire(zxid), digest: digest.cast_unsigned() }))
 }
 
 fn check_seal(reader: &mut Reader<'_>, sum: &mut Adler32, offset_bytes: u64) -> Result<(), FileError> {
-    let seal = reader.rest().get(..SEAL_LEN).ok_or(FileError::Cut)?;
+    let seal = reader.rest().get(..SEAL_LEN).ok_or(FileError::Truncated)?;
     let expected = i64::from(sum.finish());
     sum.write(seal);
     if reader.i64()? != expected || reader.string()?.as_deref() != Some(SEAL_PATH) {
@@ -206,7 +206,7 @@ impl<W: Write> SnapshotFile<W> {
     ///
     /// # Errors
     /// The write fails.
-    pub fn finish(mut self, noted: Option<Noted>) -> io::Result<W> {
+    pub fn finish(mut self, noted: Option<RecordedDigest>) -> io::Result<W> {
         self.end_body(noted)?;
         Ok(self.target)
     }
@@ -216,14 +216,14 @@ impl<W: Write> SnapshotFile<W> {
     ///
     /// # Errors
     /// The write fails.
-    pub fn finish_with_zxid(mut self, noted: Option<Noted>, last: Zxid) -> io::Result<W> {
+    pub fn finish_with_zxid(mut self, noted: Option<RecordedDigest>, last: Zxid) -> io::Result<W> {
         self.end_body(noted)?;
         self.write(&last.to_wire().to_be_bytes())?;
         self.seal()?;
         Ok(self.target)
     }
 
-    fn end_body(&mut self, noted: Option<Noted>) -> io::Result<()> {
+    fn end_body(&mut self, noted: Option<RecordedDigest>) -> io::Result<()> {
         self.seal()?;
         let Some(noted) = noted else { return Ok(()) };
         let mut section = Vec::new();
@@ -352,7 +352,7 @@ mod tests {
     use super::super::testdata;
     use super::*;
 
-    fn read(file: &[u8]) -> Result<(usize, Option<Noted>), FileError> {
+    fn read(file: &[u8]) -> Result<(usize, Option<RecordedDigest>), FileError> {
         let mut nodes = 0;
         let noted = read_snapshot(file, |item| {
             nodes += usize::from(matches!(item, Item::Node { .. }));
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn captured_snapshots_are_whole_and_any_other_byte_is_noticed() {
+    fn captured_snapshots_load_and_corruption_is_detected() {
         for file in testdata::snapshots() {
             let (nodes, noted) = read(&file).unwrap();
             assert!(nodes > 5 && noted.is_some_and(|noted| noted.zxid == Zxid::from_wire(0x1_0000_0010)), "{noted:?}");
@@ -371,7 +371,7 @@ mod tests {
                 damaged[at] ^= 1;
                 assert!(read(&damaged).is_err(), "byte {at}");
             }
-            assert!(matches!(read(&file[..file.len() / 2]), Err(FileError::Cut)));
+            assert!(matches!(read(&file[..file.len() / 2]), Err(FileError::Truncated)));
         }
     }
 

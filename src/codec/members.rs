@@ -28,7 +28,7 @@ mod tests {
     use crate::testdata;
 
     #[test]
-    fn the_captured_reconfiguration_carries_its_members_and_nothing_else_does() {
+    fn only_a_reconfig_carries_a_configuration() {
         let (_, packet) =
             testdata::from_leader().into_iter().find(|(name, _)| *name == "q15_PROPOSAL_reconfig").unwrap();
         // Skip the packet's type, zxid and data length.

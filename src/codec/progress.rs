@@ -6,34 +6,40 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The interval between two log lines.
-const PAUSE: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A file reader that periodically logs its progress.
-pub struct Watched {
+pub struct ProgressReader {
     file: File,
     path: PathBuf,
     len: u64,
     read: u64,
-    told: Instant,
+    last_logged: Instant,
 }
 
-impl Watched {
+impl ProgressReader {
     /// Opens the file. Nothing is logged if it is read quickly.
     ///
     /// # Errors
     /// If the file cannot be opened.
-    pub fn open(path: &Path) -> io::Result<Watched> {
+    pub fn open(path: &Path) -> io::Result<ProgressReader> {
         let file = File::open(path)?;
-        Ok(Watched { len: file.metadata()?.len(), file, path: path.to_owned(), read: 0, told: Instant::now() })
+        Ok(ProgressReader {
+            len: file.metadata()?.len(),
+            file,
+            path: path.to_owned(),
+            read: 0,
+            last_logged: Instant::now(),
+        })
     }
 }
 
-impl Read for Watched {
+impl Read for ProgressReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.file.read(buffer)?;
         self.read += len as u64;
-        if self.told.elapsed() >= PAUSE {
-            self.told = Instant::now();
+        if self.last_logged.elapsed() >= LOG_INTERVAL {
+            self.last_logged = Instant::now();
             let percent = (self.read * 100).checked_div(self.len).unwrap_or(100).min(100);
             tracing::info!("reading {}: {percent} %", self.path.display());
         }

@@ -19,7 +19,7 @@ use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOC
 use proto::quorum::{RawPacket, encode_head, encode_tail, kind};
 use tree::acl::Identity;
 use zab::message::{Hello, Packet};
-use zab::origin::{EnsembleId, Origin};
+use zab::origin::{DataOrigin, EnsembleId};
 
 /// The zxid of packets that do not refer to a transaction.
 const NO_ZXID: i64 = -1;
@@ -165,7 +165,7 @@ impl std::error::Error for PacketError {
 /// The packet is invalid, or may not come from this side. The connection must then be closed.
 pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, PacketError> {
     let name = kind::name(raw.kind).ok_or(PacketError::Unknown(raw.kind))?;
-    let parts = Parts { name, zxid: Zxid::from_wire(raw.zxid), data: raw.data };
+    let parts = PacketParts { name, zxid: Zxid::from_wire(raw.zxid), data: raw.data };
     let packet = match direction {
         Direction::FromLearner => from_learner(raw.kind, parts, raw.identities),
         Direction::FromLeader => from_leader(raw.kind, parts),
@@ -174,13 +174,13 @@ pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, Pack
 }
 
 /// The fields that all packets have.
-struct Parts {
+struct PacketParts {
     name: &'static str,
     zxid: Zxid,
     data: Option<Bytes>,
 }
 
-impl Parts {
+impl PacketParts {
     /// Decodes the packet's data, which must not be null.
     fn read<T>(&self, decode: impl FnOnce(&Bytes) -> Result<T, DecodeError>) -> Result<T, PacketError> {
         let data = self.data.as_ref().ok_or(PacketError::NoData(self.name))?;
@@ -218,7 +218,7 @@ impl Parts {
 /// Returns `None` for packet types that learners do not send.
 fn from_learner(
     kind: i32,
-    parts: Parts,
+    parts: PacketParts,
     identities: Option<Vec<(Box<str>, Box<str>)>>,
 ) -> Result<Option<PeerPacket>, PacketError> {
     Ok(Some(match kind {
@@ -262,7 +262,7 @@ fn from_learner(
 }
 
 /// Returns `None` for packet types that leaders do not send.
-fn from_leader(kind: i32, parts: Parts) -> Result<Option<PeerPacket>, PacketError> {
+fn from_leader(kind: i32, parts: PacketParts) -> Result<Option<PeerPacket>, PacketError> {
     let zxid = parts.zxid;
     Ok(Some(PeerPacket::Zab(match kind {
         kind::LEADER_INFO => {
@@ -293,7 +293,7 @@ fn from_leader(kind: i32, parts: Parts) -> Result<Option<PeerPacket>, PacketErro
         kind::HAND_OVER => Packet::HandOver { successor: parts.designated()?.0 },
         kind::ENSEMBLE => {
             let named = parts.read(|data| payload::decode_ensemble(data))?;
-            Packet::Ensemble { origin: named.map_or(Origin::Unknown, |(is_decided, id)| to_origin(is_decided, id)) }
+            Packet::Ensemble { origin: named.map_or(DataOrigin::Unknown, |(is_decided, id)| to_origin(is_decided, id)) }
         }
         kind::DISMISS => {
             let (session, _) = parts.read(payload::decode_designated)?;
@@ -304,20 +304,20 @@ fn from_leader(kind: i32, parts: Parts) -> Result<Option<PeerPacket>, PacketErro
 }
 
 /// Returns `None` for learners that do not store an ensemble id.
-fn learner_origin(info: &LearnerInfo) -> Option<Origin> {
+fn learner_origin(info: &LearnerInfo) -> Option<DataOrigin> {
     let capabilities = info.capabilities.filter(|bits| bits.has(Capabilities::KEEPS_ENSEMBLE))?;
     let is_decided = capabilities.has(Capabilities::IS_DECIDED);
-    Some(info.ensemble.map_or(Origin::Unknown, |id| to_origin(is_decided, id)))
+    Some(info.ensemble.map_or(DataOrigin::Unknown, |id| to_origin(is_decided, id)))
 }
 
-fn to_origin(is_decided: bool, id: i64) -> Origin {
+fn to_origin(is_decided: bool, id: i64) -> DataOrigin {
     let id = EnsembleId::new(id.cast_unsigned());
-    if is_decided { Origin::Decided(id) } else { Origin::Tentative(id) }
+    if is_decided { DataOrigin::Decided(id) } else { DataOrigin::Tentative(id) }
 }
 
 /// Returns the capability bits to send with `hello`.
 fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
-    let origin_bits = |origin: Origin| {
+    let origin_bits = |origin: DataOrigin| {
         let named = if origin.id().is_some() { Capabilities::NAMES_ENSEMBLE } else { 0 };
         let decided = if origin.decided().is_some() { Capabilities::IS_DECIDED } else { 0 };
         Capabilities::KEEPS_ENSEMBLE | named | decided
@@ -326,7 +326,7 @@ fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
 }
 
 /// Returns the configuration text. As in ZooKeeper, one byte or less means that there is none.
-fn config(parts: &Parts) -> Result<Option<Box<str>>, PacketError> {
+fn config(parts: &PacketParts) -> Result<Option<Box<str>>, PacketError> {
     match parts.data.as_deref() {
         None | Some([] | [_]) => Ok(None),
         Some(text) => {
@@ -338,7 +338,7 @@ fn config(parts: &Parts) -> Result<Option<Box<str>>, PacketError> {
 
 /// The rest of a packet, to be sent after the bytes that [`encode_around`] appended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Behind {
+pub struct PacketRemainder {
     /// The payload, sent first and without copying.
     pub payload: Bytes,
     /// The bytes after the payload.
@@ -356,7 +356,7 @@ pub fn encode(packet: &PeerPacket, out: &mut Vec<u8>) {
 ///
 /// # Panics
 /// If the payload is 2 GiB or longer, which is far above any limit.
-pub fn encode_around(packet: &PeerPacket, shared_len_min: usize, out: &mut Vec<u8>) -> Option<Behind> {
+pub fn encode_around(packet: &PeerPacket, shared_len_min: usize, out: &mut Vec<u8>) -> Option<PacketRemainder> {
     let outgoing = outgoing(packet);
     let payload_len = outgoing.payload.map_or(0, Bytes::len);
     encode_head(outgoing.kind, outgoing.zxid, outgoing.data.as_ref().map(|data| data.len() + payload_len), out);
@@ -366,7 +366,7 @@ pub fn encode_around(packet: &PeerPacket, shared_len_min: usize, out: &mut Vec<u
         Some(payload) if payload.len() >= shared_len_min => {
             let mut tail = Vec::new();
             encode_tail(identities, &mut tail);
-            Some(Behind { payload: payload.clone(), tail })
+            Some(PacketRemainder { payload: payload.clone(), tail })
         }
         payload => {
             out.extend_from_slice(payload.map_or(&[][..], |payload| &payload[..]));
@@ -440,7 +440,7 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
                 protocol_version: PROTOCOL_VERSION,
                 config_version: hello.config_version.cast_signed(),
                 capabilities: capabilities_of(hello),
-                ensemble: hello.origin.and_then(Origin::id).map(|id| id.to_u64().cast_signed()),
+                ensemble: hello.origin.and_then(DataOrigin::id).map(|id| id.to_u64().cast_signed()),
             };
             Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with(|data| info.encode(data))
         }
@@ -507,7 +507,7 @@ pub fn fuzz_peer_packet(bytes: &[u8]) {
         let Ok(packet) = from_raw(raw.clone(), direction) else { continue };
         let mut again = Vec::new();
         let behind = encode_around(&packet, 8, &mut again);
-        if let Some(Behind { payload, tail }) = behind {
+        if let Some(PacketRemainder { payload, tail }) = behind {
             again.extend_from_slice(&payload);
             again.extend_from_slice(&tail);
         }

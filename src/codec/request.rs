@@ -41,7 +41,7 @@ pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
 
 /// Returns the path that most request bodies start with, without decoding the rest. For other requests the result is
 /// meaningless.
-pub fn path_in_front(record: &[u8]) -> Option<&[u8]> {
+pub fn peek_path(record: &[u8]) -> Option<&[u8]> {
     let (len, rest) = record.split_first_chunk()?;
     rest.get(..u32::from_be_bytes(*len) as usize)
 }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_no_requests_for_the_tree() {
+    fn reads_do_not_convert_to_tree_requests() {
         assert_eq!(to_tree(&wire::Request::Ping), None);
     }
 }

@@ -17,7 +17,7 @@ pub struct Snappy<R> {
     raw: snap::raw::Decoder,
     block: Vec<u8>,
     /// Bytes of the current block that have already been returned.
-    given: usize,
+    consumed: usize,
 }
 
 impl<R: Read> Snappy<R> {
@@ -31,7 +31,7 @@ impl<R: Read> Snappy<R> {
         if !header.starts_with(MAGIC) {
             return Err(damaged("the file is not in Java's Snappy format"));
         }
-        Ok(Snappy { source, raw: snap::raw::Decoder::new(), block: Vec::new(), given: 0 })
+        Ok(Snappy { source, raw: snap::raw::Decoder::new(), block: Vec::new(), consumed: 0 })
     }
 
     /// Decompresses the next block. Returns `false` at the end of the stream.
@@ -54,7 +54,7 @@ impl<R: Read> Snappy<R> {
         if snap::raw::decompress_len(&compressed).map_err(io::Error::other)? > BLOCK_LEN_MAX {
             return Err(damaged("a decompressed block is too long"));
         }
-        (self.block, self.given) = (self.raw.decompress_vec(&compressed).map_err(io::Error::other)?, 0);
+        (self.block, self.consumed) = (self.raw.decompress_vec(&compressed).map_err(io::Error::other)?, 0);
         Ok(true)
     }
 }
@@ -65,13 +65,13 @@ fn damaged(what: &str) -> io::Error {
 
 impl<R: Read> Read for Snappy<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.given == self.block.len() {
+        while self.consumed == self.block.len() {
             if !self.next_block()? {
                 return Ok(0);
             }
         }
-        let len = (&self.block[self.given..]).read(into)?;
-        self.given += len;
+        let len = (&self.block[self.consumed..]).read(into)?;
+        self.consumed += len;
         Ok(len)
     }
 }
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_one_text_and_a_cut_one_is_noticed() {
+    fn blocks_are_concatenated_and_truncation_is_detected() {
         let file = compressed(&[b"one ", b"", &[b'x'; 100_000]]);
         let read = |file: &[u8]| {
             let mut text = Vec::new();

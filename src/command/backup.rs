@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use backup::moment::before;
-use backup::source::{Source, SourceError};
-use backup::store::{Store, is_timeline};
-use backup::take::{Round, TakeError, Taker};
+use backup::moment::time_ago;
+use backup::source::{SourceError, SourceServer};
+use backup::store::{BackupStore, is_timeline};
+use backup::take::{BackupRound, BackupRoundError, BackupRunner};
 use clap::Args;
 use cli::command::credentials::{AuthFileParser, AuthParser};
 use cli::command::exit::Exit;
@@ -77,7 +77,7 @@ pub(super) struct Arguments {
 }
 
 fn age(text: &str) -> Result<Span, String> {
-    let span = text.parse().ok().filter(|span| before(*span).is_some());
+    let span = text.parse().ok().filter(|span| time_ago(*span).is_some());
     span.ok_or_else(|| "expected a duration, such as 30d, 12h or 90m".to_owned())
 }
 
@@ -89,10 +89,10 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             return Exit::Unexpected.into();
         }
     };
-    runtime.block_on(take(arguments))
+    runtime.block_on(run_backup(arguments))
 }
 
-async fn take(arguments: &Arguments) -> ExitCode {
+async fn run_backup(arguments: &Arguments) -> ExitCode {
     let fail = |error: &dyn Display, exit: Exit| {
         errln!("error: {error}");
         ExitCode::from(exit)
@@ -100,7 +100,7 @@ async fn take(arguments: &Arguments) -> ExitCode {
     if let Err(text) = check_dir(arguments) {
         return fail(&text, Exit::DataDirectory);
     }
-    let store = match Store::open(&arguments.dir) {
+    let store = match BackupStore::open(&arguments.dir) {
         Ok(store) => store,
         Err(LockError::Held { pid, .. }) => {
             let (dir, process) =
@@ -113,7 +113,7 @@ async fn take(arguments: &Arguments) -> ExitCode {
     if let Some(path) = &arguments.set_aside {
         return set_aside(&store, path).map_or_else(|error| fail(&error, Exit::Unexpected), |()| Exit::Success.into());
     }
-    let mut taker = match taker(arguments, store) {
+    let mut taker = match build_runner(arguments, store) {
         Ok(taker) => taker,
         Err(error) => return fail(&error, Exit::Configuration),
     };
@@ -123,7 +123,7 @@ async fn take(arguments: &Arguments) -> ExitCode {
     let (round, damage) = (taker.round().await, taker.take_damage());
     damage.iter().for_each(|broken| errln!("error: {broken}"));
     match round {
-        Ok(round) => tell(&round),
+        Ok(round) => print_summary(&round),
         Err(error) => return fail(&error, Exit::Unexpected),
     }
     if damage.is_empty() { Exit::Success.into() } else { fail(&AFTER_DAMAGE, Exit::Unexpected) }
@@ -144,7 +144,7 @@ fn check_dir(arguments: &Arguments) -> Result<(), String> {
     }
 }
 
-fn set_aside(store: &Store, path: &Path) -> io::Result<()> {
+fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
     let before = store.end()?;
     store.set_aside(path)?.iter().for_each(|moved| outln!("moved      {}", moved.display()));
     let after = store.end()?;
@@ -155,12 +155,12 @@ fn set_aside(store: &Store, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn taker(arguments: &Arguments, store: Store) -> Result<Taker, SourceError> {
+fn build_runner(arguments: &Arguments, store: BackupStore) -> Result<BackupRunner, SourceError> {
     let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
     let proof = credentials.map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
-    let mut sources = arguments.server.iter().map(|address| Source::new(address.trim(), &proof));
+    let mut sources = arguments.server.iter().map(|address| SourceServer::new(address.trim(), &proof));
     let first = sources.next().expect("--server has a default")?;
-    let mut taker = Taker::new(first, store, arguments.snapshot_every, arguments.keep);
+    let mut taker = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
     sources.try_for_each(|source| source.map(|source| taker.add_source(source)))?;
     if arguments.allow_older {
         taker.allow_older();
@@ -170,7 +170,7 @@ fn taker(arguments: &Arguments, store: Store) -> Result<Taker, SourceError> {
 
 /// Runs rounds until the process is killed, which loses nothing that was fetched. A repeated error is logged once, and
 /// so is the recovery from it.
-async fn follow(taker: &mut Taker) -> ! {
+async fn follow(taker: &mut BackupRunner) -> ! {
     let mut complaint = None;
     loop {
         let round = taker.round().await;
@@ -189,7 +189,7 @@ async fn follow(taker: &mut Taker) -> ! {
                     tracing::error!("{text}; retrying");
                     complaint = Some(text);
                 }
-                if matches!(error, TakeError::Io(_) | TakeError::Source(SourceError::Older { .. })) {
+                if matches!(error, BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })) {
                     RETRY
                 } else {
                     PAUSE
@@ -200,7 +200,7 @@ async fn follow(taker: &mut Taker) -> ! {
     }
 }
 
-fn log(round: &Round) {
+fn log(round: &BackupRound) {
     if let Some(zxid) = round.snapshot {
         tracing::info!(%zxid, "snapshot copied");
         if round.has_no_log {
@@ -218,7 +218,7 @@ fn log(round: &Round) {
 const NEW_TIMELINE: &str = "no server's log continues where the backup ended, so a new timeline begins. That is expected after a restore; otherwise the states in between are missing";
 const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state again: check its disk, and run `ringkeeper verify` for the older states";
 
-fn tell(round: &Round) {
+fn print_summary(round: &BackupRound) {
     if round.is_new_timeline && !round.has_no_log {
         errln!("warning: {NEW_TIMELINE}");
     }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use cli::command::exit::Exit;
-use config::{Config, Effective, LoadError, Loaded};
+use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
 use output::cause::with_cause;
 use output::errln;
 use tuning::Plan;
@@ -40,10 +40,10 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
     match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
-        Ok((plan, Loaded { config, warnings, effective })) => {
+        Ok((plan, LoadedConfig { config, warnings, effective })) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             let shown = show(&effective);
-            let would_start = judge(&config, &plan);
+            let would_start = check_startup(&config, &plan);
             // A failed check takes precedence over a failure to print the settings.
             would_start.and(shown).map_or_else(ExitCode::from, |()| Exit::Success.into())
         }
@@ -56,8 +56,8 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 }
 
 /// Checks whether a server would start on this host, and prints the errors and warnings that it would log.
-fn judge(config: &Config, plan: &Plan) -> Result<(), Exit> {
-    let findings = refusal::lacks(config, plan);
+fn check_startup(config: &Config, plan: &Plan) -> Result<(), Exit> {
+    let findings = refusal::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {
             Severity::Stops => errln!("error: {finding}"),
@@ -73,7 +73,7 @@ fn judge(config: &Config, plan: &Plan) -> Result<(), Exit> {
     })
 }
 
-fn show(effective: &[Effective]) -> Result<(), Exit> {
+fn show(effective: &[EffectiveSetting]) -> Result<(), Exit> {
     match print(effective) {
         // A closed pipe, as with `head`, is not an error: the configuration is still valid.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -84,7 +84,7 @@ fn show(effective: &[Effective]) -> Result<(), Exit> {
     }
 }
 
-fn print(effective: &[Effective]) -> io::Result<()> {
+fn print(effective: &[EffectiveSetting]) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for setting in effective {
         writeln!(out, "{setting}")?;

@@ -6,9 +6,9 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use backup::past::{Past, SCHEME};
+use backup::past::{BackupBrowser, SCHEME};
 use clap::Args;
-use cli::command::client_arguments::{ClientArguments, Problem, end};
+use cli::command::client_arguments::{ClientArguments, CommandError, report_exit};
 use cli::command::input::lines;
 use cli::command::signals::signals;
 use cli::session::Cli;
@@ -53,7 +53,7 @@ pub(super) struct Arguments {
 }
 
 /// Parses zkCli's own options, such as `-server`, which existing scripts put before the command.
-fn take_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[String]), String> {
+fn parse_zkcli_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[String]), String> {
     let (mut client, mut read_only, mut words) = (arguments.client.clone(), arguments.read_only, &arguments.words[..]);
     while let [option, rest @ ..] = words
         && option.starts_with('-')
@@ -83,19 +83,19 @@ fn take_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[Strin
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    end(start(arguments).map_err(Problem::from))
+    report_exit(start(arguments).map_err(CommandError::from))
 }
 
 fn start(arguments: &Arguments) -> Result<ExitCode, String> {
-    let (mut client, is_read_enough, words) = take_options(arguments)?;
+    let (mut client, is_read_enough, words) = parse_zkcli_options(arguments)?;
     let mut words = words.to_vec();
     if let Some(backups) = &arguments.backup {
-        let past = Past::default();
+        let past = BackupBrowser::default();
         client.auth = Some((SCHEME.to_owned(), past.secret().to_owned()));
         (client.server, words) =
             moments::resolve(&words, |moment| past.open(backups, moment).map_err(|error| error.to_string()))?;
     }
-    let wishes = client::core::Wishes { is_read_enough, ..client.wishes() };
+    let wishes = client::core::SessionConfig { is_read_enough, ..client.session_config() };
     let cli = Cli::new(client.server.clone(), wishes, arguments.json);
     let sessions = cli.sessions.clone();
     let signals = signals().map_err(|error| format!("cannot set up signal handling: {error}"))?;

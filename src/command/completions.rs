@@ -49,12 +49,12 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::command::Line;
+    use crate::command::CommandLine;
 
     #[test]
-    fn every_shell_is_offered_commands_and_options_and_nothing_hidden() {
+    fn completions_include_commands_and_options_but_not_hidden_commands() {
         for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
-            let text = script(shell, Line::command());
+            let text = script(shell, CommandLine::command());
             assert!(text.contains("check-config") && text.contains("log-format"), "{shell}");
             assert!(!text.contains("package-files"), "{shell}");
         }

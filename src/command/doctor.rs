@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
 
-use backup::admin_client::{Operators, SILENCE, whole};
+use backup::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
 use clap::Args;
 use cli::command::credentials::Credentials;
 use cli::command::exit::Exit;
 use client::connect_string::Address;
 use client::survey::survey;
-use client::word::word;
-use config::{Config, LoadError, Loaded};
+use client::word::send_command;
+use config::{Config, LoadError, LoadedConfig};
 use futures_lite::future;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
@@ -91,7 +91,7 @@ fn gather(arguments: &Arguments) -> String {
             return text;
         }
     };
-    let Loaded { config, warnings, effective } = &loaded;
+    let LoadedConfig { config, warnings, effective } = &loaded;
     part("settings", &lines(&mut effective.iter().map(ToString::to_string)));
     part("configuration warnings", &lines(&mut warnings.iter().map(ToString::to_string)));
     let started = refusal::inspect(config).map_or_else(|error| with_cause(&error), |()| "no problems found".to_owned());
@@ -105,14 +105,14 @@ fn gather(arguments: &Arguments) -> String {
                 ("server metrics", "/commands/monitor"),
                 ("recent warnings (times in ms since 1970)", "/page/warnings"),
             ] {
-                part(name, &asked(address, path, &arguments.credentials));
+                part(name, &fetch_admin(address, path, &arguments.credentials));
             }
         }
         None => part("server metrics", "not available, because admin.enableServer=false"),
     }
     part("members (srvr output)", &members(config));
-    let lacks = refusal::lacks(config, &plan);
-    part("host check (ringkeeper tune)", &tune::look(config, &plan, lacks).1);
+    let lacks = refusal::unmet_requirements(config, &plan);
+    part("host check (ringkeeper tune)", &tune::host_report(config, &plan, lacks).1);
     text
 }
 
@@ -158,15 +158,16 @@ fn files(dir: &Path) -> String {
     found.join("\n")
 }
 
-fn asked(address: SocketAddr, path: &str, credentials: &Credentials) -> String {
+fn fetch_admin(address: SocketAddr, path: &str, credentials: &Credentials) -> String {
     let ask = async {
-        let mut port = Operators::new(&address.to_string());
+        let mut port = AdminClient::new(&address.to_string());
         if let Some((scheme, proof)) = &credentials.0 {
             let header = HeaderValue::from_bytes(format!("{scheme} {proof}").as_bytes());
-            port = port.known_by(header.map_err(|_| "the credentials contain a control character".to_owned())?);
+            port =
+                port.with_authorization(header.map_err(|_| "the credentials contain a control character".to_owned())?);
         }
-        let answer = port.get(path, SILENCE).await?;
-        whole(answer).await.map(|body| String::from_utf8_lossy(&body).into_owned())
+        let answer = port.get(path, RESPONSE_TIMEOUT).await?;
+        read_body(answer).await.map(|body| String::from_utf8_lossy(&body).into_owned())
     };
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
     let answer = runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(ask));
@@ -185,7 +186,7 @@ fn members(config: &Config) -> String {
     if servers.is_empty() {
         servers.push(own_address(local));
     }
-    let answers = future::block_on(survey(&servers, |server| word(server, "srvr")));
+    let answers = future::block_on(survey(&servers, |server| send_command(server, "srvr")));
     let one = |(server, answer): (&Address, io::Result<Option<String>>)| match answer {
         Ok(answer) => format!("{server}\n{}", answer.unwrap_or_default()),
         Err(error) => format!("{server}: {error}\n"),

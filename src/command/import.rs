@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
-use codec::java_dir::{self, Found, LOG, LogDir, Unreadable, VERSION_DIR, version_dir};
+use codec::java_dir::{self, ImportedState, LOG, LogDir, UnreadableData, VERSION_DIR, version_dir};
 use config::Config;
 use output::outln;
-use server::log::recovery::data_paths::is_same;
+use server::log::recovery::data_paths::is_same_dir;
 use server::log::recovery::import;
 use tuning::shell::quoted;
 
@@ -47,7 +47,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let Arguments { data_dir, log, allow_incomplete, .. } = arguments;
     let import = async |config: &Config| {
-        let configured = Some(&*config.local.data_log_dir).filter(|_| is_same(data_dir, &config.local.data_dir));
+        let configured = Some(&*config.local.data_log_dir).filter(|_| is_same_dir(data_dir, &config.local.data_dir));
         let expected = log.as_deref().or(configured);
         // Check this before the import creates its lock file there.
         let is_empty = |dir: &Path| fs::read_dir(dir.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none());
@@ -55,13 +55,13 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         let read = |options| {
             let path = log.as_deref().map_or_else(|| find_log(data_dir, config), Ok)?;
             let searched = log.is_none().then_some(&*config.local.data_log_dir);
-            let also_searched = searched.filter(|dir| !is_same(dir, path) && !has_log(dir));
+            let also_searched = searched.filter(|dir| !is_same_dir(dir, path) && !has_log(dir));
             tracing::info!("reading the transaction log in {}", path.display());
             java_dir::read_stopped(data_dir, LogDir { path, also_searched, is_unused }, options, *allow_incomplete)
         };
         import::import(config, read).await
     };
-    offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| tell(&found))
+    offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| print_summary(&found))
 }
 
 fn has_log(dir: &Path) -> bool {
@@ -69,8 +69,8 @@ fn has_log(dir: &Path) -> bool {
 }
 
 /// Returns the directory with the log that belongs to `data_dir`, or `data_dir` itself if there is none.
-fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unreadable> {
-    let is_data_dir = |dir: &Path| is_same(&version_dir(dir), &version_dir(data_dir));
+fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, UnreadableData> {
+    let is_data_dir = |dir: &Path| is_same_dir(&version_dir(dir), &version_dir(data_dir));
     let (own_data, own_log) = (&config.local.data_dir, &config.local.data_log_dir);
     // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir belongs to those.
     let is_candidate = is_data_dir(own_data) || !java_dir::has_files(own_data);
@@ -86,10 +86,10 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
         quoted(own_log),
         quoted(data_dir)
     );
-    Err(Unreadable { path: data_dir.to_owned(), problem: io::Error::other(text).into() })
+    Err(UnreadableData { path: data_dir.to_owned(), problem: io::Error::other(text).into() })
 }
 
-pub(super) fn tell(found: &Found) {
+pub(super) fn print_summary(found: &ImportedState) {
     found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let tree = &found.tree;
     let snapshot = if found.snapshot.as_os_str().is_empty() { Path::new("none") } else { &found.snapshot };

@@ -32,14 +32,14 @@ fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
     man.render_synopsis_section(&mut text)?;
     man.render_description_section(&mut text)?;
     let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let (notes, examples) = divided(&help);
+    let (notes, examples) = split_notes_and_examples(&help);
     paragraphs(notes).to_writer(&mut text)?;
     man.render_options_section(&mut text)?;
     let mut subcommands = command.get_subcommands().filter(|command| !command.is_hide_set()).peekable();
     if subcommands.peek().is_some() {
         man.render_subcommands_section(&mut text)?;
     }
-    set(examples).to_writer(&mut text)?;
+    examples_section(examples).to_writer(&mut text)?;
     pages.push((man.get_filename(), tidied(&String::from_utf8(text).expect("help texts are UTF-8"))));
     subcommands.try_for_each(|command| add(command, pages))
 }
@@ -67,7 +67,7 @@ fn name(command: &Command) -> Roff {
 }
 
 /// Splits `after_help` into the notes and the examples.
-fn divided(help: &str) -> (&str, &str) {
+fn split_notes_and_examples(help: &str) -> (&str, &str) {
     let heading = EXAMPLES.iter().find_map(|heading| help.find(heading).map(|at| (at, at + heading.len())));
     heading.map_or((help, ""), |(at, end)| (&help[..at], &help[end..]))
 }
@@ -88,7 +88,7 @@ fn paragraphs(text: &str) -> Roff {
 }
 
 /// Renders the EXAMPLES section. In the input, commands are indented by two spaces and their descriptions by more.
-fn set(examples: &str) -> Roff {
+fn examples_section(examples: &str) -> Roff {
     let mut section = Roff::default();
     for (number, line) in examples.lines().filter(|line| !line.trim().is_empty()).enumerate() {
         if line.starts_with("   ") {
@@ -110,12 +110,12 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::command::Line;
+    use crate::command::CommandLine;
 
     #[test]
     fn every_command_has_a_page_with_a_short_name_and_its_examples() {
-        let pages = pages(Line::command()).unwrap();
-        for command in Line::command().get_subcommands().filter(|command| !command.is_hide_set()) {
+        let pages = pages(CommandLine::command()).unwrap();
+        for command in CommandLine::command().get_subcommands().filter(|command| !command.is_hide_set()) {
             let file = format!("ringkeeper-{}.1", command.get_name());
             let (_, text) = pages.iter().find(|(name, _)| *name == file).unwrap_or_else(|| panic!("no {file}"));
             assert!(text.contains("\n.SH EXAMPLES\n"), "{text}");
@@ -126,10 +126,13 @@ mod tests {
     }
 
     #[test]
-    fn notes_and_examples_are_told_apart() {
-        assert_eq!(divided("Exits with 0.\n\nExamples:\n  ringkeeper"), ("Exits with 0.\n\n", "\n  ringkeeper"));
-        assert_eq!(divided("Exits with 0."), ("Exits with 0.", ""));
-        let text = set("\n  ringkeeper status\n      says who leads").to_roff();
+    fn notes_and_examples_are_split_and_rendered() {
+        assert_eq!(
+            split_notes_and_examples("Exits with 0.\n\nExamples:\n  ringkeeper"),
+            ("Exits with 0.\n\n", "\n  ringkeeper")
+        );
+        assert_eq!(split_notes_and_examples("Exits with 0."), ("Exits with 0.", ""));
+        let text = examples_section("\n  ringkeeper status\n      says who leads").to_roff();
         assert!(text.contains(".SH EXAMPLES\n\\fBringkeeper status\\fR\n.RS 4\nsays who leads\n.RE\n"), "{text}");
     }
 }

@@ -38,7 +38,7 @@ use ::cli::command::{
     barrier, config, counter, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
 };
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use output::answer::is_answer_lost;
+use output::answer::is_output_lost;
 use output::logging::{self, Format};
 use output::{errln, outln};
 
@@ -77,7 +77,7 @@ Examples:
 /// A ZooKeeper-compatible coordination server, with tools to operate and use it.
 #[derive(Debug, Parser)]
 #[command(name = "ringkeeper", version, after_help = EXAMPLES)]
-struct Line {
+struct CommandLine {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
@@ -129,11 +129,11 @@ struct LogArguments {
     log_level: Option<String>,
     /// Format of log lines. [environment: RINGKEEPER_LOG_FORMAT] [default: text]
     #[arg(long, global = true, value_name = "FORMAT")]
-    log_format: Option<FormatName>,
+    log_format: Option<LogFormat>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum FormatName {
+enum LogFormat {
     Text,
     Json,
 }
@@ -145,13 +145,13 @@ impl LogArguments {
         let level = self.log_level.clone().or_else(|| variable(LEVEL_VARIABLE));
         let format = match (self.log_format, variable(FORMAT_VARIABLE)) {
             (Some(format), _) => format,
-            (None, Some(text)) => FormatName::from_str(&text, true)
+            (None, Some(text)) => LogFormat::from_str(&text, true)
                 .map_err(|_| format!("{FORMAT_VARIABLE}: found {text:?}; allowed: text, json"))?,
-            (None, None) => FormatName::Text,
+            (None, None) => LogFormat::Text,
         };
         let format = match format {
-            FormatName::Text => Format::Text,
-            FormatName::Json => Format::Json,
+            LogFormat::Text => Format::Text,
+            LogFormat::Json => Format::Json,
         };
         logging::init(level.as_deref().unwrap_or(LEVEL_DEFAULT), format).map_err(|error| error.to_string())
     }
@@ -164,14 +164,14 @@ pub fn run() -> ExitCode {
         return exit;
     }
     // On a usage error, this exits with 2, as ZooKeeper does. For --help and --version it exits with 0.
-    let line = Line::parse();
+    let line = CommandLine::parse();
     if let Err(complaint) = line.log.init() {
         errln!("error: {complaint}");
         logging::flush();
         return exit::Exit::Configuration.into();
     }
     let tls = match line.command {
-        Command::Server(_) if line.tls.is_asked_for() => {
+        Command::Server(_) if line.tls.is_on_command_line() => {
             Err("--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration".into())
         }
         Command::Server(_) => Ok(()),
@@ -185,35 +185,35 @@ pub fn run() -> ExitCode {
     let exit = match line.command {
         // A failure to print the startup banner does not affect the server's exit code.
         Command::Server(arguments) => server::run(&arguments),
-        Command::CheckConfig(arguments) => answered(check_config::run(&arguments)),
-        Command::Repair(arguments) => answered(repair::run(&arguments)),
-        Command::Import(arguments) => answered(import::run(&arguments)),
-        Command::Export(arguments) => answered(export::run(&arguments)),
+        Command::CheckConfig(arguments) => fail_if_output_lost(check_config::run(&arguments)),
+        Command::Repair(arguments) => fail_if_output_lost(repair::run(&arguments)),
+        Command::Import(arguments) => fail_if_output_lost(import::run(&arguments)),
+        Command::Export(arguments) => fail_if_output_lost(export::run(&arguments)),
         Command::Backup(arguments) => backup::run(&arguments),
-        Command::Verify(arguments) => answered(verify::run(&arguments)),
-        Command::Restore(arguments) => answered(restore::run(&arguments)),
-        Command::Detach(arguments) => answered(detach::run(&arguments)),
-        Command::Reconfig(arguments) => answered(reconfig::run(&arguments)),
-        Command::Status(arguments) => answered(status::run(&arguments)),
-        Command::Cli(arguments) => answered(cli::run(&arguments)),
+        Command::Verify(arguments) => fail_if_output_lost(verify::run(&arguments)),
+        Command::Restore(arguments) => fail_if_output_lost(restore::run(&arguments)),
+        Command::Detach(arguments) => fail_if_output_lost(detach::run(&arguments)),
+        Command::Reconfig(arguments) => fail_if_output_lost(reconfig::run(&arguments)),
+        Command::Status(arguments) => fail_if_output_lost(status::run(&arguments)),
+        Command::Cli(arguments) => fail_if_output_lost(cli::run(&arguments)),
         Command::Lock(arguments) => lock::run(&arguments),
-        Command::Elect(arguments) => answered(elect::run(&arguments)),
+        Command::Elect(arguments) => fail_if_output_lost(elect::run(&arguments)),
         Command::Semaphore(arguments) => semaphore::run(&arguments),
         Command::Barrier(arguments) => barrier::run(&arguments),
-        Command::Counter(arguments) => answered(counter::run(&arguments)),
-        Command::Queue(arguments) => answered(queue::run(&arguments)),
-        Command::Topic(arguments) => answered(topic::run(&arguments)),
-        Command::Discover(arguments) => answered(discover::run(&arguments)),
-        Command::Group(arguments) => answered(group::run(&arguments)),
-        Command::Config(arguments) => answered(config::run(&arguments)),
-        Command::Bench(arguments) => answered(bench::run(arguments)),
-        Command::Tune(arguments) => answered(tune::run(&arguments)),
-        Command::Doctor(arguments) => answered(doctor::run(&arguments)),
-        Command::Completions(arguments) => answered(completions::run(&arguments, Line::command())),
-        Command::PackageFiles(arguments) => answered(package_files::run(&arguments, Line::command())),
+        Command::Counter(arguments) => fail_if_output_lost(counter::run(&arguments)),
+        Command::Queue(arguments) => fail_if_output_lost(queue::run(&arguments)),
+        Command::Topic(arguments) => fail_if_output_lost(topic::run(&arguments)),
+        Command::Discover(arguments) => fail_if_output_lost(discover::run(&arguments)),
+        Command::Group(arguments) => fail_if_output_lost(group::run(&arguments)),
+        Command::Config(arguments) => fail_if_output_lost(config::run(&arguments)),
+        Command::Bench(arguments) => fail_if_output_lost(bench::run(arguments)),
+        Command::Tune(arguments) => fail_if_output_lost(tune::run(&arguments)),
+        Command::Doctor(arguments) => fail_if_output_lost(doctor::run(&arguments)),
+        Command::Completions(arguments) => fail_if_output_lost(completions::run(&arguments, CommandLine::command())),
+        Command::PackageFiles(arguments) => fail_if_output_lost(package_files::run(&arguments, CommandLine::command())),
         Command::Version => {
             outln!("ringkeeper {}", env!("CARGO_PKG_VERSION"));
-            answered(ExitCode::SUCCESS)
+            fail_if_output_lost(ExitCode::SUCCESS)
         }
     };
     logging::flush();
@@ -221,8 +221,8 @@ pub fn run() -> ExitCode {
 }
 
 /// Returns `exit`, or a failure code if the command's output could not be written.
-fn answered(exit: ExitCode) -> ExitCode {
-    if is_answer_lost() { exit::Exit::Unexpected.into() } else { exit }
+fn fail_if_output_lost(exit: ExitCode) -> ExitCode {
+    if is_output_lost() { exit::Exit::Unexpected.into() } else { exit }
 }
 
 #[cfg(test)]
@@ -231,12 +231,12 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Line::command().debug_assert();
+        CommandLine::command().debug_assert();
     }
 
     #[test]
-    fn every_command_s_help_has_an_example() {
-        let mut line = Line::command();
+    fn the_help_of_every_command_has_an_example() {
+        let mut line = CommandLine::command();
         let names: Vec<String> = line.get_subcommands().map(|command| command.get_name().to_owned()).collect();
         for name in names {
             let help = line.find_subcommand_mut(&name).unwrap().render_long_help().to_string();
@@ -246,13 +246,13 @@ mod tests {
     }
 
     #[test]
-    fn log_options_stand_before_or_after_the_command() {
+    fn log_options_are_accepted_before_or_after_the_command() {
         for words in [["--log-level=debug", "server"], ["server", "--log-level=debug"]] {
-            let line = Line::try_parse_from(["ringkeeper"].into_iter().chain(words)).unwrap();
+            let line = CommandLine::try_parse_from(["ringkeeper"].into_iter().chain(words)).unwrap();
             assert_eq!(line.log.log_level.as_deref(), Some("debug"));
         }
-        assert!(Line::try_parse_from(["ringkeeper", "server", "--log-format=xml"]).is_err());
-        let json = Line::try_parse_from(["ringkeeper", "server", "--log-format=json"]).unwrap();
-        assert_eq!(json.log.log_format, Some(FormatName::Json));
+        assert!(CommandLine::try_parse_from(["ringkeeper", "server", "--log-format=xml"]).is_err());
+        let json = CommandLine::try_parse_from(["ringkeeper", "server", "--log-format=json"]).unwrap();
+        assert_eq!(json.log.log_format, Some(LogFormat::Json));
     }
 }

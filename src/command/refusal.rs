@@ -10,15 +10,15 @@ use server::error::RunError;
 use server::log::recovery;
 use server::log::recovery::data_paths::DataPaths;
 use tuning::Plan;
-use tuning::host::{self, Finding, Needs, Severity, Subject};
+use tuning::host::{self, Finding, FindingSubject, HostRequirements, Severity};
 
 /// Returns what a server with this configuration and plan requires from the host.
-pub(super) fn needs(config: &Config, plan: &Plan) -> Needs {
+pub(super) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
     let (local, paths) = (&config.local, DataPaths::new(config));
     let directory = |configured: &std::path::PathBuf, own| host::Directory { configured: configured.clone(), own };
     let mut directories = vec![directory(&local.data_dir, paths.base), directory(&local.data_log_dir, paths.log_base)];
     directories.dedup();
-    Needs {
+    HostRequirements {
         executors: plan.executors.len(),
         connections_max: Some(local.max_cnxns).filter(|count| *count > 0),
         directories,
@@ -27,8 +27,8 @@ pub(super) fn needs(config: &Config, plan: &Plan) -> Needs {
 }
 
 /// Returns the requirements that the host does not meet.
-pub(super) fn lacks(config: &Config, plan: &Plan) -> Vec<Finding> {
-    let mut findings = host::check(&needs(config, plan));
+pub(super) fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
+    let mut findings = host::check(&host_requirements(config, plan));
     findings.dedup();
     findings
 }
@@ -37,7 +37,7 @@ pub(super) fn lacks(config: &Config, plan: &Plan) -> Vec<Finding> {
 pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
     let mut stopping = findings.iter().filter(|finding| finding.severity == Severity::Stops).peekable();
     stopping.peek()?;
-    let only_directories = stopping.all(|finding| finding.subject == Subject::Directory);
+    let only_directories = stopping.all(|finding| finding.subject == FindingSubject::Directory);
     Some(if only_directories { Exit::DataDirectory } else { Exit::Unexpected })
 }
 
@@ -54,15 +54,15 @@ pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
 mod tests {
     use super::*;
 
-    fn finding(severity: Severity, subject: Subject) -> Finding {
+    fn finding(severity: Severity, subject: FindingSubject) -> Finding {
         Finding { severity, subject, wrong: String::new(), mend: String::new() }
     }
 
     #[test]
-    fn only_what_stops_us_ends_the_process_and_directories_have_their_own_code() {
-        let warned = finding(Severity::Warns, Subject::Descriptors);
-        let no_directory = finding(Severity::Stops, Subject::Directory);
-        let no_ring = finding(Severity::Stops, Subject::IoUring);
+    fn only_fatal_findings_fail_and_directories_have_their_own_exit_code() {
+        let warned = finding(Severity::Warns, FindingSubject::Descriptors);
+        let no_directory = finding(Severity::Stops, FindingSubject::Directory);
+        let no_ring = finding(Severity::Stops, FindingSubject::IoUring);
         assert_eq!(exit_for(&[]), None);
         assert_eq!(exit_for(std::slice::from_ref(&warned)), None);
         assert_eq!(exit_for(&[warned, no_directory.clone()]), Some(Exit::DataDirectory));

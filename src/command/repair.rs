@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::Args;
 use config::Config;
 use output::outln;
-use server::log::recovery::repair::{self, Loss, Outcome};
+use server::log::recovery::repair::{self, DataLoss, RepairOutcome};
 
 use super::defines::Defines;
 use super::offline;
@@ -41,13 +41,13 @@ pub(super) struct Arguments {
 
 /// Runs the repair. Exits with 0 if the log is intact afterwards, and with 1 if it cannot be repaired.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    let repair = async |config: &Config| repair::repair(config, |loss| agrees(arguments, loss)).await;
-    offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| tell(&outcome))
+    let repair = async |config: &Config| repair::repair(config, |loss| confirm_loss(arguments, loss)).await;
+    offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| print_outcome(&outcome))
 }
 
-fn tell(outcome: &Outcome) {
+fn print_outcome(outcome: &RepairOutcome) {
     match outcome {
-        Outcome::Cut { repaired, next } => {
+        RepairOutcome::Cut { repaired, next } => {
             outln!("damage     {}", repaired.damage);
             outln!("log ends   at zxid 0x{:x} now", repaired.last_seq);
             if let Some(next) = next {
@@ -55,13 +55,13 @@ fn tell(outcome: &Outcome) {
             }
             repaired.saved.iter().for_each(|path| outln!("saved      {}", path.display()));
         }
-        Outcome::Sound => outln!("intact     the log is not damaged, so nothing was changed"),
-        Outcome::Accepted => outln!("accepted   the server will start with the remaining data"),
+        RepairOutcome::Sound => outln!("intact     the log is not damaged, so nothing was changed"),
+        RepairOutcome::Accepted => outln!("accepted   the server will start with the remaining data"),
     }
 }
 
 /// Reports the loss, and returns whether the operator accepts it.
-fn agrees(arguments: &Arguments, loss: &Loss) -> bool {
+fn confirm_loss(arguments: &Arguments, loss: &DataLoss) -> bool {
     outln!("{loss}");
     if arguments.accept_loss {
         return true;
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_yes_is_one() {
+    fn only_the_full_word_yes_confirms() {
         for (answer, agrees) in
             [("yes\n", true), (" yes \n", true), ("y\n", false), ("\n", false), ("", false), ("no", false)]
         {

@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use backup::moment::{FindError, Moment, Place, find};
+use backup::moment::{FindError, PointInTime, StateLocation, find};
 use backup::state;
 use clap::Args;
-use codec::java_dir::{Found, Unreadable};
+use codec::java_dir::{ImportedState, UnreadableData};
 use config::Config;
 use jiff::Span;
 use output::outln;
@@ -36,8 +36,8 @@ Examples:
 pub(super) struct Arguments {
     /// State to restore: the zxid of the last transaction to include, or a time. For a standalone server, an age such
     /// as 90m also works.
-    #[arg(long, value_name = "ZXID|TIME", default_value = "newest", value_parser = at)]
-    at: At,
+    #[arg(long, value_name = "ZXID|TIME", default_value = "newest", value_parser = parse_target)]
+    at: RecoveryTarget,
     /// Backup directory, or one of its timelines.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -49,25 +49,25 @@ pub(super) struct Arguments {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct At {
-    moment: Moment,
+struct RecoveryTarget {
+    moment: PointInTime,
     /// Whether the target was given as an age, which depends on when the command runs.
     is_age: bool,
 }
 
-fn at(text: &str) -> Result<At, String> {
-    Ok(At { moment: text.parse()?, is_age: text.trim().parse::<Span>().is_ok() })
+fn parse_target(text: &str) -> Result<RecoveryTarget, String> {
+    Ok(RecoveryTarget { moment: text.parse()?, is_age: text.trim().parse::<Span>().is_ok() })
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let restore = async |config: &Config| restore(&arguments.dir, arguments.at, config).await;
-    offline::run(&arguments.defines, arguments.path.as_deref(), restore, |found| tell(&found))
+    offline::run(&arguments.defines, arguments.path.as_deref(), restore, |found| print_summary(&found))
 }
 
-async fn restore(backups: &Path, at: At, config: &Config) -> Result<Found, RunError> {
+async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<ImportedState, RunError> {
     let failed = |error: FindError| RunError::Recovery(error.into());
     if at.is_age && config.membership.is_some() {
-        let Place { dir, upto, .. } = find(backups, at.moment).map_err(failed)?;
+        let StateLocation { dir, upto, .. } = find(backups, at.moment).map_err(failed)?;
         let text = format!(
             "an age would give each member a different state, so nothing was restored. It means {upto} now: restore every member \
              with --at {upto} {}",
@@ -80,14 +80,14 @@ async fn restore(backups: &Path, at: At, config: &Config) -> Result<Found, RunEr
     let imported = import(config, |options| {
         state::load(backups, at.moment, options).map_err(|error| {
             failure = Some(error);
-            Unreadable { path: backups.to_owned(), problem: io::Error::from(io::ErrorKind::InvalidData).into() }
+            UnreadableData { path: backups.to_owned(), problem: io::Error::from(io::ErrorKind::InvalidData).into() }
         })
     })
     .await;
     failure.map_or(imported, |error| Err(failed(error)))
 }
 
-fn tell(Found { tree, snapshot, txns, is_digest_right, warnings, .. }: &Found) {
+fn print_summary(ImportedState { tree, snapshot, txns, is_digest_right, warnings, .. }: &ImportedState) {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
     outln!("snapshot   {}\nlog        {txns} transactions", snapshot.display());

@@ -11,13 +11,13 @@ use std::process::{Command, ExitCode};
 
 use clap::Args;
 use cli::command::exit::Exit;
-use config::{Config, Effective, LoadError, Loaded, Local, Remark};
+use config::{Config, ConfigDiagnostic, EffectiveSetting, LoadError, LoadedConfig, LocalSettings};
 use output::cause::with_cause;
 use output::logging;
 use server::process::reload::Reloader;
 use server::start::{self, Ended};
 use tuning::host::Severity;
-use tuning::{Machine, Plan, Wishes};
+use tuning::{Machine, Plan, PlanOptions};
 
 use super::defines::Defines;
 use super::refusal;
@@ -69,21 +69,21 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 }
 
 /// Plans the executor layout for this machine. An impossible layout is reported like any other invalid setting.
-pub(super) fn plan(loaded: &Loaded) -> Result<Plan, LoadError> {
+pub(super) fn plan(loaded: &LoadedConfig) -> Result<Plan, LoadError> {
     let local = &loaded.config.local;
     let has_peers = loaded.config.membership.is_some();
-    let wishes = Wishes { has_peers, layout: local.layout.clone(), spin_us: local.spin_us };
+    let wishes = PlanOptions { has_peers, layout: local.layout.clone(), spin_us: local.spin_us };
     tuning::plan(&Machine::read(), &wishes).map_err(|error| {
         let setting = loaded.effective.iter().find(|setting| setting.key == "ringkeeper.layout");
         let setting = setting.expect("the layout is an effective setting with a default");
-        let problem = Remark::new(&setting.origin, &setting.key, error.to_string());
+        let problem = ConfigDiagnostic::new(&setting.origin, &setting.key, error.to_string());
         LoadError { problems: vec![problem], warnings: loaded.warnings.clone() }
     })
 }
 
 /// Logs the requirements that the host does not meet. Returns the exit code if any of them prevents a start.
 pub(super) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
-    let findings = refusal::lacks(config, plan);
+    let findings = refusal::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {
             Severity::Stops => tracing::error!("{finding}"),
@@ -93,13 +93,13 @@ pub(super) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     refusal::exit_for(&findings).map_or(Ok(()), Err)
 }
 
-fn serve(config: Config, settings: Vec<Effective>, plan: &Plan, reloader: Option<Reloader>) -> ExitCode {
-    introduce(&config.local);
+fn serve(config: Config, settings: Vec<EffectiveSetting>, plan: &Plan, reloader: Option<Reloader>) -> ExitCode {
+    log_startup(&config.local);
     plan.to_string().lines().for_each(|line| tracing::info!("layout: {}", line.trim_start()));
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
     match start::run(config, settings, plan, greeting, reloader) {
         Ok(Ended::Stopped) => Exit::Success.into(),
-        Ok(Ended::Restored) => start_again(),
+        Ok(Ended::Restored) => restart(),
         Err(error) => {
             tracing::error!("{}", with_cause(&error));
             refusal::exit_for_error(&error).into()
@@ -108,7 +108,7 @@ fn serve(config: Config, settings: Vec<Effective>, plan: &Plan, reloader: Option
 }
 
 /// Restarts the server with `exec`, so that a service manager sees no exit.
-fn start_again() -> ExitCode {
+fn restart() -> ExitCode {
     let mut words = env::args_os();
     let name = words.next().unwrap_or_else(|| "ringkeeper".into());
     // If an upgrade has replaced the binary, run the old one again. Starting the new version is the operator's
@@ -121,15 +121,15 @@ fn start_again() -> ExitCode {
 }
 
 /// Logs the version, configuration file, client addresses and data directories at startup.
-fn introduce(local: &Local) {
+fn log_startup(local: &LocalSettings) {
     let configuration = local.file.as_ref().map_or("none".into(), |path| path.to_string_lossy());
     let (data_dir, log_dir) = (local.data_dir.display(), local.data_log_dir.display());
-    let (version, clients) = (env!("CARGO_PKG_VERSION"), listens(local));
+    let (version, clients) = (env!("CARGO_PKG_VERSION"), listen_addresses(local));
     tracing::info!(%configuration, clients, %data_dir, %log_dir, "ringkeeper {version} starts");
 }
 
 /// Formats the addresses on which the server accepts clients.
-fn listens(local: &Local) -> String {
+fn listen_addresses(local: &LocalSettings) -> String {
     let at = |addresses: &[IpAddr], port: u16| {
         let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port).to_string()).collect();
         if sockets.is_empty() { format!("port {port}, every address") } else { sockets.join(", ") }
@@ -156,7 +156,7 @@ fn greeting(config: &Config, plan: &Plan) -> String {
          layout    {layout}\n  \
          try next  zkCli.sh -server {host}:{port}    or    echo srvr | nc {bare} {port}",
         version = env!("CARGO_PKG_VERSION"),
-        listens = listens(local),
+        listens = listen_addresses(local),
         data = local.data_dir.display(),
         layout = plan.to_string().replace('\n', "\n          "),
         bare = host.trim_matches(['[', ']']),
@@ -168,9 +168,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_greeting_is_one_screen_with_the_line_to_try_next() {
+    fn the_banner_fits_one_screen_and_suggests_a_next_command() {
         let loaded = config::load(None, &[]).unwrap();
-        let plan = tuning::plan(&Machine::uniform(64), &Wishes::default()).unwrap();
+        let plan = tuning::plan(&Machine::uniform(64), &PlanOptions::default()).unwrap();
         let text = greeting(&loaded.config, &plan);
         assert!(text.lines().count() <= 12, "{text}");
         for part in ["port 2181", "ringkeeper-data", "64 CPUs", "echo srvr | nc 127.0.0.1 2181"] {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_impossible_layout_is_a_wrong_setting() {
+    fn an_impossible_layout_is_an_invalid_setting() {
         let define = config::Define::parse("-Dringkeeper.layout=replica+link+log+serve=1023".trim_start_matches("-D"));
         let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
         assert!(error.to_string().starts_with("-Dringkeeper.layout: CPU 1023 does not exist"), "{error}");

@@ -11,20 +11,20 @@ use std::{env, fs};
 
 use clap::Args;
 use cli::command::exit::Exit;
-use config::{Config, LoadError, Loaded};
+use config::{Config, LoadError, LoadedConfig};
 use output::answer::print;
 use output::cause::with_cause;
 use output::errln;
 use server::serve::connection::tasks::accept_queue;
 use tuning::host::{self, Finding};
-use tuning::profile::{self, File, Service};
+use tuning::profile::{self, ProfileFile, Service};
 use tuning::setup::Setup;
 use tuning::shell::quoted;
 use tuning::{Machine, Plan, knobs, systemd};
 
 use super::defines::Defines;
 use super::refusal;
-use report::{Figures, Report};
+use report::{HostMeasurements, TuneReport};
 
 /// Find host settings that make commits slow or unsafe, and show how to fix them.
 ///
@@ -58,7 +58,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
     let (plan, config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
-        Ok((plan, Loaded { config, warnings, .. })) => {
+        Ok((plan, LoadedConfig { config, warnings, .. })) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             (plan, config)
         }
@@ -68,7 +68,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             return Exit::Configuration.into();
         }
     };
-    let lacks = refusal::lacks(&config, &plan);
+    let lacks = refusal::unmet_requirements(&config, &plan);
     let stops = refusal::exit_for(&lacks);
     // Inspecting the directories needs io_uring, so skip it after a fatal host finding. The report below includes that
     // finding.
@@ -77,7 +77,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         return refusal::exit_for_error(&error).into();
     }
     let outcome = match &arguments.write {
-        None => Ok(look(&config, &plan, lacks)),
+        None => Ok(host_report(&config, &plan, lacks)),
         Some(directory) => write(directory, arguments, &config, &plan).map(|said| (Exit::Success, said)),
     };
     match outcome.and_then(|(exit, said)| print(&said).map(|()| exit)) {
@@ -97,16 +97,16 @@ fn directories(config: &Config) -> Vec<PathBuf> {
 }
 
 /// Checks the host, and returns the exit code and the report.
-pub(super) fn look(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> (Exit, String) {
+pub(super) fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
     let stops = refusal::exit_for(&lacks);
-    let report = Report {
+    let report = TuneReport {
         plan: plan.to_string(),
-        figures: Figures::take(&setup.volumes[0].directory),
+        figures: HostMeasurements::measure(&setup.volumes[0].directory),
         lacks,
-        knobs: knobs::judge(&setup, &Machine::read(), plan, accept_queue(&config.local)),
+        knobs: knobs::evaluate(&setup, &Machine::read(), plan, accept_queue(&config.local)),
     };
-    let exit = if report.wrong_count() == 0 { Exit::Success } else { Exit::Unexpected };
+    let exit = if report.problem_count() == 0 { Exit::Success } else { Exit::Unexpected };
     (stops.unwrap_or(exit), report.to_string())
 }
 
@@ -120,10 +120,10 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     }
     fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut said = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
-    for place in refusal::needs(config, plan).directories {
+    for place in refusal::host_requirements(config, plan).directories {
         said += &format!("  {}\n", place.give_to("ringkeeper"));
     }
-    for File { name, folder, text, activation } in files {
+    for ProfileFile { name, folder, text, activation } in files {
         let path = directory.join(name);
         fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
         said += &format!("  sudo cp {} {folder}/ && sudo {activation}\n", quoted(&path));
@@ -147,7 +147,7 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
         folder: if local.file.is_none() { folder } else { PathBuf::from("/") },
         directories: directories(config),
         configuration: local.file.clone(),
-        descriptors: host::descriptors_wanted(&refusal::needs(config, plan)),
+        descriptors: host::descriptors_wanted(&refusal::host_requirements(config, plan)),
         accept_queue: accept_queue(local),
     };
     let paths = service.directories.iter().chain([&service.program, &service.folder]);

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use backup::moment::shown;
-use backup::verify::{Proven, verify};
+use backup::moment::format_time;
+use backup::verify::{VerifiedRange, verify};
 use clap::Args;
 use cli::command::exit::Exit;
 use output::{errln, outln};
@@ -29,7 +29,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     // Always enable TTL znodes: this has no effect if the backup contains none.
     let options = TreeOptions { owners: OwnerRules { extended_types: true, ..OwnerRules::default() }, digest: true };
-    match verify(&arguments.dir, options, |proven| tell(&proven)) {
+    match verify(&arguments.dir, options, |proven| print_range(&proven)) {
         Ok(()) => Exit::Success.into(),
         Err(broken) => {
             errln!("error: {broken}");
@@ -38,11 +38,11 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-fn tell(proven: &Proven) {
+fn print_range(proven: &VerifiedRange) {
     outln!("timeline   {}", proven.dir.display());
     outln!("states     zxid {} to {}", proven.first, proven.last);
     if let Some(time) = proven.last_time {
-        outln!("until      {}", shown(time));
+        outln!("until      {}", format_time(time));
     }
     outln!("snapshots  {}", proven.snapshots);
     outln!("log        {} transactions", proven.txns);

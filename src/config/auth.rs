@@ -5,9 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use sasl::gssapi::{Client, Service};
+use sasl::gssapi::{KerberosIdentity, Service};
 
-use crate::kerberos::principal::Names;
+use crate::kerberos::principal::PrincipalMapping;
 
 /// Settings for authentication and ACL checks.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,7 +51,7 @@ pub struct Sasl {
     pub keytab: Option<PathBuf>,
     /// `security.auth_to_local`, `kerberos.removeHostFromPrincipal` and `kerberos.removeRealmFromPrincipal`: how an
     /// authenticated principal maps to a user name.
-    pub names: Names,
+    pub names: PrincipalMapping,
     /// `superUser` and `superUser.X`: the SASL super users.
     pub super_users: Vec<Box<str>>,
     /// `allowSaslFailedClients`: a client that fails SASL stays connected, unauthenticated. Default false.
@@ -63,16 +63,16 @@ pub struct Sasl {
 pub struct MemberLogin {
     /// This member's credentials, from the section `quorum.auth.learner.saslLoginContext`. `None` unless
     /// `quorum.auth.learnerRequireSasl` is set.
-    pub own: Option<MemberProof>,
+    pub own: Option<MemberLoginMethod>,
     /// How other members are verified, from the section `quorum.auth.server.saslLoginContext`.
-    pub others: MemberJudge,
+    pub others: MemberVerifier,
     /// `quorum.auth.serverRequireSasl`: rejects members that do not authenticate.
     pub is_required: bool,
 }
 
 /// The credentials that a member presents to other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MemberProof {
+pub enum MemberLoginMethod {
     /// A user name and password, for DIGEST-MD5.
     Password(Box<str>, Secret),
     /// A Kerberos ticket.
@@ -83,7 +83,7 @@ pub enum MemberProof {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberTicket {
     /// This member's principal and the source of its credentials.
-    pub client: Client,
+    pub client: KerberosIdentity,
     /// `quorum.auth.kerberos.servicePrincipal` and `kerberos.canonicalizeHostNames`: the service principal of the other
     /// members.
     pub service: Service,
@@ -91,16 +91,16 @@ pub struct MemberTicket {
 
 /// How a member verifies the credentials of other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MemberJudge {
+pub enum MemberVerifier {
     /// Accepts these users and passwords.
     Users(BTreeMap<Box<str>, Secret>),
     /// Accepts Kerberos tickets of service principals on the members' hosts.
-    Tickets(TicketReader),
+    Tickets(TicketVerifier),
 }
 
 /// The settings for verifying members' Kerberos tickets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TicketReader {
+pub struct TicketVerifier {
     /// The keytab file.
     pub keytab: PathBuf,
     /// `kerberos.canonicalizeHostNames`: principals use canonical host names, which may differ from those in the member

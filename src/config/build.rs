@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 use crate::settings::Settings;
 use crate::storage::{LogStrategy, Purge, Retention, Storage};
-use crate::{Audit, Config, Ensemble, Local, members};
+use crate::{Audit, Config, EnsembleSettings, LocalSettings, members};
 
 mod auth;
 mod client_port;
@@ -41,7 +41,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
     let tls = tls::clients(settings);
     let (data_dir, data_log_dir) = directories(settings, file);
     let my_id = membership::read_my_id(settings, &data_dir);
-    let ours = membership::ours(&members, &my_id).map(|ours| ours.sid);
+    let ours = membership::own_entry(&members, &my_id).map(|ours| ours.sid);
     let ours = members.iter().find(|listed| Some(listed.member.sid) == ours);
     let (client_addresses, client_port) = client_port::build(settings, file, ours);
     let ensemble = ensemble(settings, file);
@@ -56,7 +56,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
     Config {
         membership,
         ensemble,
-        local: Local {
+        local: LocalSettings {
             file: file.map(absolute),
             data_dir,
             data_log_dir,
@@ -97,7 +97,7 @@ fn audit(settings: &Settings) -> Option<Audit> {
     })
 }
 
-fn ensemble(settings: &mut Settings, file: Option<&Path>) -> Ensemble {
+fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
     let tick_time_ms = match file {
         None if !settings.is_set("tickTime") => TICK_TIME_WITHOUT_FILE_MS,
         _ => settings.u32("tickTime"),
@@ -123,7 +123,7 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> Ensemble {
     settings.resolve("minSessionTimeout", session_timeout_min_ms);
     settings.resolve("maxSessionTimeout", session_timeout_max_ms);
     let never_used = settings.int("znode.container.maxNeverUsedIntervalMs");
-    Ensemble {
+    EnsembleSettings {
         tick_time_ms,
         session_timeout_min_ms,
         session_timeout_max_ms,

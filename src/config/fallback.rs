@@ -11,12 +11,12 @@
 //! `Boolean.getBoolean` (anything but "true" is false), or by comparing them with one word. The tables below list the
 //! exceptions.
 
-use crate::keys::{Key, Kind, Scope, State};
+use crate::keys::{Key, KeySupport, Scope, ValueKind};
 use crate::value::{self, Value};
 
 /// What is used instead of an invalid value.
 #[derive(Debug, PartialEq)]
-pub(super) enum Instead {
+pub(super) enum Fallback {
     /// The default, as if the key were not set.
     Default,
     /// This value.
@@ -24,7 +24,7 @@ pub(super) enum Instead {
 }
 
 /// How an out-of-range integer is handled. A key without an entry is clamped to its range.
-enum Beyond {
+enum OutOfRange {
     /// It is an error, because ZooKeeper would not start or could not serve clients.
     Error,
     /// The default is used.
@@ -34,34 +34,34 @@ enum Beyond {
 }
 
 /// The handling of out-of-range integers, by key.
-const BEYOND: &[(&str, Beyond)] = &[
-    ("clientPort", Beyond::Error),
-    ("secureClientPort", Beyond::Error),
-    ("admin.serverPort", Beyond::Error),
-    ("electionAlg", Beyond::Error),
+const OUT_OF_RANGE: &[(&str, OutOfRange)] = &[
+    ("clientPort", OutOfRange::Error),
+    ("secureClientPort", OutOfRange::Error),
+    ("admin.serverPort", OutOfRange::Error),
+    ("electionAlg", OutOfRange::Error),
     // Twenty ticks would overflow 31 bits, which would put the maximum session timeout below the minimum.
-    ("tickTime", Beyond::Error),
-    ("maxSessionTimeout", Beyond::Error),
+    ("tickTime", OutOfRange::Error),
+    ("maxSessionTimeout", OutOfRange::Error),
     // A value below -1 imposes no minimum.
-    ("minSessionTimeout", Beyond::Number(0)),
+    ("minSessionTimeout", OutOfRange::Number(0)),
     // ZooKeeper divides by this value.
-    ("nio.sessionlessCnxnTimeout", Beyond::Error),
-    ("znode.container.checkIntervalMs", Beyond::Error),
+    ("nio.sessionlessCnxnTimeout", OutOfRange::Error),
+    ("znode.container.checkIntervalMs", OutOfRange::Error),
     // Every request or client would exceed the limit.
-    ("jute.maxbuffer", Beyond::Error),
-    ("connection_throttle_tokens", Beyond::Error),
-    ("leader.maxConcurrentSnapSyncs", Beyond::Error),
-    ("leader.maxConcurrentDiffSyncs", Beyond::Error),
-    ("testingonly.initialZxid", Beyond::Error),
+    ("jute.maxbuffer", OutOfRange::Error),
+    ("connection_throttle_tokens", OutOfRange::Error),
+    ("leader.maxConcurrentSnapSyncs", OutOfRange::Error),
+    ("leader.maxConcurrentDiffSyncs", OutOfRange::Error),
+    ("testingonly.initialZxid", OutOfRange::Error),
     // Every container is older than a negative interval.
-    ("znode.container.maxNeverUsedIntervalMs", Beyond::Number(1)),
+    ("znode.container.maxNeverUsedIntervalMs", OutOfRange::Number(1)),
     // Java treats this as no timeout.
-    ("cnxTimeout", Beyond::Number(i32::MAX as i64)),
-    ("largeRequestMaxBytes", Beyond::Default),
-    ("electionPortBindRetry", Beyond::Default),
-    ("connection_throttle_global_session_weight", Beyond::Default),
-    ("connection_throttle_local_session_weight", Beyond::Default),
-    ("connection_throttle_renew_session_weight", Beyond::Default),
+    ("cnxTimeout", OutOfRange::Number(i32::MAX as i64)),
+    ("largeRequestMaxBytes", OutOfRange::Default),
+    ("electionPortBindRetry", OutOfRange::Default),
+    ("connection_throttle_global_session_weight", OutOfRange::Default),
+    ("connection_throttle_local_session_weight", OutOfRange::Default),
+    ("connection_throttle_renew_session_weight", OutOfRange::Default),
 ];
 
 /// Properties that ZooKeeper parses as strictly as the keys that it knows by name.
@@ -88,22 +88,21 @@ const ONE_WORD: &[(&str, &str, &str)] = &[
 ];
 
 /// Returns the fallback for the invalid value `text`, or `None` if the value is an error.
-pub(super) fn instead(key: &Key, text: &str) -> Option<Instead> {
+pub(super) fn for_invalid(key: &Key, text: &str) -> Option<Fallback> {
     let is_property = !matches!(key.scope, Scope::File | Scope::Own);
     match key.kind {
         _ if key.scope == Scope::Own => None,
-        Kind::Int { min, max, .. } | Kind::Raised { floor: min, max, .. } => whole(key, text, min, max),
-        Kind::Decimal { min, max } => decimal(key, text, min, max),
+        ValueKind::Int { min, max, .. } | ValueKind::Raised { floor: min, max, .. } => integer(key, text, min, max),
+        ValueKind::Decimal { min, max } => decimal(key, text, min, max),
         // Only the admin server is enabled by any text other than "false".
-        Kind::Bool => is_property.then(|| Instead::Value(Value::Bool(key.name == "admin.enableServer"))),
-        Kind::Word(..) => match ONE_WORD.iter().find(|(name, ..)| *name == key.name) {
-            Some((_, word, _)) => Some(Instead::Value(Value::Text((*word).into()))),
+        ValueKind::Bool => is_property.then(|| Fallback::Value(Value::Bool(key.name == "admin.enableServer"))),
+        ValueKind::Word(..) => match ONE_WORD.iter().find(|(name, ..)| *name == key.name) {
+            Some((_, word, _)) => Some(Fallback::Value(Value::Text((*word).into()))),
             // Java reads key store settings and the like only when TLS is in use.
-            None => {
-                (is_property && !matches!(key.state, State::Effective | State::Members)).then_some(Instead::Default)
-            }
+            None => (is_property && !matches!(key.state, KeySupport::Effective | KeySupport::Members))
+                .then_some(Fallback::Default),
         },
-        Kind::IntOrAuto { .. } | Kind::Layout | Kind::Path | Kind::Text | Kind::Secret => None,
+        ValueKind::IntOrAuto { .. } | ValueKind::Layout | ValueKind::Path | ValueKind::Text | ValueKind::Secret => None,
     }
 }
 
@@ -112,25 +111,25 @@ pub(super) fn consequence(key: &Key) -> Option<&'static str> {
     ONE_WORD.iter().find(|(name, ..)| *name == key.name).map(|(.., consequence)| *consequence)
 }
 
-fn whole(key: &Key, text: &str, min: i64, max: i64) -> Option<Instead> {
+fn integer(key: &Key, text: &str, min: i64, max: i64) -> Option<Fallback> {
     let is_strict = key.scope == Scope::File || STRICT.contains(&key.name);
     let java_has = if LONG.contains(&key.name) { i64::MIN..=i64::MAX } else { i32::MIN.into()..=i32::MAX.into() };
-    let Some(number) = value::whole(key, text).filter(|number| java_has.contains(number)) else {
-        return (!is_strict).then_some(Instead::Default);
+    let Some(number) = value::integer(key, text).filter(|number| java_has.contains(number)) else {
+        return (!is_strict).then_some(Fallback::Default);
     };
-    match BEYOND.iter().find(|(name, _)| *name == key.name) {
-        Some((_, Beyond::Error)) => None,
-        Some((_, Beyond::Default)) => Some(Instead::Default),
-        Some((_, Beyond::Number(number))) => Some(Instead::Value(Value::Int(*number))),
-        None => Some(Instead::Value(Value::Int(number.clamp(min, max)))),
+    match OUT_OF_RANGE.iter().find(|(name, _)| *name == key.name) {
+        Some((_, OutOfRange::Error)) => None,
+        Some((_, OutOfRange::Default)) => Some(Fallback::Default),
+        Some((_, OutOfRange::Number(number))) => Some(Fallback::Value(Value::Int(*number))),
+        None => Some(Fallback::Value(Value::Int(number.clamp(min, max)))),
     }
 }
 
 /// ZooKeeper fails on an unparsable decimal, except for `snapshotSizeFactor`, which falls back to its default.
-fn decimal(key: &Key, text: &str, min: f64, max: f64) -> Option<Instead> {
+fn decimal(key: &Key, text: &str, min: f64, max: f64) -> Option<Fallback> {
     match text.parse::<f64>() {
-        _ if key.name == "snapshotSizeFactor" => Some(Instead::Default),
-        Ok(number) if number.is_finite() => Some(Instead::Value(Value::Decimal(number.clamp(min, max)))),
+        _ if key.name == "snapshotSizeFactor" => Some(Fallback::Default),
+        Ok(number) if number.is_finite() => Some(Fallback::Value(Value::Decimal(number.clamp(min, max)))),
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: there is no warning for a setting that requests the existing behaviour, or that ZooKeeper would also
 //! ignore.
 
-use crate::keys::{Key, State};
+use crate::keys::{Key, KeySupport};
 use crate::value::{self, Value};
 
 /// Switches, each with the prefix of the keys that it controls. While a switch is off, ZooKeeper ignores those keys.
@@ -32,7 +32,7 @@ const ALWAYS: &[&str] = &[
 
 /// Returns the warning for setting `key`, written as `name`, to `value`. Returns `None` if the setting has an effect or
 /// requests nothing new. `is_on` returns whether a switch is enabled.
-pub(super) fn remark(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) -> bool) -> Option<String> {
+pub(super) fn warning(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) -> bool) -> Option<String> {
     let text = reason(key)?;
     let switch = SWITCHES.iter().find(|(switch, family)| name.starts_with(family) && name != *switch);
     let is_looked_at = switch.is_none_or(|(switch, _)| is_on(switch));
@@ -42,9 +42,9 @@ pub(super) fn remark(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) 
 /// Returns why a setting has no effect, and whether that may change. Returns `None` if it has an effect.
 pub(super) fn reason(key: &Key) -> Option<String> {
     match key.state {
-        State::Effective | State::Members | State::With(_) => None,
-        State::NotYet(reason) => Some(format!("no effect yet: {reason}")),
-        State::Never(reason) => Some(format!("no effect here: {reason}")),
+        KeySupport::Effective | KeySupport::Members | KeySupport::With(_) => None,
+        KeySupport::NotYet(reason) => Some(format!("no effect yet: {reason}")),
+        KeySupport::Never(reason) => Some(format!("no effect here: {reason}")),
     }
 }
 

@@ -22,11 +22,11 @@ pub(super) struct Key {
     /// Where the setting may be given.
     pub scope: Scope,
     /// The type and range of the value.
-    pub kind: Kind,
+    pub kind: ValueKind,
     /// The default value. `None` if there is none, or if it depends on other settings.
     pub default: Option<&'static str>,
     /// Whether the setting has an effect in Ringkeeper.
-    pub state: State,
+    pub state: KeySupport,
 }
 
 /// Where a setting may be given. zoo.cfg overrides `-D`, because ZooKeeper copies unknown keys from the file over the
@@ -47,7 +47,7 @@ pub(super) enum Scope {
 
 /// The type and range of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum ValueKind {
     /// An integer.
     Int {
         /// The minimum.
@@ -96,7 +96,7 @@ pub(super) enum Kind {
 
 /// Whether a setting has an effect in Ringkeeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum KeySupport {
     /// It always has an effect.
     Effective,
     /// It has an effect only in an ensemble. A standalone server ignores it without a warning, because ZooKeeper's
@@ -115,47 +115,47 @@ const SYNC: &str = "the synchronization of followers and observers cannot be tun
 
 const I32_MAX: i64 = i32::MAX as i64;
 
-const fn key(name: &'static str, scope: Scope, kind: Kind, default: &'static str) -> Key {
-    Key { name, scope, kind, default: Some(default), state: State::Effective }
+const fn key(name: &'static str, scope: Scope, kind: ValueKind, default: &'static str) -> Key {
+    Key { name, scope, kind, default: Some(default), state: KeySupport::Effective }
 }
 
-const fn unset(name: &'static str, scope: Scope, kind: Kind) -> Key {
-    Key { name, scope, kind, default: None, state: State::Effective }
+const fn unset(name: &'static str, scope: Scope, kind: ValueKind) -> Key {
+    Key { name, scope, kind, default: None, state: KeySupport::Effective }
 }
 
-const fn int(min: i64, max: i64, unit: &'static str) -> Kind {
-    Kind::Int { min, max, unit }
+const fn int(min: i64, max: i64, unit: &'static str) -> ValueKind {
+    ValueKind::Int { min, max, unit }
 }
 
 /// A non-negative count or duration that ZooKeeper stores in an `int`.
-const fn natural(unit: &'static str) -> Kind {
+const fn natural(unit: &'static str) -> ValueKind {
     int(0, I32_MAX, unit)
 }
 
-const fn positive(unit: &'static str) -> Kind {
+const fn positive(unit: &'static str) -> ValueKind {
     int(1, I32_MAX, unit)
 }
 
 /// An integer for which -1 means "off" or "default".
-const fn from_minus_one(unit: &'static str) -> Kind {
+const fn from_minus_one(unit: &'static str) -> ValueKind {
     int(-1, I32_MAX, unit)
 }
 
 impl Key {
     const fn among_members(self) -> Key {
-        Key { state: State::Members, ..self }
+        Key { state: KeySupport::Members, ..self }
     }
 
     const fn with(self, switches: &'static [&'static str]) -> Key {
-        Key { state: State::With(switches), ..self }
+        Key { state: KeySupport::With(switches), ..self }
     }
 
     const fn not_yet(self, reason: &'static str) -> Key {
-        Key { state: State::NotYet(reason), ..self }
+        Key { state: KeySupport::NotYet(reason), ..self }
     }
 
     const fn never(self, reason: &'static str) -> Key {
-        Key { state: State::Never(reason), ..self }
+        Key { state: KeySupport::Never(reason), ..self }
     }
 
     /// Returns whether the name is a wildcard for a family of names.
@@ -188,7 +188,7 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
 pub(super) fn is_secret(name: &str) -> bool {
     let name = name.strip_prefix("zookeeper.").unwrap_or(name);
     let looks_so = |word| name.to_ascii_lowercase().contains(word);
-    find(name).is_some_and(|key| key.kind == Kind::Secret) || ["password", "secret"].into_iter().any(looks_so)
+    find(name).is_some_and(|key| key.kind == ValueKind::Secret) || ["password", "secret"].into_iter().any(looks_so)
 }
 
 /// Returns whether `name` belongs to a family, as opposed to a separate key with the same prefix (`server.realm`).

@@ -35,32 +35,32 @@ mod value;
 
 pub use audit::Audit;
 pub use auth::{
-    Auth, DigestAlgorithm, MemberJudge, MemberLogin, MemberProof, MemberTicket, Sasl, Secret, TicketReader,
+    Auth, DigestAlgorithm, MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Sasl, Secret, TicketVerifier,
 };
 pub use limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
-pub use load::{LoadError, Loaded, fuzz_zoo_cfg, load, without_secrets};
+pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, without_secrets};
 pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
-pub use operators::{Operators, OperatorsTls};
-pub use origin::{Origin, Remark};
+pub use operators::{AdminSettings, AdminTlsSettings};
+pub use origin::{ConfigDiagnostic, Origin};
 pub use rewrite::rewrite;
-pub use settings::{Define, Effective};
+pub use settings::{Define, EffectiveSetting};
 pub use storage::{LogStrategy, Purge, Retention, Storage};
-pub use tls::{ClientTls, Files, MemberTls, ReverseDns, Revocation, Stores};
+pub use tls::{ClientTls, MemberTls, ReverseDns, Revocation, StoreFileBytes, TlsStores};
 
 /// The complete, validated configuration of a server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// The settings on which all members must agree.
-    pub ensemble: Ensemble,
+    pub ensemble: EnsembleSettings,
     /// The member list and the settings for replication. `None` for a standalone server.
     pub membership: Option<Membership>,
     /// The settings of this process.
-    pub local: Local,
+    pub local: LocalSettings,
 }
 
 /// Settings on which all members of an ensemble must agree. Otherwise they would handle the same request differently.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ensemble {
+pub struct EnsembleSettings {
     /// `tickTime`: the time unit for session expiry and heartbeats, in ms. The default is 2000 without a zoo.cfg (as in
     /// ZooKeeper's sample file), and 3000 if a zoo.cfg does not set it (as in ZooKeeper). The range is 1 to
     /// 107,374,182, so that 20 ticks fit in 31 bits.
@@ -98,7 +98,7 @@ pub struct Ensemble {
 
 /// Settings of this process.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Local {
+pub struct LocalSettings {
     /// The absolute path of the zoo.cfg that was read. `None` if the server was started without one.
     pub file: Option<PathBuf>,
     /// `dataDir`: the absolute path of the directory for snapshots and `myid`. Without a zoo.cfg it is
@@ -151,7 +151,7 @@ pub struct Local {
     /// server its only effect is to allow `isro`.
     pub read_only_mode: bool,
     /// The admin and metrics HTTP ports.
-    pub operators: Operators,
+    pub operators: AdminSettings,
     /// TLS for client connections. Default `None` (disabled).
     pub tls: Option<ClientTls>,
     /// Authentication and authorization settings.

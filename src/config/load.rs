@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs};
 
-use crate::origin::{Origin, Remark};
-use crate::settings::{Define, Effective, Settings};
+use crate::origin::{ConfigDiagnostic, Origin};
+use crate::settings::{Define, EffectiveSetting, Settings};
 use crate::{Config, build, keys, members, properties};
 
 /// The maximum size of a zoo.cfg, in bytes. A list of a thousand servers needs a tenth of it.
@@ -14,22 +14,22 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// A valid configuration, with its warnings and effective settings.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The configuration.
     pub config: Config,
     /// Warnings for the operator: settings without effect, likely misspellings and adjusted values.
-    pub warnings: Vec<Remark>,
+    pub warnings: Vec<ConfigDiagnostic>,
     /// Every setting that has an effect, with its value and origin. `check-config` prints this list.
-    pub effective: Vec<Effective>,
+    pub effective: Vec<EffectiveSetting>,
 }
 
 /// Why the configuration is invalid. It lists all problems, not only the first.
 #[derive(Clone, Debug)]
 pub struct LoadError {
     /// The problems, in line order. There is at least one.
-    pub problems: Vec<Remark>,
+    pub problems: Vec<ConfigDiagnostic>,
     /// The warnings that were also found.
-    pub warnings: Vec<Remark>,
+    pub warnings: Vec<ConfigDiagnostic>,
 }
 
 impl fmt::Display for LoadError {
@@ -48,7 +48,7 @@ impl Error for LoadError {}
 ///
 /// # Errors
 /// If the file cannot be read, or a setting in it or in `defines` is invalid.
-pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<Loaded, LoadError> {
+pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, LoadError> {
     let (properties, encoding) = match file {
         Some(path) => read(path).map(|(properties, encoding)| (Some(properties), encoding))?,
         None => (None, None),
@@ -58,12 +58,12 @@ pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<Loaded, LoadError
     let config = build::build(&mut settings, file);
     let effective = effective(&settings, config.membership.is_some());
     let mut warnings = settings.warnings;
-    warnings.sort_by_key(|warning| place(&warning.origin));
+    warnings.sort_by_key(|warning| sort_key(&warning.origin));
     let mut problems = settings.problems;
     if problems.is_empty() {
-        return Ok(Loaded { config, warnings, effective });
+        return Ok(LoadedConfig { config, warnings, effective });
     }
-    problems.sort_by_key(|problem| place(&problem.origin));
+    problems.sort_by_key(|problem| sort_key(&problem.origin));
     Err(LoadError { problems, warnings })
 }
 
@@ -82,7 +82,7 @@ pub fn fuzz_zoo_cfg(bytes: &[u8]) {
 }
 
 /// Returns the sort key for diagnostics: file lines in order, then the command line, then missing settings.
-fn place(origin: &Origin) -> u64 {
+fn sort_key(origin: &Origin) -> u64 {
     match origin {
         Origin::File { line, .. } => u64::from(*line),
         Origin::Define(_) => u64::MAX - 1,
@@ -91,9 +91,9 @@ fn place(origin: &Origin) -> u64 {
 }
 
 /// Reads the properties of a file. Also returns a warning about its encoding, if there is one.
-fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<Remark>), LoadError> {
+fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<ConfigDiagnostic>), LoadError> {
     let failed = |text: String| {
-        let problem = Remark::new(&Origin::Default, &path.display().to_string(), text);
+        let problem = ConfigDiagnostic::new(&Origin::Default, &path.display().to_string(), text);
         LoadError { problems: vec![problem], warnings: Vec::new() }
     };
     let length = fs::metadata(path).map(|found| found.len()).unwrap_or(0);
@@ -103,21 +103,21 @@ fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<Remark>), Load
     let bytes = fs::read(path).map_err(|error| failed(format!("cannot be read: {error}")))?;
     let at = |line| Origin::File { path: Arc::new(path.to_owned()), line };
     let properties = properties::parse(&bytes).map_err(|error| {
-        let problem = Remark::new(&at(error.line), "syntax", error.to_string());
+        let problem = ConfigDiagnostic::new(&at(error.line), "syntax", error.to_string());
         LoadError { problems: vec![problem], warnings: Vec::new() }
     })?;
     let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
-    Ok((properties, properties::is_utf16(&bytes).then(|| Remark::new(&at(1), "encoding", text))))
+    Ok((properties, properties::is_utf16(&bytes).then(|| ConfigDiagnostic::new(&at(1), "encoding", text))))
 }
 
 /// Returns the settings that have an effect on an ensemble member or on a standalone server.
-fn effective(settings: &Settings, is_member: bool) -> Vec<Effective> {
+fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
     let mut shown = if is_member { settings.noted.clone() } else { Vec::new() };
     let has_effect = |key: &&keys::Key| match key.state {
-        keys::State::Effective => true,
-        keys::State::Members => is_member,
-        keys::State::With(switches) => switches.iter().any(|switch| settings.is_on(switch)),
-        keys::State::NotYet(_) | keys::State::Never(_) => false,
+        keys::KeySupport::Effective => true,
+        keys::KeySupport::Members => is_member,
+        keys::KeySupport::With(switches) => switches.iter().any(|switch| settings.is_on(switch)),
+        keys::KeySupport::NotYet(_) | keys::KeySupport::Never(_) => false,
     };
     for key in keys::all().filter(has_effect) {
         let names: Vec<String> = match key.name.strip_suffix('*') {
@@ -125,8 +125,8 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<Effective> {
             None => vec![key.name.to_owned()],
         };
         for name in names.into_iter().filter(|name| keys::find(name).is_some_and(|found| found.name == key.name)) {
-            if let Some((value, origin)) = settings.shown(key, &name) {
-                shown.push(Effective { key: name, value, origin });
+            if let Some((value, origin)) = settings.display_value(key, &name) {
+                shown.push(EffectiveSetting { key: name, value, origin });
             }
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use ids::Sid;
 
 use crate::membership::Member;
-use crate::origin::{Origin, Remark};
+use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::Settings;
 use crate::{keys, properties};
 
@@ -25,7 +25,7 @@ const FAMILIES: [&str; 3] = ["server.", "group.", "weight."];
 
 /// One `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct ServerLine {
     /// The member that the line describes.
     pub member: Member,
     /// Whether the line has more than one address.
@@ -34,10 +34,10 @@ pub(super) struct Listed {
     pub origin: Origin,
 }
 
-impl Listed {
+impl ServerLine {
     /// Creates a diagnostic about this line.
-    pub fn remark(&self, text: &str) -> Remark {
-        Remark::new(&self.origin, &format!("server.{}", self.member.sid.to_u64()), text)
+    pub fn remark(&self, text: &str) -> ConfigDiagnostic {
+        ConfigDiagnostic::new(&self.origin, &format!("server.{}", self.member.sid.to_u64()), text)
     }
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Groups {
 }
 
 /// Reads the server list, sorted by id, from zoo.cfg or the dynamicConfigFile. Problems are added to `settings`.
-pub(super) fn read(settings: &mut Settings) -> (Vec<Listed>, Groups) {
+pub(super) fn read(settings: &mut Settings) -> (Vec<ServerLine>, Groups) {
     if let Some(path) = settings.text_if_set("dynamicConfigFile") {
         adopt_dynamic_lines(settings, Path::new(&*path));
     }
@@ -76,7 +76,7 @@ fn each_line<T>(
             Ok(line) => parsed.push(line),
             Err(allowed) => {
                 let remark = format!("found {text:?}; allowed: {allowed}");
-                problems.push(Remark::new(origin, &format!("{family}{name}"), remark));
+                problems.push(ConfigDiagnostic::new(origin, &format!("{family}{name}"), remark));
             }
         }
     }
@@ -89,7 +89,7 @@ fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
         let doubled = settings.family(family).find(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")));
         if let Some((rest, _, origin)) = doubled {
             let text = "must be in the dynamicConfigFile when one is set";
-            let remark = Remark::new(origin, &format!("{family}{rest}"), text);
+            let remark = ConfigDiagnostic::new(origin, &format!("{family}{rest}"), text);
             settings.problems.push(remark);
         }
     }
@@ -101,7 +101,7 @@ fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
             settings.adopt(&property.key, property.value.trim(), origin);
         } else {
             let text = "does not belong in a dynamicConfigFile; allowed: server.N, group.N, weight.N";
-            settings.problems.push(Remark::new(&origin, &property.key, text));
+            settings.problems.push(ConfigDiagnostic::new(&origin, &property.key, text));
         }
     }
 }
@@ -126,7 +126,7 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
         Ok(properties) => Some(properties),
         Err(error) => {
             let origin = Origin::File { path: Arc::new(path.to_path_buf()), line: error.line };
-            settings.problems.push(Remark::new(&origin, "server list", error.to_string()));
+            settings.problems.push(ConfigDiagnostic::new(&origin, "server list", error.to_string()));
             None
         }
     }
@@ -134,7 +134,7 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
 
 /// Parses `<host>:<quorum port>:<election port>[:<role>][;[<client host>:]<client port>]`. Multiple addresses are
 /// separated by `|`.
-pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<Listed, String> {
+pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLine, String> {
     let sid = number(name).ok_or_else(|| format!("a number instead of {name:?} in server.{name}"))?;
     let form = || "host:quorum port:election port[:participant|:observer][;[client host:]client port]".to_owned();
     let (servers, client) = match text.split_once(';') {
@@ -153,7 +153,7 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<Listed, S
     let has_more_addresses = addresses.len() > 1;
     let Address { host, quorum_port, election_port, .. } = addresses.swap_remove(0);
     let member = Member { sid: Sid::new(sid), is_observer, host, quorum_port, election_port, client };
-    Ok(Listed { member, has_more_addresses, origin: origin.clone() })
+    Ok(ServerLine { member, has_more_addresses, origin: origin.clone() })
 }
 
 /// Parses `group.N=id:id:...`.

@@ -2,26 +2,26 @@
 
 use std::net::SocketAddr;
 
-use crate::tls::Stores;
+use crate::tls::TlsStores;
 
 /// TLS on the admin port. It uses the members' key and trust stores.
 #[derive(Clone, Debug, PartialEq)]
-pub struct OperatorsTls {
+pub struct AdminTlsSettings {
     /// `admin.forceHttps`: rejects plain HTTP. Default false.
     pub is_forced: bool,
     /// `ssl.quorum.keyStore.*` and the other `ssl.quorum.` settings. With `admin.needClientAuth`, they require a client
     /// certificate.
-    pub stores: Stores,
+    pub stores: TlsStores,
 }
 
 /// Settings of the admin and metrics HTTP ports.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Operators {
+pub struct AdminSettings {
     /// `admin.serverAddress` and `admin.serverPort`: the address for commands, metrics and health checks. The default
     /// is 127.0.0.1:8080, whereas ZooKeeper listens on all interfaces. `None` with `admin.enableServer=false`.
     pub admin: Option<SocketAddr>,
     /// TLS, enabled by `admin.portUnification` or `admin.forceHttps`. Default `None` (disabled).
-    pub tls: Option<OperatorsTls>,
+    pub tls: Option<AdminTlsSettings>,
     /// `admin.needClientAuth`: requests for data need a client certificate, also where plain HTTP is accepted. Default false.
     pub needs_certificate: bool,
     /// `ringkeeper.admin.hostNames`, and `admin.serverAddress`: further names that a request's `Host` header may have.

@@ -32,7 +32,7 @@ impl fmt::Display for Origin {
 
 /// A problem or warning about one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remark {
+pub struct ConfigDiagnostic {
     /// Where the setting was given, or `Default` if it is missing.
     pub origin: Origin,
     /// The setting's name.
@@ -41,14 +41,14 @@ pub struct Remark {
     pub text: String,
 }
 
-impl Remark {
+impl ConfigDiagnostic {
     /// Creates a diagnostic about `key`.
-    pub fn new(origin: &Origin, key: &str, text: impl Into<String>) -> Remark {
-        Remark { origin: origin.clone(), key: key.into(), text: text.into() }
+    pub fn new(origin: &Origin, key: &str, text: impl Into<String>) -> ConfigDiagnostic {
+        ConfigDiagnostic { origin: origin.clone(), key: key.into(), text: text.into() }
     }
 }
 
-impl fmt::Display for Remark {
+impl fmt::Display for ConfigDiagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
             Origin::Default => write!(f, "{}: {}", self.key, self.text),

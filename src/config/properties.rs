@@ -281,7 +281,7 @@ mod tests {
     /// Regression: each continuation counted all earlier backslashes again, so a file within the size limit took
     /// minutes.
     #[test]
-    fn continued_backslashes_take_time_in_proportion() {
+    fn continuations_are_parsed_in_linear_time() {
         let count = 250_000;
         let text = format!("a={}\n{}b", "\\".repeat(2 * count + 1), "\\\n".repeat(count));
         let (key, value) = pair(&text);
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_kept_byte_by_byte() {
+    fn remaining_lines_are_preserved_byte_for_byte() {
         let text = b"# f\xfcr \xc3\xa4\r\ngone=1\ndir=/d\xc3\xa4";
         assert_eq!(without(text, |key| key == "gone").unwrap(), b"# f\xfcr \xc3\xa4\r\ndir=/d\xc3\xa4");
         assert_eq!(without(b"\xef\xbb\xbfgone=1\na=1", |key| key == "gone").unwrap(), b"a=1");

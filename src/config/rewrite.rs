@@ -27,7 +27,7 @@ pub fn rewrite(file: &Path, text: &str, names_client: bool) -> io::Result<PathBu
     let (members, version) = text.rsplit_once("version=").ok_or(io::ErrorKind::InvalidInput)?;
     let mut members: Vec<&str> = members.lines().collect();
     members.sort_unstable();
-    let list = beside(file, &format!(".dynamic.{version}"));
+    let list = with_suffix(file, &format!(".dynamic.{version}"));
     replace(&list, members.join("\n").as_bytes())?;
     let old = fs::read(file)?;
     let is_elsewhere = |key: &str| {
@@ -42,7 +42,7 @@ pub fn rewrite(file: &Path, text: &str, names_client: bool) -> io::Result<PathBu
     }
     writeln!(new, "{POINTER}={}", escape(&list.to_string_lossy()))?;
     if new != old {
-        let backup = beside(file, ".bak");
+        let backup = with_suffix(file, ".bak");
         if !backup.exists() {
             replace(&backup, &old)?;
         }
@@ -56,7 +56,7 @@ fn escape(path: &str) -> String {
     path.replace('\\', "\\\\")
 }
 
-fn beside(file: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(file);
     name.push(suffix);
     name.into()
@@ -64,7 +64,7 @@ fn beside(file: &Path, suffix: &str) -> PathBuf {
 
 /// Creates or replaces a file, atomically and durably.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = beside(path, ".tmp");
+    let new = with_suffix(path, ".tmp");
     let mut file = File::create(&new)?;
     file.write_all(bytes)?;
     file.sync_all()?;
@@ -79,7 +79,7 @@ mod tests {
     const LIST: &str = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3\nversion=100000007";
 
     #[test]
-    fn the_next_start_finds_what_was_committed_and_the_rest_as_it_was() {
+    fn a_rewrite_saves_the_list_and_preserves_other_lines() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("zoo.cfg");
         let old =

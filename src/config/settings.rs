@@ -11,11 +11,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::fallback::{self, Instead};
+use crate::fallback::{self, Fallback};
 use crate::ineffective;
 use crate::keys::own::PREFIX as OWN_PREFIX;
-use crate::keys::{self, Key, Kind, Scope, State};
-use crate::origin::{Origin, Remark};
+use crate::keys::{self, Key, KeySupport, Scope, ValueKind};
+use crate::origin::{ConfigDiagnostic, Origin};
 use crate::properties::Property;
 use crate::value::{self, Value};
 
@@ -60,19 +60,19 @@ pub(super) struct Settings {
     /// The system properties that ZooKeeper's JVM would have: every `-D`, and lines of zoo.cfg with the prefix `zookeeper.`.
     pub system_properties: BTreeMap<String, String>,
     /// Values that are displayed with the settings but are not settings, such as `myid`.
-    pub noted: Vec<Effective>,
+    pub noted: Vec<EffectiveSetting>,
     /// The number of unknown names so far, capped at [`COMPARED_MAX`] + 1.
     unknown: usize,
     /// Errors that prevent startup.
-    pub problems: Vec<Remark>,
+    pub problems: Vec<ConfigDiagnostic>,
     /// Errors that prevent startup only in an ensemble. A standalone server ignores these settings, as in ZooKeeper.
-    pub member_problems: Vec<Remark>,
+    pub member_problems: Vec<ConfigDiagnostic>,
     /// Diagnostics that do not prevent startup.
-    pub warnings: Vec<Remark>,
+    pub warnings: Vec<ConfigDiagnostic>,
 }
 
 /// A value that has not been validated yet.
-struct Given {
+struct RawSetting {
     name: String,
     text: String,
     origin: Origin,
@@ -110,11 +110,11 @@ impl Settings {
 
     /// Warns if a line overrides a `-D` with a different value. Overriding an earlier line of the file is normal in
     /// this format.
-    fn warn_of_shadowed(&mut self, replaced: Option<(&'static Key, Given)>, by: &Property) {
-        let Some((_, Given { name, text, origin: origin @ Origin::Define(_) })) = replaced else { return };
+    fn warn_of_shadowed(&mut self, replaced: Option<(&'static Key, RawSetting)>, by: &Property) {
+        let Some((_, RawSetting { name, text, origin: origin @ Origin::Define(_) })) = replaced else { return };
         if text != by.value.trim() {
             let line = by.line;
-            self.warnings.push(Remark::new(
+            self.warnings.push(ConfigDiagnostic::new(
                 &origin,
                 &name,
                 format!("has no effect: line {line} of the file sets it too"),
@@ -122,7 +122,7 @@ impl Settings {
         }
     }
 
-    fn take_define(&mut self, define: &Define) -> Option<(&'static Key, Given)> {
+    fn take_define(&mut self, define: &Define) -> Option<(&'static Key, RawSetting)> {
         let whole = define.name.as_str();
         let origin = Origin::Define(whole.into());
         let (name, prefixed) = match whole.strip_prefix(SYSTEM_PREFIX) {
@@ -133,7 +133,7 @@ impl Settings {
         let wrong_form = match (key.map(|key| key.scope), prefixed) {
             (Some(Scope::Property | Scope::PropertyOrBare), true)
             | (Some(Scope::File | Scope::PropertyOrBare | Scope::Jvm | Scope::Own), false) => {
-                let given = Given { name: name.to_owned(), text: define.value.trim().to_owned(), origin };
+                let given = RawSetting { name: name.to_owned(), text: define.value.trim().to_owned(), origin };
                 return key.map(|key| (key, given));
             }
             (Some(Scope::File), true) => format!("has no effect: {name} is read from zoo.cfg, or as -D{name}"),
@@ -144,11 +144,11 @@ impl Settings {
                 return None;
             }
         };
-        self.warnings.push(Remark::new(&origin, name, wrong_form));
+        self.warnings.push(ConfigDiagnostic::new(&origin, name, wrong_form));
         None
     }
 
-    fn take_property(&mut self, path: &Arc<PathBuf>, property: &Property) -> Option<(&'static Key, Given)> {
+    fn take_property(&mut self, path: &Arc<PathBuf>, property: &Property) -> Option<(&'static Key, RawSetting)> {
         let origin = Origin::File { path: path.clone(), line: property.line };
         let name = property.key.trim();
         match keys::find(name) {
@@ -158,11 +158,11 @@ impl Settings {
                 let is_plain = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._/".contains(&byte));
                 let value = if is_plain { value } else { "..." };
                 let text = format!("has no effect in a file, as in ZooKeeper: start with -D{name}={value}");
-                self.warnings.push(Remark::new(&origin, name, text));
+                self.warnings.push(ConfigDiagnostic::new(&origin, name, text));
                 None
             }
             Some(key) => {
-                let given = Given { name: name.to_owned(), text: property.value.trim().to_owned(), origin };
+                let given = RawSetting { name: name.to_owned(), text: property.value.trim().to_owned(), origin };
                 Some((key, given))
             }
             None => {
@@ -176,28 +176,28 @@ impl Settings {
     /// `zookeeper.`, it is assumed to be a custom property unless it looks like a misspelling. A bare `-D` is most
     /// likely meant for the JVM.
     fn take_unknown(&mut self, name: &str, origin: &Origin, of_zookeeper: bool) {
-        let meant = self.meant_by(name, origin);
+        let meant = self.suggest(name, origin);
         if name.starts_with(OWN_PREFIX) {
             let hint = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
-            self.problems.push(Remark::new(origin, name, format!("there is no such setting{hint}")));
+            self.problems.push(ConfigDiagnostic::new(origin, name, format!("there is no such setting{hint}")));
             return;
         }
         let unprefixed = name.strip_prefix(SYSTEM_PREFIX).filter(|rest| keys::find(rest).is_some());
         if let (Some(rest), true) = (unprefixed, of_zookeeper) {
             let text = format!("has no effect: ZooKeeper adds the prefix itself; did you mean {rest}?");
-            self.warnings.push(Remark::new(origin, name, text));
+            self.warnings.push(ConfigDiagnostic::new(origin, name, text));
         } else if let Some(meant) = meant {
             let meant_key = keys::find(meant).expect("resembling() returns a name from the table");
             if of_zookeeper || matches!(meant_key.scope, Scope::Jvm | Scope::PropertyOrBare) {
                 let text = format!("is not a known setting; did you mean {meant}?");
-                self.warnings.push(Remark::new(origin, name, text));
+                self.warnings.push(ConfigDiagnostic::new(origin, name, text));
             }
         }
     }
 
     /// Returns the setting that an unknown name is probably a misspelling of. After [`COMPARED_MAX`] names, it warns
     /// once and stops checking.
-    fn meant_by(&mut self, name: &str, origin: &Origin) -> Option<&'static str> {
+    fn suggest(&mut self, name: &str, origin: &Origin) -> Option<&'static str> {
         if self.unknown > COMPARED_MAX {
             return None;
         }
@@ -206,34 +206,34 @@ impl Settings {
             return keys::resembling(name);
         }
         let text = format!("is unknown; only the first {COMPARED_MAX} unknown names are checked for misspellings");
-        self.warnings.push(Remark::new(origin, name, text));
+        self.warnings.push(ConfigDiagnostic::new(origin, name, text));
         None
     }
 
-    fn check(&mut self, key: &'static Key, given: Given) {
+    fn check(&mut self, key: &'static Key, given: RawSetting) {
         let value = match value::parse(key, &given.text) {
             Ok(Value::Raised { found, used }) => {
                 let remark = format!("found {found}; using the minimum, {used}");
-                self.warnings.push(Remark::new(&given.origin, &given.name, remark));
+                self.warnings.push(ConfigDiagnostic::new(&given.origin, &given.name, remark));
                 Value::Int(used)
             }
             Ok(value) => value,
             Err(allowed) => return self.fall_back(key, given, &allowed),
         };
-        let Given { name, text, origin } = given;
-        if let Some(oddity) = value::oddity(key, &text) {
-            self.warnings.push(Remark::new(&origin, &name, format!("found {text:?}: {oddity}")));
+        let RawSetting { name, text, origin } = given;
+        if let Some(oddity) = value::syntax_warning(key, &text) {
+            self.warnings.push(ConfigDiagnostic::new(&origin, &name, format!("found {text:?}: {oddity}")));
         }
         self.set.insert(name, Setting { text, value, origin });
     }
 
     /// Replaces an invalid value with ZooKeeper's fallback and warns. If there is no fallback, it records a problem.
-    fn fall_back(&mut self, key: &'static Key, given: Given, allowed: &str) {
-        let Given { name, text, origin } = given;
-        let Some(instead) = fallback::instead(key, &text) else {
-            let shown = if key.kind == Kind::Secret { "<hidden>" } else { text.as_str() };
-            let problem = Remark::new(&origin, &name, format!("found {shown:?}; allowed: {allowed}"));
-            let is_read_by_all = matches!(key.scope, Scope::File | Scope::Own) || key.state != State::Members;
+    fn fall_back(&mut self, key: &'static Key, given: RawSetting, allowed: &str) {
+        let RawSetting { name, text, origin } = given;
+        let Some(instead) = fallback::for_invalid(key, &text) else {
+            let shown = if key.kind == ValueKind::Secret { "<hidden>" } else { text.as_str() };
+            let problem = ConfigDiagnostic::new(&origin, &name, format!("found {shown:?}; allowed: {allowed}"));
+            let is_read_by_all = matches!(key.scope, Scope::File | Scope::Own) || key.state != KeySupport::Members;
             let problems = if is_read_by_all { &mut self.problems } else { &mut self.member_problems };
             problems.push(problem);
             return;
@@ -241,17 +241,17 @@ impl Settings {
         let found = format!("found {text:?}");
         if let Some(reason) = ineffective::reason(key) {
             let remark = format!("{found}; allowed: {allowed}; it has {reason}");
-            self.warnings.push(Remark::new(&origin, &name, remark));
+            self.warnings.push(ConfigDiagnostic::new(&origin, &name, remark));
             return;
         }
         let counts = match (&instead, key.default) {
-            (Instead::Value(value), _) => format!("using {value}"),
-            (Instead::Default, Some(default)) => format!("using the default, {default}"),
-            (Instead::Default, None) => "treating it as not set".to_owned(),
+            (Fallback::Value(value), _) => format!("using {value}"),
+            (Fallback::Default, Some(default)) => format!("using the default, {default}"),
+            (Fallback::Default, None) => "treating it as not set".to_owned(),
         };
         let so = fallback::consequence(key).map_or_else(String::new, |consequence| format!(", so {consequence}"));
-        self.warnings.push(Remark::new(&origin, &name, format!("{found}; {counts}{so}; allowed: {allowed}")));
-        if let Instead::Value(value) = instead {
+        self.warnings.push(ConfigDiagnostic::new(&origin, &name, format!("{found}; {counts}{so}; allowed: {allowed}")));
+        if let Fallback::Value(value) = instead {
             self.set.insert(name, Setting { text: value.to_string(), value, origin });
         }
     }
@@ -261,8 +261,8 @@ impl Settings {
         let mut warnings = Vec::new();
         for (name, setting) in &self.set {
             let key = keys::find(name).expect("only known settings are set");
-            if let Some(remark) = ineffective::remark(key, name, &setting.value, |switch| self.bool(switch)) {
-                warnings.push(Remark::new(&setting.origin, name, remark));
+            if let Some(remark) = ineffective::warning(key, name, &setting.value, |switch| self.bool(switch)) {
+                warnings.push(ConfigDiagnostic::new(&setting.origin, name, remark));
             }
         }
         self.warnings.extend(warnings);
@@ -276,7 +276,7 @@ impl Settings {
 
     /// Records a value that is not a setting, but is displayed with the settings.
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
-        self.noted.push(Effective { key: name.to_owned(), value: value.to_string(), origin });
+        self.noted.push(EffectiveSetting { key: name.to_owned(), value: value.to_string(), origin });
     }
 
     /// Returns whether `name` was set to a usable value.
@@ -367,7 +367,7 @@ impl Settings {
     }
 
     /// Returns the value to display for a setting, and its origin.
-    pub fn shown(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
+    pub fn display_value(&self, key: &Key, name: &str) -> Option<(String, Origin)> {
         if let Some((value, origin)) = self.resolved.get(name) {
             return Some((value.clone(), origin.clone().unwrap_or_else(|| self.origin(name))));
         }
@@ -376,7 +376,7 @@ impl Settings {
             _ => setting.text.clone(),
         });
         let text = text.or_else(|| key.default.map(str::to_owned))?;
-        let text = if key.kind == Kind::Secret { "<hidden>".to_owned() } else { text };
+        let text = if key.kind == ValueKind::Secret { "<hidden>".to_owned() } else { text };
         Some((text, self.origin(name)))
     }
 
@@ -392,18 +392,18 @@ impl Settings {
 
     /// Adds a problem about `name`, located where it was set.
     pub fn problem(&mut self, name: &str, text: impl Into<String>) {
-        self.problems.push(Remark::new(&self.origin(name), name, text));
+        self.problems.push(ConfigDiagnostic::new(&self.origin(name), name, text));
     }
 
     /// Adds a warning about `name`, located where it was set.
     pub fn warning(&mut self, name: &str, text: impl Into<String>) {
-        self.warnings.push(Remark::new(&self.origin(name), name, text));
+        self.warnings.push(ConfigDiagnostic::new(&self.origin(name), name, text));
     }
 }
 
 /// One setting that has an effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Effective {
+pub struct EffectiveSetting {
     /// The name in zoo.cfg.
     pub key: String,
     /// The value, or `<hidden>` for a secret.
@@ -412,7 +412,7 @@ pub struct Effective {
     pub origin: Origin,
 }
 
-impl fmt::Display for Effective {
+impl fmt::Display for EffectiveSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}  ({})", self.key, self.value, self.origin)
     }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tls::settings::{Contents, Rules, identities};
+use tls::settings::{StoreContents, TlsRules, identities};
 use tls::store::{self, Store, StoreError};
 
 use crate::auth::Secret;
@@ -35,7 +35,7 @@ pub struct ClientTls {
     /// false.
     pub checks_addresses: bool,
     /// `ssl.keyStore.*`, `ssl.trustStore.*` and the other `ssl.` settings.
-    pub stores: Stores,
+    pub stores: TlsStores,
 }
 
 /// TLS between members.
@@ -53,7 +53,7 @@ pub struct MemberTls {
     /// `ssl.quorum.allowReverseDnsLookup`. Default true.
     pub reverse_dns: ReverseDns,
     /// `ssl.quorum.keyStore.*`, `ssl.quorum.trustStore.*` and the other `ssl.quorum.` settings.
-    pub stores: Stores,
+    pub stores: TlsStores,
 }
 
 /// Which peers may present a certificate for the name that reverse DNS returns for their address.
@@ -80,15 +80,15 @@ pub enum Revocation {
 
 /// A key store and a trust store, with their loaded contents and the TLS rules.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stores {
+pub struct TlsStores {
     pub(super) key_store: StoreFile,
     pub(super) trust_store: Option<StoreFile>,
     /// The allowed versions and ciphers, and the client certificate policy.
-    pub rules: Rules,
+    pub rules: TlsRules,
     /// How certificates are checked for revocation.
     pub revocation: Revocation,
     /// The server's keys and the trusted certificates.
-    pub contents: Arc<Contents>,
+    pub contents: Arc<StoreContents>,
 }
 
 /// The location and password of a store.
@@ -112,7 +112,7 @@ pub(super) enum Password {
 
 /// Why a store could not be loaded.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Fault {
+pub(super) struct StoreLoadError {
     /// Whether the trust store failed, as opposed to the key store.
     pub is_trust_store: bool,
     /// The error message.
@@ -120,7 +120,7 @@ pub(super) struct Fault {
 }
 
 /// The raw contents of a port's store and password files, used to detect changes.
-pub type Files = Vec<Option<Vec<u8>>>;
+pub type StoreFileBytes = Vec<Option<Vec<u8>>>;
 
 fn bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -161,9 +161,9 @@ impl StoreFile {
 }
 
 /// Loads the contents of the stores.
-pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Result<Contents, Fault> {
-    let of_keys = |text| Fault { is_trust_store: false, text };
-    let of_trust = |text| Fault { is_trust_store: true, text };
+pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Result<StoreContents, StoreLoadError> {
+    let of_keys = |text| StoreLoadError { is_trust_store: false, text };
+    let of_trust = |text| StoreLoadError { is_trust_store: true, text };
     let opened = key_store.open().map_err(of_keys)?;
     let identities = identities(opened).map_err(|error| of_keys(format!("{}: {error}", key_store.path.display())))?;
     let mut trusted = Vec::new();
@@ -175,12 +175,12 @@ pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Re
             return Err(of_trust(format!("{}: contains no certificate", file.path.display())));
         }
     }
-    Ok(Contents { identities, trusted })
+    Ok(StoreContents { identities, trusted })
 }
 
-impl Stores {
+impl TlsStores {
     /// Reads the current contents of the files, to compare with an earlier result.
-    pub fn files(&self) -> Files {
+    pub fn files(&self) -> StoreFileBytes {
         let stores = [Some(&self.key_store), self.trust_store.as_ref()].into_iter().flatten();
         stores.flat_map(StoreFile::files).map(|path| bytes(path).ok()).collect()
     }
@@ -189,8 +189,8 @@ impl Stores {
     ///
     /// # Errors
     /// If a store cannot be loaded.
-    pub fn read_again(&self) -> Result<Stores, String> {
+    pub fn reload(&self) -> Result<TlsStores, String> {
         let contents = read(&self.key_store, self.trust_store.as_ref()).map_err(|fault| fault.text)?;
-        Ok(Stores { contents: Arc::new(contents), ..self.clone() })
+        Ok(TlsStores { contents: Arc::new(contents), ..self.clone() })
     }
 }

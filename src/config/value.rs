@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::keys::{Key, Kind, Scope};
+use crate::keys::{Key, Scope, ValueKind};
 
 /// A value that has its key's type and is in range.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,28 +44,30 @@ impl fmt::Display for Value {
 /// Parses `text` as a value of `key`. The error describes the allowed values.
 pub(super) fn parse(key: &Key, text: &str) -> Result<Value, String> {
     let parsed = match key.kind {
-        Kind::Int { min, max, .. } => whole(key, text).filter(|n| (min..=max).contains(n)).map(Value::Int),
-        Kind::Raised { floor, max, .. } => whole(key, text).filter(|n| *n <= max).map(|found| match found < floor {
-            true => Value::Raised { found, used: floor },
-            false => Value::Int(found),
-        }),
-        Kind::IntOrAuto { max, .. } if text != "auto" => {
-            whole(key, text).filter(|n| (0..=max).contains(n)).map(Value::Int)
+        ValueKind::Int { min, max, .. } => integer(key, text).filter(|n| (min..=max).contains(n)).map(Value::Int),
+        ValueKind::Raised { floor, max, .. } => {
+            integer(key, text).filter(|n| *n <= max).map(|found| match found < floor {
+                true => Value::Raised { found, used: floor },
+                false => Value::Int(found),
+            })
         }
-        Kind::Decimal { min, max } => decimal(text).filter(|n| (min..=max).contains(n)).map(Value::Decimal),
-        Kind::Bool => truth(text).map(Value::Bool),
-        Kind::Word(words, any_case) => word(text, words, any_case),
-        Kind::Layout => text.parse::<tuning::Layout>().ok().map(|_| Value::Text(text.into())),
-        Kind::Path => (!text.is_empty()).then(|| Value::Text(text.into())),
-        Kind::IntOrAuto { .. } | Kind::Text | Kind::Secret => Some(Value::Text(text.into())),
+        ValueKind::IntOrAuto { max, .. } if text != "auto" => {
+            integer(key, text).filter(|n| (0..=max).contains(n)).map(Value::Int)
+        }
+        ValueKind::Decimal { min, max } => decimal(text).filter(|n| (min..=max).contains(n)).map(Value::Decimal),
+        ValueKind::Bool => boolean(text).map(Value::Bool),
+        ValueKind::Word(words, any_case) => word(text, words, any_case),
+        ValueKind::Layout => text.parse::<tuning::Layout>().ok().map(|_| Value::Text(text.into())),
+        ValueKind::Path => (!text.is_empty()).then(|| Value::Text(text.into())),
+        ValueKind::IntOrAuto { .. } | ValueKind::Text | ValueKind::Secret => Some(Value::Text(text.into())),
     };
     parsed.ok_or_else(|| allowed(key.kind))
 }
 
 /// Returns a warning if `text` has a trailing comment or quotes. Other formats strip those, but here they are part of
 /// the value.
-pub(super) fn oddity(key: &Key, text: &str) -> Option<&'static str> {
-    if !matches!(key.kind, Kind::Path | Kind::Text) {
+pub(super) fn syntax_warning(key: &Key, text: &str) -> Option<&'static str> {
+    if !matches!(key.kind, ValueKind::Path | ValueKind::Text) {
         return None; // Other kinds reject such text, or must not be displayed.
     }
     if text.contains(" #") || text.contains("\t#") {
@@ -83,7 +85,7 @@ pub(super) fn decimal(text: &str) -> Option<f64> {
 }
 
 /// Parses a Java `long`, without checking the key's range.
-pub(super) fn whole(key: &Key, text: &str) -> Option<i64> {
+pub(super) fn integer(key: &Key, text: &str) -> Option<i64> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -107,7 +109,7 @@ fn radix(digits: &str) -> (u32, &str) {
     }
 }
 
-fn truth(text: &str) -> Option<bool> {
+fn boolean(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
         return Some(true);
     }
@@ -120,24 +122,24 @@ fn word(text: &str, words: &[&str], any_case: bool) -> Option<Value> {
 }
 
 /// Describes the allowed values, for error messages.
-fn allowed(kind: Kind) -> String {
+fn allowed(kind: ValueKind) -> String {
     let in_unit = |unit: &str| if unit.is_empty() { String::new() } else { format!(" ({unit})") };
     match kind {
-        Kind::Int { min, max, unit } if min == max => format!("{min}{}", in_unit(unit)),
-        Kind::Int { min: i64::MIN, unit, .. } => format!("a whole number{}", in_unit(unit)),
-        Kind::Int { min, max, unit } => format!("a whole number from {min} to {max}{}", in_unit(unit)),
-        Kind::Raised { floor, max, unit } => format!("a whole number from {floor} to {max}{}", in_unit(unit)),
-        Kind::IntOrAuto { max, unit } => format!("auto, or a whole number from 0 to {max}{}", in_unit(unit)),
-        Kind::Decimal { min, max } if min == f64::MIN && max == f64::MAX => "a number".to_owned(),
-        Kind::Decimal { min, max } => format!("a number from {min} to {max}"),
-        Kind::Bool => "true or false".to_owned(),
-        Kind::Word(words, _) => {
+        ValueKind::Int { min, max, unit } if min == max => format!("{min}{}", in_unit(unit)),
+        ValueKind::Int { min: i64::MIN, unit, .. } => format!("a whole number{}", in_unit(unit)),
+        ValueKind::Int { min, max, unit } => format!("a whole number from {min} to {max}{}", in_unit(unit)),
+        ValueKind::Raised { floor, max, unit } => format!("a whole number from {floor} to {max}{}", in_unit(unit)),
+        ValueKind::IntOrAuto { max, unit } => format!("auto, or a whole number from 0 to {max}{}", in_unit(unit)),
+        ValueKind::Decimal { min, max } if min == f64::MIN && max == f64::MAX => "a number".to_owned(),
+        ValueKind::Decimal { min, max } => format!("a number from {min} to {max}"),
+        ValueKind::Bool => "true or false".to_owned(),
+        ValueKind::Word(words, _) => {
             let shown: Vec<&str> = words.iter().map(|word| if word.is_empty() { "nothing" } else { word }).collect();
             shown.join(", ")
         }
-        Kind::Layout => tuning::LayoutParseError.to_string(),
-        Kind::Path => "a path".to_owned(),
-        Kind::Text | Kind::Secret => "any text".to_owned(),
+        ValueKind::Layout => tuning::LayoutParseError.to_string(),
+        ValueKind::Path => "a path".to_owned(),
+        ValueKind::Text | ValueKind::Secret => "any text".to_owned(),
     }
 }
 
@@ -147,7 +149,7 @@ mod tests {
     use crate::keys;
 
     #[test]
-    fn every_default_is_allowed_and_used_as_it_stands() {
+    fn every_default_is_valid_without_adjustment() {
         for key in keys::all() {
             if let Some(default) = key.default {
                 let value = parse(key, default);
@@ -167,38 +169,38 @@ mod tests {
         for key in keys::all() {
             let at = |n: i128| parse(key, &n.to_string());
             match key.kind {
-                Kind::Int { min, max, .. } => {
+                ValueKind::Int { min, max, .. } => {
                     assert_eq!(at(max.into()), Ok(Value::Int(max)), "{}", key.name);
                     assert!(at(i128::from(max) + 1).is_err(), "{}", key.name);
                     assert_eq!(at(min.into()), Ok(Value::Int(min)), "{}", key.name);
                     assert!(at(i128::from(min) - 1).is_err(), "{}", key.name);
                 }
-                Kind::Raised { floor, max, .. } => {
+                ValueKind::Raised { floor, max, .. } => {
                     assert_eq!(at(floor.into()), Ok(Value::Int(floor)), "{}", key.name);
                     let below = Value::Raised { found: floor - 1, used: floor };
                     assert_eq!(at(i128::from(floor) - 1), Ok(below), "{}", key.name);
                     assert!(at(i128::from(max) + 1).is_err(), "{}", key.name);
                 }
-                Kind::IntOrAuto { max, .. } => {
+                ValueKind::IntOrAuto { max, .. } => {
                     assert_eq!(at(max.into()), Ok(Value::Int(max)), "{}", key.name);
                     assert!(at(i128::from(max) + 1).is_err() && at(-1).is_err(), "{}", key.name);
                     assert_eq!(parse(key, "auto"), Ok(Value::Text("auto".into())));
                 }
-                Kind::Decimal { min, max } => {
+                ValueKind::Decimal { min, max } => {
                     assert_eq!(parse(key, &min.to_string()), Ok(Value::Decimal(min)), "{}", key.name);
                     assert_eq!(parse(key, &max.to_string()), Ok(Value::Decimal(max)), "{}", key.name);
                     for beyond in ["-1.5e308", "1.5", "NaN", "inf"] {
                         assert!(parse(key, beyond).is_err() || max == f64::MAX, "{} {beyond}", key.name);
                     }
                 }
-                Kind::Bool => {
+                ValueKind::Bool => {
                     assert_eq!(parse(key, "TRUE"), Ok(Value::Bool(true)), "{}", key.name);
                     assert_eq!(parse(key, "False"), Ok(Value::Bool(false)), "{}", key.name);
                     for other in ["", "yes", "1", "on"] {
                         assert_eq!(parse(key, other), Err("true or false".to_owned()), "{} {other}", key.name);
                     }
                 }
-                Kind::Word(words, any_case) => {
+                ValueKind::Word(words, any_case) => {
                     for word in words {
                         assert_eq!(parse(key, word), Ok(Value::Text((*word).into())), "{}", key.name);
                         let changed = word.to_ascii_uppercase();
@@ -206,13 +208,16 @@ mod tests {
                     }
                     assert!(parse(key, "no such word").is_err(), "{}", key.name);
                 }
-                Kind::Layout => assert!(parse(key, "both").is_err()),
-                Kind::Path => assert!(parse(key, "").is_err(), "{}", key.name),
-                Kind::Text | Kind::Secret => assert!(parse(key, "").is_ok(), "{}", key.name),
+                ValueKind::Layout => assert!(parse(key, "both").is_err()),
+                ValueKind::Path => assert!(parse(key, "").is_err(), "{}", key.name),
+                ValueKind::Text | ValueKind::Secret => assert!(parse(key, "").is_ok(), "{}", key.name),
             }
             if matches!(
                 key.kind,
-                Kind::Int { .. } | Kind::Raised { .. } | Kind::IntOrAuto { .. } | Kind::Decimal { .. }
+                ValueKind::Int { .. }
+                    | ValueKind::Raised { .. }
+                    | ValueKind::IntOrAuto { .. }
+                    | ValueKind::Decimal { .. }
             ) {
                 for nonsense in ["", "-", "--1", "+-1", "1k", "0x", "#", "1 000", "1_000", "99999999999999999999"] {
                     assert!(

@@ -24,7 +24,7 @@ const COLOURS: [RGBColor; 7] = [
 const LARGEST: f64 = 1e15;
 
 /// A named series of points.
-pub type Line<'n> = (&'n str, Vec<(f64, f64)>);
+pub type Series<'n> = (&'n str, Vec<(f64, f64)>);
 /// Formats a value on an axis.
 pub type Label<'l> = &'l dyn Fn(&f64) -> String;
 
@@ -33,7 +33,7 @@ pub struct Chart<'c> {
     /// The title above the chart.
     pub title: &'c str,
     /// The series to draw.
-    pub lines: Vec<Line<'c>>,
+    pub lines: Vec<Series<'c>>,
     /// Where both axes begin. With `None`, each begins at the smallest value.
     pub from: Option<f64>,
     /// The formatter for the x axis.
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn points_that_no_load_has_are_left_out() {
+    fn extreme_and_non_finite_points_are_dropped() {
         let plain = |value: &f64| value.to_string();
         let chart = |points: &[(f64, f64)]| {
             let lines = vec![("one", points.to_vec())];

@@ -43,7 +43,7 @@ pub type Tallies = [Tally; Operation::ALL.len()];
 
 /// The results of one second, for all operations together.
 #[derive(Clone, Copy, Debug)]
-pub struct Second {
+pub struct SecondStats {
     /// The end of this second, relative to the start of the measurement.
     pub until: Duration,
     /// The actual length of the interval.
@@ -58,7 +58,7 @@ pub struct Second {
     pub errors: u64,
 }
 
-impl fmt::Display for Second {
+impl fmt::Display for SecondStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [p50, p99] = [self.p50, self.p99].map(|time| time.as_secs_f64() * 1e3);
         write!(f, "{} answers in {:.1} s, p50 {p50:.3} ms, p99 {p99:.3} ms", self.answers, self.len.as_secs_f64())?;
@@ -68,16 +68,16 @@ impl fmt::Display for Second {
 
 /// Tracks the longest time without a successful operation.
 #[derive(Clone, Copy, Debug)]
-pub struct Gap {
+pub struct SuccessGap {
     last: Instant,
     /// The longest gap so far.
     pub longest: Duration,
 }
 
-impl Gap {
+impl SuccessGap {
     /// Starts tracking at `now`.
-    pub fn since(now: Instant) -> Gap {
-        Gap { last: now, longest: Duration::ZERO }
+    pub fn since(now: Instant) -> SuccessGap {
+        SuccessGap { last: now, longest: Duration::ZERO }
     }
 
     /// Ends the current gap, because an operation succeeded or the measurement is over.
@@ -88,7 +88,7 @@ impl Gap {
 }
 
 /// Records the results of one measurement.
-pub struct Count {
+pub struct LoadRecorder {
     begin: Instant,
     /// The start of the current second.
     second_begin: Instant,
@@ -97,17 +97,17 @@ pub struct Count {
     /// The totals of all completed seconds.
     pub tallies: Tallies,
     /// The completed seconds.
-    pub seconds: Vec<Second>,
+    pub seconds: Vec<SecondStats>,
     /// How late the requests of an open loop were sent, in ns.
     pub lag: Histogram<u64>,
     /// The longest time in which no session had a success.
-    pub gap: Gap,
+    pub gap: SuccessGap,
 }
 
-impl Count {
+impl LoadRecorder {
     /// Starts a measurement at `now`.
-    pub fn begin(now: Instant, log: Option<Arc<HdrLog>>) -> Count {
-        Count {
+    pub fn begin(now: Instant, log: Option<Arc<HdrLog>>) -> LoadRecorder {
+        LoadRecorder {
             begin: now,
             second_begin: now,
             current: Tallies::default(),
@@ -115,7 +115,7 @@ impl Count {
             tallies: Tallies::default(),
             seconds: Vec::new(),
             lag: histogram(),
-            gap: Gap::since(now),
+            gap: SuccessGap::since(now),
         }
     }
 
@@ -143,7 +143,7 @@ impl Count {
     }
 
     /// Completes the current second, which may be a partial one at the end, and returns its results.
-    pub fn on_second(&mut self, now: Instant) -> Second {
+    pub fn on_second(&mut self, now: Instant) -> SecondStats {
         let len = now.saturating_duration_since(self.second_begin);
         let (mut all, mut errors) = (histogram(), 0);
         for (operation, (current, total)) in Operation::ALL.iter().zip(self.current.iter_mut().zip(&mut self.tallies)) {
@@ -163,7 +163,7 @@ impl Count {
         let quantile = |quantile| Duration::from_nanos(all.value_at_quantile(quantile));
         let until = now.saturating_duration_since(self.begin);
         let (p50, p99) = (quantile(0.5), quantile(0.99));
-        let second = Second { until, len, answers: all.len(), p50, p99, errors };
+        let second = SecondStats { until, len, answers: all.len(), p50, p99, errors };
         self.seconds.push(second);
         self.second_begin = now;
         second
@@ -178,7 +178,7 @@ mod tests {
     fn seconds_add_up_and_a_gap_is_without_success() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
-        let mut count = Count::begin(begin, None);
+        let mut count = LoadRecorder::begin(begin, None);
         count.on_answer(Operation::Get, at(0), 0, at(5));
         assert_eq!(count.on_second(at(1_000)).answers, 1);
         count.on_answer(Operation::Get, at(1_000), -101, at(1_500));

@@ -11,7 +11,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 
 /// How often a waiting thread checks whether the benchmark was stopped.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A command and the time at which to run it, written as `5=kill -9 1234`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ impl FromStr for Fault {
 
 /// The result of one fault command.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Step {
+pub struct FaultResult {
     /// When the command started, relative to the start of the measurement.
     pub at_s: f64,
     /// The command.
@@ -59,7 +59,7 @@ pub struct Step {
 
 /// Scheduled fault commands. Each runs on its own thread, because a command may start a server and never exit.
 #[derive(Default)]
-pub struct Faults(Arc<Mutex<Vec<Step>>>);
+pub struct Faults(Arc<Mutex<Vec<FaultResult>>>);
 
 impl Faults {
     /// Schedules the faults relative to now. Those that have not started when `stop` is set are skipped.
@@ -79,21 +79,21 @@ impl Faults {
     ///
     /// # Panics
     /// Never, because no thread panics while it holds the lock.
-    pub fn steps(&self) -> Vec<Step> {
+    pub fn steps(&self) -> Vec<FaultResult> {
         self.0.lock().expect("the lock is not poisoned").clone()
     }
 }
 
-fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<Step>>, stop: &AtomicBool) {
+fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &AtomicBool) {
     while begin.elapsed() < fault.at {
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        thread::sleep(fault.at.saturating_sub(begin.elapsed()).min(LOOK_PAUSE));
+        thread::sleep(fault.at.saturating_sub(begin.elapsed()).min(POLL_INTERVAL));
     }
     // Standard output is reserved for the benchmark's results.
     let started = Command::new("sh").arg("-c").arg(&fault.command).stdin(Stdio::null()).stdout(io::stderr()).spawn();
-    let step = Step {
+    let step = FaultResult {
         at_s: begin.elapsed().as_secs_f64(),
         command: fault.command,
         problem: Some(started.as_ref().map_or_else(ToString::to_string, |_| "has not ended yet".to_owned())),
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_is_a_moment_and_a_command() {
+    fn a_fault_is_parsed_as_a_time_and_a_command() {
         let fault: Fault = "2.5=a=1 b".parse().unwrap();
         assert_eq!(fault, Fault { at: Duration::from_millis(2_500), command: "a=1 b".to_owned() });
         for wrong in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
@@ -122,10 +122,10 @@ mod tests {
     }
 
     #[test]
-    fn commands_run_in_order_and_say_what_came_of_them() {
+    fn commands_run_in_order_and_report_their_results() {
         let faults = ["0.1=exit 3", "0=true"].map(|fault| fault.parse().unwrap());
         let faults = Faults::begin(&faults, &Arc::default()).unwrap();
-        let has_ended = |step: &Step| step.problem.as_deref() != Some("has not ended yet");
+        let has_ended = |step: &FaultResult| step.problem.as_deref() != Some("has not ended yet");
         let steps = loop {
             let steps = faults.steps();
             if steps.len() == 2 && steps.iter().all(has_ended) {

@@ -22,23 +22,23 @@ use proto::record::{GetChildrenResponse, Request, SyncRequest};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::count::{self, Count, Second};
-use crate::fault::Step;
+use crate::count::{self, LoadRecorder, SecondStats};
+use crate::fault::FaultResult;
 use crate::hdr::HdrLog;
-use crate::outcome::{Outcome, SessionHealth};
-use crate::plan::{Load, LoadError, SILENCE_MAX};
-use crate::session::{News, Sent, Servers, Session, record};
+use crate::outcome::{MixResult, SessionHealth};
+use crate::plan::{Load, LoadError, RESPONSE_TIMEOUT};
+use crate::session::{LoadTargets, SentRequest, Session, StepEvent, record};
 use crate::template::{Template, children, create, delete, node_path};
-use crate::workload::{Draw, Mix, Operation, Pace, Task};
+use crate::workload::{Mix, Operation, Pace, Task, TaskGenerator};
 
 /// How many sessions are opened concurrently.
 const OPENED_AT_ONCE: usize = 32;
 /// The size of a receive buffer. It holds many replies, even with large values.
 const RECEIVE_BYTES: usize = 256 << 10;
 /// How often to check whether all requests have completed.
-const LOOK_PAUSE: Duration = Duration::from_millis(1);
+const SETTLE_INTERVAL: Duration = Duration::from_millis(1);
 /// How often a closed loop checks for a failure.
-const CHECK_PAUSE: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Limits for creating and deleting the test znodes: requests in flight per session, and value bytes in flight over all
 /// sessions.
 const FILL_WINDOW: usize = 256;
@@ -46,31 +46,31 @@ const FILL_BYTES: usize = 16 << 20;
 /// The error code for a missing znode.
 const NO_NODE: i32 = -101;
 /// How many times per session timeout the sessions' ping and silence timers are checked.
-const LOOKS_PER_TIMEOUT: u32 = 200;
+const CHECKS_PER_TIMEOUT: u32 = 200;
 /// Values start at one of this many offsets in a random buffer, so that a server gains nothing by compressing its
 /// writes.
-const VALUE_PLACES: usize = 1 << 16;
+const VALUE_OFFSETS: usize = 1 << 16;
 /// The maximum number of multi-request operations in progress.
 const RECIPES_MAX: usize = 1 << 16;
 
 /// A session and its connection history.
-pub(super) struct Client {
+pub(super) struct PooledSession {
     pub(super) session: Rc<Session>,
     health: Cell<SessionHealth>,
 }
 
 /// All sessions of a benchmark, and the state that they share.
-pub struct Fleet {
+pub struct SessionPool {
     /// The active sessions, followed by the idle ones.
-    pub(super) clients: Vec<Client>,
-    asking: usize,
-    pub(super) servers: Rc<Servers>,
+    pub(super) clients: Vec<PooledSession>,
+    active_count: usize,
+    pub(super) servers: Rc<LoadTargets>,
     /// The parent znode of everything that this benchmark creates.
     pub(super) parent: String,
     /// The request template of each `Operation`, indexed by its discriminant.
     templates: [Option<Template>; Operation::ALL.len()],
     values: Vec<u8>,
-    draw: RefCell<Draw>,
+    draw: RefCell<TaskGenerator>,
     /// Until this time, a closed loop starts a new operation for each one that completes.
     refill_until: Cell<Option<Instant>>,
     /// The number of multi-request operations in progress, and the number started so far.
@@ -79,20 +79,20 @@ pub struct Fleet {
     /// The receivers that wait for the next change of the watched znode, and the permit to change it.
     pub(super) audience: RefCell<Vec<LocalReceiver<()>>>,
     pub(super) audience_turn: Semaphore,
-    counting: RefCell<Option<Count>>,
+    recorder: RefCell<Option<LoadRecorder>>,
     failure: RefCell<Option<LoadError>>,
     is_over: Cell<bool>,
     stop: Arc<AtomicBool>,
 }
 
-impl Fleet {
+impl SessionPool {
     /// Opens all sessions and spawns their tasks.
     ///
     /// # Errors
     /// If a session cannot be opened.
-    pub async fn open(load: &Load) -> Result<(Rc<Fleet>, Crew), LoadError> {
+    pub async fn open(load: &Load) -> Result<(Rc<SessionPool>, SessionTasks), LoadError> {
         let pool = Pool::receiving(RECEIVE_BYTES);
-        let servers = Rc::new(Servers {
+        let servers = Rc::new(LoadTargets {
             addresses: load.servers.clone(),
             timeout: load.session_timeout,
             pool,
@@ -103,31 +103,31 @@ impl Fleet {
         let count = load.sessions + load.idle;
         while clients.len() < count {
             let batch = (clients.len()..count).take(OPENED_AT_ONCE);
-            let open = |at| glommio::spawn_local(Session::open(Rc::clone(&servers), at, SILENCE_MAX));
+            let open = |at| glommio::spawn_local(Session::open(Rc::clone(&servers), at, RESPONSE_TIMEOUT));
             for task in batch.map(open).collect::<Vec<_>>() {
                 let server = load.servers[clients.len() % load.servers.len()];
                 let (session, inbox) = task.await.map_err(|source| LoadError::Session { server, source })?;
-                clients.push(Client { session, health: Cell::new(SessionHealth::since(Instant::now())) });
+                clients.push(PooledSession { session, health: Cell::new(SessionHealth::since(Instant::now())) });
                 inboxes.push(inbox);
             }
         }
         let parent = load.parent();
-        let mut values = vec![0; load.values.max() as usize + VALUE_PLACES];
+        let mut values = vec![0; load.values.max() as usize + VALUE_OFFSETS];
         SmallRng::seed_from_u64(load.seed).fill_bytes(&mut values);
-        let fleet = Rc::new(Fleet {
+        let fleet = Rc::new(SessionPool {
             clients,
-            asking: load.sessions,
+            active_count: load.sessions,
             servers,
             templates: Operation::ALL.map(|operation| Template::of(operation, &parent)),
             parent,
             values,
-            draw: RefCell::new(Draw::new(&load.mixes[0], &load.values, load.keys, load.nodes, load.seed)),
+            draw: RefCell::new(TaskGenerator::new(&load.mixes[0], &load.values, load.keys, load.nodes, load.seed)),
             refill_until: Cell::new(None),
             underway: Cell::new(0),
             begun: Cell::new(0),
             audience: RefCell::default(),
             audience_turn: Semaphore::new(1),
-            counting: RefCell::default(),
+            recorder: RefCell::default(),
             failure: RefCell::default(),
             is_over: Cell::new(false),
             stop: Arc::clone(&load.stop),
@@ -135,12 +135,12 @@ impl Fleet {
         let serve = |(at, inbox)| glommio::spawn_local(Rc::clone(&fleet).serve(at, inbox));
         let mut tasks: Vec<_> = inboxes.into_iter().enumerate().map(serve).collect();
         tasks.push(glommio::spawn_local(Rc::clone(&fleet).keep_alive()));
-        Ok((fleet, Crew(tasks)))
+        Ok((fleet, SessionTasks(tasks)))
     }
 
     /// Receives a session's replies, and reconnects when its connection is lost.
-    async fn serve(self: Rc<Fleet>, at: usize, mut inbox: ReceiveBuffer) {
-        let Client { session, health } = &self.clients[at];
+    async fn serve(self: Rc<SessionPool>, at: usize, mut inbox: ReceiveBuffer) {
+        let PooledSession { session, health } = &self.clients[at];
         loop {
             let (mut ended, mut succeeded) = (0, None);
             let step = session.step(&mut inbox, |sent, code, now| {
@@ -155,8 +155,8 @@ impl Fleet {
             if let Some(now) = succeeded {
                 health.update(|health| health.on_success(now));
             }
-            if let Ok(News::Back(has_expired)) = news {
-                health.update(|health| health.on_return(has_expired));
+            if let Ok(StepEvent::Back(has_expired)) = news {
+                health.update(|health| health.on_reconnect(has_expired));
             }
             if news.is_err() && self.is_over.get() {
                 return;
@@ -165,16 +165,16 @@ impl Fleet {
         }
     }
 
-    async fn keep_alive(self: Rc<Fleet>) {
+    async fn keep_alive(self: Rc<SessionPool>) {
         loop {
             let timeout = self.clients.iter().map(|client| client.session.timeout()).min().unwrap_or_default();
-            sleep((timeout / LOOKS_PER_TIMEOUT).max(LOOK_PAUSE)).await;
+            sleep((timeout / CHECKS_PER_TIMEOUT).max(SETTLE_INTERVAL)).await;
             let now = Instant::now();
             self.clients.iter().for_each(|client| client.session.on_time(now));
         }
     }
 
-    fn on_answer(&self, Sent { due, task }: Sent, code: i32, now: Instant) {
+    fn on_answer(&self, SentRequest { due, task }: SentRequest, code: i32, now: Instant) {
         if code == 0 && matches!(task.operation, Operation::Create | Operation::Ephemeral) {
             self.draw.borrow_mut().on_created(task.node);
         }
@@ -183,19 +183,19 @@ impl Fleet {
 
     /// Records a completed operation.
     pub(super) fn count(&self, operation: Operation, due: Instant, code: i32, now: Instant) {
-        if let Some(count) = &mut *self.counting.borrow_mut() {
+        if let Some(count) = &mut *self.recorder.borrow_mut() {
             count.on_answer(operation, due, code, now);
         }
     }
 
     fn on_lost(&self, operation: Operation) {
-        if let Some(count) = &mut *self.counting.borrow_mut() {
+        if let Some(count) = &mut *self.recorder.borrow_mut() {
             count.on_lost(operation);
         }
     }
 
     /// In a closed loop, starts `count` operations to replace those that have ended.
-    fn refill(self: &Rc<Fleet>, at: usize, count: usize) {
+    fn refill(self: &Rc<SessionPool>, at: usize, count: usize) {
         let now = Instant::now();
         if count > 0 && self.refill_until.get().is_some_and(|end| now < end) {
             for _ in 0..count {
@@ -207,23 +207,23 @@ impl Fleet {
     }
 
     /// Starts an operation. If the server is unresponsive or too far behind, fails the benchmark instead.
-    fn begin(self: &Rc<Fleet>, at: usize, task: Task, due: Instant) {
+    fn begin(self: &Rc<SessionPool>, at: usize, task: Task, due: Instant) {
         let session = &self.clients[at].session;
         if session.is_full() || self.underway.get() >= RECIPES_MAX {
             self.fail(LoadError::Behind);
-        } else if session.waits_since().is_some_and(|since| due.saturating_duration_since(since) > SILENCE_MAX) {
+        } else if session.waits_since().is_some_and(|since| due.saturating_duration_since(since) > RESPONSE_TIMEOUT) {
             self.fail(LoadError::Silent);
         } else if let Some(template) = &self.templates[task.operation as usize] {
-            session.push(template, self.value(task), Sent { due, task });
+            session.push(template, self.value(task), SentRequest { due, task });
         } else {
             self.underway.update(|count| count + 1);
-            glommio::spawn_local(Rc::clone(self).follow(at, task, due)).detach();
+            glommio::spawn_local(Rc::clone(self).run_recipe(at, task, due)).detach();
         }
     }
 
     /// Runs an operation that needs several requests.
-    async fn follow(self: Rc<Fleet>, at: usize, task: Task, due: Instant) {
-        match in_time(self.carry_out(at, task, due)).await {
+    async fn run_recipe(self: Rc<SessionPool>, at: usize, task: Task, due: Instant) {
+        match with_timeout(self.carry_out(at, task, due)).await {
             Ok(()) => {}
             Err(LoadError::Silent) => self.fail(LoadError::Silent),
             Err(_) => self.on_lost(task.operation),
@@ -235,7 +235,7 @@ impl Fleet {
     /// Returns the sessions that watch the znode of `Operation::Notify`: the idle sessions, or all sessions if none are
     /// idle.
     pub(super) fn audience_sessions(&self) -> impl Iterator<Item = &Rc<Session>> {
-        let from = if self.clients.len() > self.asking { self.asking } else { 0 };
+        let from = if self.clients.len() > self.active_count { self.active_count } else { 0 };
         self.clients[from..].iter().map(|client| &client.session)
     }
 
@@ -268,15 +268,15 @@ impl Fleet {
     ///
     /// # Errors
     /// If a server does not respond or falls too far behind.
-    pub async fn load(self: &Rc<Fleet>, pace: Pace, time: Duration) -> Result<(), LoadError> {
+    pub async fn load(self: &Rc<SessionPool>, pace: Pace, time: Duration) -> Result<(), LoadError> {
         let begin = Instant::now();
         let end = begin + time;
         if let Pace::Outstanding(window) = pace {
             self.refill_until.set(Some(end));
-            (0..self.asking).for_each(|at| self.refill(at, window));
+            (0..self.active_count).for_each(|at| self.refill(at, window));
             while Instant::now() < end && !self.is_stopped() {
                 self.check()?;
-                sleep(end.saturating_duration_since(Instant::now()).min(CHECK_PAUSE)).await;
+                sleep(end.saturating_duration_since(Instant::now()).min(CHECK_INTERVAL)).await;
             }
             self.refill_until.set(None);
             return self.settle().await;
@@ -285,10 +285,10 @@ impl Fleet {
         while due < end && !self.is_stopped() {
             let now = Instant::now();
             while due <= now && due < end {
-                let (at, task) = (turn % self.asking, self.draw.borrow_mut().task());
+                let (at, task) = (turn % self.active_count, self.draw.borrow_mut().task());
                 self.begin(at, task, due);
                 self.clients[at].session.flush();
-                if let Some(count) = &mut *self.counting.borrow_mut() {
+                if let Some(count) = &mut *self.recorder.borrow_mut() {
                     count::record(&mut count.lag, now - due);
                 }
                 turn += 1;
@@ -302,13 +302,13 @@ impl Fleet {
 
     /// Waits until all operations have completed.
     async fn settle(&self) -> Result<(), LoadError> {
-        let asking = || self.clients[..self.asking].iter().map(|client| &client.session);
+        let asking = || self.clients[..self.active_count].iter().map(|client| &client.session);
         while self.underway.get() > 0 || asking().any(|session| session.outstanding() > 0) {
             self.check()?;
-            if asking().filter_map(|session| session.waits_since()).any(|since| since.elapsed() > SILENCE_MAX) {
+            if asking().filter_map(|session| session.waits_since()).any(|since| since.elapsed() > RESPONSE_TIMEOUT) {
                 return Err(LoadError::Silent);
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(SETTLE_INTERVAL).await;
         }
         self.check()
     }
@@ -317,27 +317,28 @@ impl Fleet {
     pub fn begin_count(&self, log: Option<Arc<HdrLog>>) {
         let now = Instant::now();
         self.clients.iter().for_each(|client| client.health.set(SessionHealth::since(now)));
-        self.counting.replace(Some(Count::begin(now, log)));
+        self.recorder.replace(Some(LoadRecorder::begin(now, log)));
     }
 
     /// Completes the current second and returns its results.
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn on_second(&self) -> Second {
-        self.counting.borrow_mut().as_mut().expect("a measurement is running").on_second(Instant::now())
+    pub fn on_second(&self) -> SecondStats {
+        self.recorder.borrow_mut().as_mut().expect("a measurement is running").on_second(Instant::now())
     }
 
     /// Stops recording and returns the results.
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn end_count(&self, mix: &Mix, pace: Pace, generator_share: f64, steps: Vec<Step>) -> Outcome {
+    pub fn end_count(&self, mix: &Mix, pace: Pace, generator_share: f64, steps: Vec<FaultResult>) -> MixResult {
         let now = Instant::now();
-        let mut count = self.counting.take().expect("a measurement is running");
+        let mut count = self.recorder.take().expect("a measurement is running");
         count.end(now);
-        let sessions = self.clients[..self.asking].iter().map(|client| client.health.get().on_success(now)).collect();
-        Outcome { mix: mix.clone(), pace, count, generator_share, steps, sessions }
+        let sessions =
+            self.clients[..self.active_count].iter().map(|client| client.health.get().on_success(now)).collect();
+        MixResult { mix: mix.clone(), pace, count, generator_share, steps, sessions }
     }
 
     /// Creates the benchmark's parent znode and the znodes below it.
@@ -346,10 +347,10 @@ impl Fleet {
     /// If a server rejects a request or a connection is lost.
     pub async fn make_nodes(&self, count: u32) -> Result<(), LoadError> {
         for path in [&self.parent, &self.locks(), &self.watched()] {
-            self.ask_all(1, [create(path.clone(), &[], 0)].into_iter()).await?;
+            self.request_all(1, [create(path.clone(), &[], 0)].into_iter()).await?;
         }
-        let longest = self.values.len() - VALUE_PLACES;
-        self.ask_all(
+        let longest = self.values.len() - VALUE_OFFSETS;
+        self.request_all(
             longest,
             (0..count).map(|node| {
                 let value_len = self.draw.borrow_mut().value_len();
@@ -368,12 +369,12 @@ impl Fleet {
         let session = &self.clients[0].session;
         for above in [self.locks(), self.parent.clone()] {
             // This session's server may not have applied the other sessions' writes yet.
-            in_time(session.ask(&Request::Sync(SyncRequest { path: Some(above.as_str().into()) }))).await?;
-            let answer = in_time(session.ask(&children(&above))).await?;
+            with_timeout(session.request(&Request::Sync(SyncRequest { path: Some(above.as_str().into()) }))).await?;
+            let answer = with_timeout(session.request(&children(&above))).await?;
             let names = record::<GetChildrenResponse<'_>>(&answer)?.children;
-            self.ask_all(1, names.iter().map(|name| delete(format!("{above}/{name}")))).await?;
+            self.request_all(1, names.iter().map(|name| delete(format!("{above}/{name}")))).await?;
         }
-        self.ask_all(1, [delete(self.parent.clone())].into_iter()).await
+        self.request_all(1, [delete(self.parent.clone())].into_iter()).await
     }
 
     /// Closes the sessions.
@@ -385,21 +386,21 @@ impl Fleet {
     }
 
     /// Sends all requests in pipelined batches. `value_len` is the length of the longest value.
-    async fn ask_all<'r>(
+    async fn request_all<'r>(
         &self,
         value_len: usize,
         mut requests: impl Iterator<Item = Request<'r>>,
     ) -> Result<(), LoadError> {
-        let window = (FILL_WINDOW * self.asking).min(FILL_BYTES / value_len.max(1)).max(1);
+        let window = (FILL_WINDOW * self.active_count).min(FILL_BYTES / value_len.max(1)).max(1);
         loop {
-            let sessions = self.clients[..self.asking].iter().map(|client| &client.session);
+            let sessions = self.clients[..self.active_count].iter().map(|client| &client.session);
             let asked = requests.by_ref().take(window).zip(sessions.clone().cycle());
             let asked: Vec<_> = asked.map(|(request, session)| session.post(&request)).collect();
             if asked.is_empty() {
                 return Ok(());
             }
             sessions.for_each(|session| session.flush());
-            in_time(async {
+            with_timeout(async {
                 for answer in asked {
                     match answer.await?.code {
                         // An ephemeral znode is already gone if its session has expired.
@@ -416,11 +417,11 @@ impl Fleet {
 
 /// The tasks of a [`SessionPool`]. They must be cancelled, because an executor that exits leaks its pending tasks and
 /// their sockets.
-pub struct Crew(Vec<glommio::Task<()>>);
+pub struct SessionTasks(Vec<glommio::Task<()>>);
 
-impl Crew {
+impl SessionTasks {
     /// Cancels the tasks.
-    pub async fn dismiss(self) {
+    pub async fn cancel(self) {
         for task in self.0 {
             task.cancel().await;
         }
@@ -428,9 +429,11 @@ impl Crew {
 }
 
 /// Waits for a future, for at most `RESPONSE_TIMEOUT`.
-pub(super) async fn in_time<T, E: Into<LoadError>>(future: impl Future<Output = Result<T, E>>) -> Result<T, LoadError> {
+pub(super) async fn with_timeout<T, E: Into<LoadError>>(
+    future: impl Future<Output = Result<T, E>>,
+) -> Result<T, LoadError> {
     future::or(async { future.await.map_err(Into::into) }, async {
-        sleep(SILENCE_MAX).await;
+        sleep(RESPONSE_TIMEOUT).await;
         Err(LoadError::Silent)
     })
     .await

@@ -15,12 +15,12 @@ use glommio::timer::sleep;
 use runtime::run_with_sockets;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::count::Second;
+use crate::count::SecondStats;
 use crate::fault::Faults;
-use crate::fleet::Fleet;
-use crate::outcome::Outcome;
+use crate::fleet::SessionPool;
+use crate::outcome::MixResult;
 use crate::plan::{Load, LoadError};
-use crate::search::Search;
+use crate::search::RateSearch;
 use crate::workload::{Mix, Operation, Pace};
 
 /// The phases of a benchmark, in order. Warm-up and measurement repeat for each mix.
@@ -56,7 +56,7 @@ pub enum Progress<'a> {
     /// A phase has started.
     Phase(Phase<'a>),
     /// A second of the measurement has ended.
-    Second(&'a Second),
+    Second(&'a SecondStats),
     /// The rate search tried this rate, and measured this p99 latency.
     Tried(f64, Duration),
 }
@@ -67,26 +67,30 @@ impl Load {
     ///
     /// # Errors
     /// If the load cannot be generated, or a server does not respond. The test znodes may then be left behind.
-    pub fn run(&self, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<Outcome>, LoadError> {
+    pub fn run(&self, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
         run_with_sockets(self.drive(progress)).map_err(LoadError::Runtime)?
     }
 
-    async fn drive(&self, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<Outcome>, LoadError> {
+    async fn drive(&self, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
         progress(Progress::Phase(Phase::Connecting));
-        let (fleet, crew) = Fleet::open(self).await?;
-        let outcomes = self.lead(&fleet, progress).await;
+        let (fleet, crew) = SessionPool::open(self).await?;
+        let outcomes = self.run_phases(&fleet, progress).await;
         if outcomes.is_ok() {
             fleet.end().await;
         }
-        crew.dismiss().await;
+        crew.cancel().await;
         outcomes
     }
 
-    async fn lead(&self, fleet: &Rc<Fleet>, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<Outcome>, LoadError> {
+    async fn run_phases(
+        &self,
+        fleet: &Rc<SessionPool>,
+        progress: &dyn Fn(Progress<'_>),
+    ) -> Result<Vec<MixResult>, LoadError> {
         progress(Progress::Phase(Phase::Filling));
         fleet.make_nodes(self.nodes).await?;
         if self.mixes.iter().any(|mix| mix.has(Operation::Notify)) {
-            fleet.gather_audience().await?;
+            fleet.prepare_watchers().await?;
         }
         let mut outcomes = Vec::new();
         for mix in self.mixes.iter().take_while(|_| !self.stop.load(Ordering::Relaxed)) {
@@ -112,13 +116,13 @@ impl Load {
     /// Searches for the highest rate that meets the p99 target, and returns the results at that rate.
     async fn search(
         &self,
-        fleet: &Rc<Fleet>,
+        fleet: &Rc<SessionPool>,
         mix: &Mix,
         p99: Duration,
         progress: &dyn Fn(Progress<'_>),
-    ) -> Result<Option<Outcome>, LoadError> {
+    ) -> Result<Option<MixResult>, LoadError> {
         let (Pace::Random(first) | Pace::Even(first)) = self.pace else { return Ok(None) };
-        let (mut search, mut best) = (Search::from(first), None);
+        let (mut search, mut best) = (RateSearch::from(first), None);
         while let Some(rate) = search.rate().filter(|_| !self.stop.load(Ordering::Relaxed)) {
             let outcome = self.measure(fleet, mix, self.pace.at(rate), progress).await?;
             let found = outcome.quantile(0.99);
@@ -133,11 +137,11 @@ impl Load {
 
     async fn measure(
         &self,
-        fleet: &Rc<Fleet>,
+        fleet: &Rc<SessionPool>,
         mix: &Mix,
         pace: Pace,
         progress: &dyn Fn(Progress<'_>),
-    ) -> Result<Outcome, LoadError> {
+    ) -> Result<MixResult, LoadError> {
         let faults = Faults::begin(&self.faults, &self.stop).map_err(LoadError::Thread)?;
         fleet.begin_count(self.log.clone());
         let (begin, cpu) = (Instant::now(), thread_cpu());

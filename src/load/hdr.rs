@@ -111,7 +111,7 @@ mod tests {
     use crate::count::{histogram, record};
 
     #[test]
-    fn what_was_seen_can_be_read_from_the_log() {
+    fn recorded_latencies_can_be_read_back() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = HdrLog::create(file.path()).unwrap();
         let mut latencies = histogram();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fmt, fs, io, thread};
 
 use serde::{Deserialize, Serialize};
-use tuning::probe::{self, SYNC_BYTES, Times};
+use tuning::probe::{self, Percentiles, SYNC_BYTES};
 
 use crate::workload::Operation;
 
@@ -66,7 +66,7 @@ impl Host {
 }
 
 /// Converts probe times to µs, rounded to one decimal.
-pub fn floor(times: Times) -> Floor {
+pub fn floor(times: Percentiles) -> Floor {
     [times.p50, times.p99].map(|time| (time.as_secs_f64() * 1e7).round() / 10.0)
 }
 

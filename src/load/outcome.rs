@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::count::{Count, Gap, Tally, histogram};
-use crate::fault::Step;
+use crate::count::{LoadRecorder, SuccessGap, Tally, histogram};
+use crate::fault::FaultResult;
 use crate::workload::{Mix, Operation, Pace};
 
 /// Above this share of one CPU, the results may reflect the generator's limit instead of the server's.
@@ -13,7 +13,7 @@ const SHARE_MAX: f64 = 0.85;
 #[derive(Clone, Copy, Debug)]
 pub struct SessionHealth {
     /// The session's longest time without a success.
-    pub gap: Gap,
+    pub gap: SuccessGap,
     /// How many times the session lost its connection.
     pub losses: u32,
     /// How many times the session had expired when it reconnected.
@@ -23,7 +23,7 @@ pub struct SessionHealth {
 impl SessionHealth {
     /// Starts tracking at `now`.
     pub fn since(now: Instant) -> SessionHealth {
-        SessionHealth { gap: Gap::since(now), losses: 0, expiries: 0 }
+        SessionHealth { gap: SuccessGap::since(now), losses: 0, expiries: 0 }
     }
 
     /// Records a success, or the end of the measurement.
@@ -35,28 +35,28 @@ impl SessionHealth {
 
     /// Records a reconnect.
     #[must_use]
-    pub fn on_return(self, has_expired: bool) -> SessionHealth {
+    pub fn on_reconnect(self, has_expired: bool) -> SessionHealth {
         SessionHealth { losses: self.losses + 1, expiries: self.expiries + u32::from(has_expired), ..self }
     }
 }
 
 /// The results of measuring one mix.
-pub struct Outcome {
+pub struct MixResult {
     /// The mix of operations.
     pub mix: Mix,
     /// The pacing of the requests.
     pub pace: Pace,
     /// The recorded results.
-    pub count: Count,
+    pub count: LoadRecorder,
     /// The generator's share of one CPU.
     pub generator_share: f64,
     /// The faults that were injected.
-    pub steps: Vec<Step>,
+    pub steps: Vec<FaultResult>,
     /// The availability of each active session.
     pub sessions: Vec<SessionHealth>,
 }
 
-impl Outcome {
+impl MixResult {
     /// Returns the results for one kind of operation.
     pub fn of(&self, operation: Operation) -> &Tally {
         &self.count.tallies[operation as usize]
@@ -80,7 +80,7 @@ impl Outcome {
     }
 
     /// Returns a warning if the generator, rather than the server, may have limited the results.
-    pub fn doubt(&self) -> Option<String> {
+    pub fn generator_warning(&self) -> Option<String> {
         if self.generator_share > SHARE_MAX {
             let percent = self.generator_share * 100.0;
             return Some(format!(
@@ -107,22 +107,22 @@ pub(super) mod tests {
     use crate::count::record;
 
     /// Returns the results of a single set operation.
-    pub(in super::super) fn outcome(share: f64, latency_us: u64, lag_us: u64) -> Outcome {
+    pub(in super::super) fn outcome(share: f64, latency_us: u64, lag_us: u64) -> MixResult {
         let begin = Instant::now();
         let at = |us| begin + Duration::from_micros(us);
-        let mut count = Count::begin(begin, None);
+        let mut count = LoadRecorder::begin(begin, None);
         count.on_answer(Operation::Set, begin, 0, at(latency_us));
         record(&mut count.lag, Duration::from_micros(lag_us));
         count.on_second(at(2_000_000));
         let sessions = vec![SessionHealth::since(begin).on_success(at(latency_us)).on_success(at(2_000_000))];
         let (mix, pace) = ("set".parse().unwrap(), Pace::Even(0.5));
-        Outcome { mix, pace, count, generator_share: share, steps: Vec::new(), sessions }
+        MixResult { mix, pace, count, generator_share: share, steps: Vec::new(), sessions }
     }
 
     #[test]
-    fn a_generator_that_is_the_limit_says_so() {
-        assert_eq!(outcome(0.5, 1_000, 20).doubt(), None);
-        assert!(outcome(0.9, 1_000, 20).doubt().unwrap().contains("90 %"));
-        assert!(outcome(0.5, 1_000, 600).doubt().unwrap().contains("late"));
+    fn a_saturated_generator_causes_a_warning() {
+        assert_eq!(outcome(0.5, 1_000, 20).generator_warning(), None);
+        assert!(outcome(0.9, 1_000, 20).generator_warning().unwrap().contains("90 %"));
+        assert!(outcome(0.5, 1_000, 600).generator_warning().unwrap().contains("late"));
     }
 }

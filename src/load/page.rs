@@ -3,8 +3,8 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::chart::{Chart, Line, decade, rounded};
-use crate::report::{Comparison, Figures, Measurement, Moment, QUANTILES, Report, millis, unique};
+use crate::chart::{Chart, Series, decade, rounded};
+use crate::report::{Comparison, Measurement, OperationStats, QUANTILES, Report, TimelinePoint, millis, unique};
 
 const STYLE: &str = "body{font:15px/1.45 system-ui,sans-serif;margin:2em auto;max-width:1300px;padding:0 1em;color:#222}\
     h1{font-size:1.5em}h2{font-size:1.2em;margin-top:2em;border-top:1px solid #ccc;padding-top:1em}\
@@ -66,7 +66,7 @@ fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
     }
 }
 
-fn row(operation: &str, name: &str, pace: &str, figures: &Figures) -> Markup {
+fn row(operation: &str, name: &str, pace: &str, figures: &OperationStats) -> Markup {
     html! {
         tr {
             td { (operation) } td title=(pace) { (name) }
@@ -80,7 +80,7 @@ fn row(operation: &str, name: &str, pace: &str, figures: &Figures) -> Markup {
 
 /// Draws latency by percentile. Each additional nine on the x axis has the same width.
 fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
-    let line = |figures: &Figures| -> Vec<(f64, f64)> {
+    let line = |figures: &OperationStats| -> Vec<(f64, f64)> {
         let inner = figures.curve_ns.iter().filter(|(quantile, ns)| *quantile < 1.0 && *ns > 0);
         inner.map(|(quantile, ns)| (-(1.0 - quantile).log10(), millis(*ns).log10())).collect()
     };
@@ -90,9 +90,9 @@ fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     Chart { title: &title, lines: lines.collect(), from: None, x_label: &nines, y_label: &decade }.svg()
 }
 
-fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&Moment) -> f64) -> String {
+fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> f64) -> String {
     let line = |one: &Measurement| one.seconds.iter().map(|moment| (moment.until_s, value(moment))).collect();
-    let lines: Vec<Line<'_>> = seen.iter().map(|(name, one)| (*name, line(one))).collect();
+    let lines: Vec<Series<'_>> = seen.iter().map(|(name, one)| (*name, line(one))).collect();
     let x_label = |second: &f64| format!("{} s", rounded(second));
     Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg()
 }
@@ -103,7 +103,7 @@ mod tests {
     use crate::report::tests::report;
 
     #[test]
-    fn runs_stand_side_by_side_and_text_stays_text() {
+    fn runs_share_a_section_and_text_is_escaped() {
         let (one, other) = (report(2_000), report(5_000));
         let page = page(&[("<one>", &one), ("other", &other)]);
         assert_eq!(page.matches("<h2>").count(), 1, "one mix: {page}");

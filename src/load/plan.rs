@@ -12,10 +12,10 @@ use rustls::ClientConfig;
 use crate::fault::Fault;
 use crate::hdr::HdrLog;
 use crate::session::Lost;
-use crate::workload::{Keys, Lengths, Mix, Pace};
+use crate::workload::{KeyDistribution, Mix, Pace, ValueLengths};
 
 /// The timeout for connecting and for each reply.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of a benchmark.
 #[derive(Clone, Debug)]
@@ -37,9 +37,9 @@ pub struct Load {
     /// The number of znodes to operate on.
     pub nodes: u32,
     /// The distribution of requests over those znodes.
-    pub keys: Keys,
+    pub keys: KeyDistribution,
     /// The distribution of value lengths.
-    pub values: Lengths,
+    pub values: ValueLengths,
     /// The warm-up time before each measurement.
     pub warm_up: Duration,
     /// The measurement time for each mix.
@@ -76,7 +76,7 @@ impl Load {
             mixes: vec!["get=3,set=1".parse().expect("a mix")],
             pace: Pace::Random(1_000.0),
             nodes: 1_000,
-            keys: Keys::Uniform,
+            keys: KeyDistribution::Uniform,
             values: "100".parse().expect("a length"),
             warm_up: Duration::from_secs(2),
             time: Duration::from_secs(10),
@@ -128,7 +128,7 @@ impl fmt::Display for LoadError {
             LoadError::Refused(code) => {
                 write!(f, "a server returned error code {code} while the test znodes were being created or deleted")
             }
-            LoadError::Silent => write!(f, "no response within {} s", SILENCE_MAX.as_secs()),
+            LoadError::Silent => write!(f, "no response within {} s", RESPONSE_TIMEOUT.as_secs()),
             LoadError::Behind => f.write_str(
                 "a server cannot keep up; reduce the rate, the number of outstanding requests or the value size",
             ),

@@ -9,8 +9,8 @@ use std::time::Instant;
 use glommio::channels::local_channel::LocalReceiver;
 use proto::record::{CreateResponse, GetChildrenResponse};
 
-use crate::fleet::{Fleet, in_time};
-use crate::plan::{LoadError, SILENCE_MAX};
+use crate::fleet::{SessionPool, with_timeout};
+use crate::plan::{LoadError, RESPONSE_TIMEOUT};
 use crate::session::{Lost, Session, record};
 use crate::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get, set};
 use crate::workload::{Operation, Task};
@@ -18,7 +18,7 @@ use crate::workload::{Operation, Task};
 /// The number of digits that the server appends to the name of a sequential znode.
 const SEQUENCE_DIGITS: usize = 10;
 
-impl Fleet {
+impl SessionPool {
     /// Returns the parent znode of the lock queue.
     pub(super) fn locks(&self) -> String {
         format!("{}/locks", self.parent)
@@ -30,12 +30,12 @@ impl Fleet {
     }
 
     /// Runs an operation that needs several requests, and records it.
-    pub(super) async fn carry_out(self: &Rc<Fleet>, at: usize, task: Task, due: Instant) -> Result<(), Lost> {
+    pub(super) async fn carry_out(self: &Rc<SessionPool>, at: usize, task: Task, due: Instant) -> Result<(), Lost> {
         let number = self.begun.replace(self.begun.get().wrapping_add(1));
         match task.operation {
             Operation::Session => {
                 let request = create(format!("{}/e{number:08x}", self.parent), self.value(task), EPHEMERAL);
-                let code = Session::visit(&self.servers, at, &request, SILENCE_MAX).await.map_err(|_| Lost)?;
+                let code = Session::run_once(&self.servers, at, &request, RESPONSE_TIMEOUT).await.map_err(|_| Lost)?;
                 self.count(task.operation, due, code, Instant::now());
                 Ok(())
             }
@@ -55,23 +55,23 @@ impl Fleet {
     /// Takes and releases a lock with ZooKeeper's recipe. Each contender joins a queue and watches its predecessor, so
     /// that a release wakes only one.
     async fn lock(&self, session: &Session, own: &str, due: Instant) -> Result<(), Lost> {
-        let answer = session.ask(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL)).await?;
+        let answer = session.request(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL)).await?;
         let place = record::<CreateResponse<'_>>(&answer)?.path.into_owned();
-        while let Some(before) = self.before(session, &place).await? {
+        while let Some(before) = self.predecessor(session, &place).await? {
             let told = session.watch(&before);
             // getData sets no watch on a znode that is already deleted, so no event would arrive.
-            if session.ask(&get(before.clone(), true)).await?.code != 0 {
-                session.tell(&before);
+            if session.request(&get(before.clone(), true)).await?.code != 0 {
+                session.notify_watchers(&before);
             }
             told.recv().await.ok_or(Lost)?;
         }
         self.count(Operation::Lock, due, 0, Instant::now());
-        session.ask(&delete(place)).await.map(drop)
+        session.request(&delete(place)).await.map(drop)
     }
 
     /// Returns the predecessor of `place` in the lock queue.
-    async fn before(&self, session: &Session, place: &str) -> Result<Option<String>, Lost> {
-        let answer = session.ask(&children(&self.locks())).await?;
+    async fn predecessor(&self, session: &Session, place: &str) -> Result<Option<String>, Lost> {
+        let answer = session.request(&children(&self.locks())).await?;
         let sequence = |name: &str| name[name.len().saturating_sub(SEQUENCE_DIGITS)..].to_owned();
         let names = record::<GetChildrenResponse<'_>>(&answer)?.children;
         let before = names.iter().filter(|name| sequence(name) < sequence(place)).max_by_key(|name| sequence(name));
@@ -80,11 +80,11 @@ impl Fleet {
 
     /// Deletes our lock znode, which is known only by its prefix.
     async fn leave_queue(&self, session: &Session, own: &str) -> Result<(), Lost> {
-        let answer = session.ask(&children(&self.locks())).await?;
+        let answer = session.request(&children(&self.locks())).await?;
         for name in &record::<GetChildrenResponse<'_>>(&answer)?.children {
             let place = format!("{}/{name}", self.locks());
             if place.starts_with(own) {
-                session.ask(&delete(place)).await?;
+                session.request(&delete(place)).await?;
             }
         }
         Ok(())
@@ -97,19 +97,19 @@ impl Fleet {
         let mut audience = self.audience.take();
         if audience.is_empty() {
             // The previous operation lost a connection, so the watches must be set again.
-            audience = self.gather().await?;
+            audience = self.set_watches().await?;
         }
-        let answer = session.ask(&set(self.watched(), self.value(task))).await?;
+        let answer = session.request(&set(self.watched(), self.value(task))).await?;
         for member in &audience {
             member.recv().await.ok_or(Lost)?;
         }
         self.count(task.operation, due, answer.code, Instant::now());
-        self.audience.replace(self.gather().await?);
+        self.audience.replace(self.set_watches().await?);
         Ok(())
     }
 
     /// Sets the watch on each watcher session.
-    async fn gather(&self) -> Result<Vec<LocalReceiver<()>>, Lost> {
+    async fn set_watches(&self) -> Result<Vec<LocalReceiver<()>>, Lost> {
         let watched = self.watched();
         let (told, asked): (Vec<_>, Vec<_>) = self
             .audience_sessions()
@@ -131,8 +131,8 @@ impl Fleet {
     ///
     /// # Errors
     /// If a connection is lost, or a server does not respond.
-    pub async fn gather_audience(&self) -> Result<(), LoadError> {
-        self.audience.replace(in_time(self.gather()).await?);
+    pub async fn prepare_watchers(&self) -> Result<(), LoadError> {
+        self.audience.replace(with_timeout(self.set_watches()).await?);
         Ok(())
     }
 }

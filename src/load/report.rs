@@ -7,9 +7,9 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::Step;
+use crate::fault::FaultResult;
 use crate::host::{Floor, Host};
-use crate::outcome::{Outcome, SessionHealth};
+use crate::outcome::{MixResult, SessionHealth};
 use crate::workload::Operation;
 
 /// The quantiles that are reported.
@@ -19,7 +19,7 @@ pub const QUANTILES: [(&str, f64); 6] =
 const POINTS_PER_HALVING: u32 = 3;
 
 /// The shortest partial second that is reported in the timeline.
-const MOMENT_MIN: Duration = Duration::from_millis(500);
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// The results of a whole run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -42,18 +42,18 @@ pub struct Measurement {
     /// The time from the start of the measurement to the last reply.
     pub elapsed_s: f64,
     /// The results of each operation, by name.
-    pub operations: BTreeMap<String, Figures>,
+    pub operations: BTreeMap<String, OperationStats>,
     /// The timeline, with one entry per second.
-    pub seconds: Vec<Moment>,
+    pub seconds: Vec<TimelinePoint>,
     /// The load on the generator itself.
-    pub generator: Generator,
+    pub generator: GeneratorStats,
     /// Faults and their effects. `None` if no fault was injected and no connection was lost.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<Outages>,
 }
 
 /// The results for one kind of operation.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Figures {
+pub struct OperationStats {
     /// The number of replies, including errors.
     pub answers: u64,
     /// Replies per second.
@@ -68,7 +68,7 @@ pub struct Figures {
     pub curve_ns: Vec<(f64, u64)>,
 }
 
-impl Figures {
+impl OperationStats {
     #[expect(clippy::cast_precision_loss, reason = "times stay far below 2^52")]
     fn quantile_us(&self, quantile: &str) -> f64 {
         self.latency_ns.get(quantile).copied().unwrap_or_default() as f64 / 1e3
@@ -77,7 +77,7 @@ impl Figures {
 
 /// One second of the timeline, for all operations together.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Moment {
+pub struct TimelinePoint {
     /// The end of this second, relative to the start of the measurement.
     pub until_s: f64,
     /// Replies per second.
@@ -92,7 +92,7 @@ pub struct Moment {
 
 /// The load on the generator, which shows whether it limited the results.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Generator {
+pub struct GeneratorStats {
     /// The generator's share of one CPU.
     pub cpu_share: f64,
     /// How late requests were sent, by quantile name.
@@ -103,18 +103,18 @@ pub struct Generator {
 
 /// The injected faults and the outages during a measurement.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct Outages {
     /// The fault commands that were run.
-    pub steps: Vec<Step>,
+    pub steps: Vec<FaultResult>,
     /// The longest time in which no session had a success.
     pub gap_s: f64,
     /// The outages of each active session.
-    pub sessions: Vec<SessionTrouble>,
+    pub sessions: Vec<SessionOutages>,
 }
 
 /// The outages of one session.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct SessionTrouble {
+pub struct SessionOutages {
     /// The session's longest time without a success.
     pub gap_s: f64,
     /// How many times the session lost its connection.
@@ -136,8 +136,8 @@ fn ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-impl From<&Outcome> for Measurement {
-    fn from(outcome: &Outcome) -> Measurement {
+impl From<&MixResult> for Measurement {
+    fn from(outcome: &MixResult) -> Measurement {
         let elapsed = outcome.elapsed();
         let seen = |operation: &Operation| {
             let tally = outcome.of(*operation);
@@ -146,7 +146,7 @@ impl From<&Outcome> for Measurement {
         let figures = |operation: Operation| {
             let tally = outcome.of(operation);
             let curve = tally.latencies.iter_quantiles(POINTS_PER_HALVING);
-            let figures = Figures {
+            let figures = OperationStats {
                 answers: tally.latencies.len(),
                 per_second: per_second(tally.latencies.len(), elapsed),
                 refused: tally.refused,
@@ -158,8 +158,8 @@ impl From<&Outcome> for Measurement {
         };
         // A short final interval would give a misleading rate, so drop it unless it is the only one.
         let seconds = outcome.count.seconds.iter().enumerate();
-        let whole = seconds.filter(|(at, second)| *at == 0 || second.len >= MOMENT_MIN);
-        let moments = whole.map(|(_, second)| Moment {
+        let whole = seconds.filter(|(at, second)| *at == 0 || second.len >= INTERVAL_MIN);
+        let moments = whole.map(|(_, second)| TimelinePoint {
             until_s: second.until.as_secs_f64(),
             per_second: per_second(second.answers, second.len),
             errors: second.errors,
@@ -172,25 +172,25 @@ impl From<&Outcome> for Measurement {
             elapsed_s: elapsed.as_secs_f64(),
             operations: Operation::ALL.into_iter().filter(seen).map(figures).collect(),
             seconds: moments.collect(),
-            generator: Generator {
+            generator: GeneratorStats {
                 cpu_share: outcome.generator_share,
                 lag_ns: quantiles(&outcome.count.lag),
-                doubt: outcome.doubt(),
+                doubt: outcome.generator_warning(),
             },
-            trouble: Trouble::of(outcome),
+            trouble: Outages::of(outcome),
         }
     }
 }
 
-impl Trouble {
-    fn of(outcome: &Outcome) -> Option<Trouble> {
+impl Outages {
+    fn of(outcome: &MixResult) -> Option<Outages> {
         let was_lost = outcome.sessions.iter().any(|health| health.losses > 0);
-        let session = |health: &SessionHealth| SessionTrouble {
+        let session = |health: &SessionHealth| SessionOutages {
             gap_s: health.gap.longest.as_secs_f64(),
             losses: health.losses,
             expiries: health.expiries,
         };
-        (was_lost || !outcome.steps.is_empty()).then(|| Trouble {
+        (was_lost || !outcome.steps.is_empty()).then(|| Outages {
             steps: outcome.steps.clone(),
             gap_s: outcome.count.gap.longest.as_secs_f64(),
             sessions: outcome.sessions.iter().map(session).collect(),
@@ -206,7 +206,7 @@ impl Trouble {
 
     /// Returns the numbers of lost connections and of expired sessions.
     pub fn losses(&self) -> (u32, u32) {
-        let sum = |count: fn(&SessionTrouble) -> u32| self.sessions.iter().map(count).sum();
+        let sum = |count: fn(&SessionOutages) -> u32| self.sessions.iter().map(count).sum();
         (sum(|session| session.losses), sum(|session| session.expiries))
     }
 }
@@ -247,7 +247,7 @@ impl Measurement {
 
 struct Row<'f> {
     name: String,
-    figures: &'f Figures,
+    figures: &'f OperationStats,
     /// The host's baseline p50 and p99 for this operation.
     floor_us: Option<Floor>,
 }
@@ -260,7 +260,7 @@ fn write_table<'f>(f: &mut fmt::Formatter<'_>, rows: impl Iterator<Item = Row<'f
     QUANTILES.iter().try_for_each(|(name, _)| write!(f, " {name:>8}"))?;
     write!(f, " {:>7} {:>7}", "x p50", "x p99")?;
     for Row { name, figures, floor_us } in rows {
-        let Figures { answers, per_second, refused, lost, latency_ns, .. } = figures;
+        let OperationStats { answers, per_second, refused, lost, latency_ns, .. } = figures;
         write!(f, "\n{name:<width$} {answers:>10} {per_second:>10.0} {refused:>8} {lost:>6}")?;
         for (quantile, _) in QUANTILES {
             write!(f, " {:>8.3}", millis(latency_ns.get(quantile).copied().unwrap_or_default()))?;
@@ -316,9 +316,9 @@ impl fmt::Display for Comparison<'_> {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for Outages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Step { at_s, command, problem } in &self.steps {
+        for FaultResult { at_s, command, problem } in &self.steps {
             writeln!(
                 f,
                 "at {at_s:.3} s: {command}{}",
@@ -355,14 +355,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_table_has_what_was_asked_and_nothing_else() {
+    fn the_table_lists_only_the_operations_that_ran() {
         let text = report(2_000).to_string();
         assert!(text.contains("\nset          1          0        0      0    2.0"), "{text}");
         assert!(!text.contains("get") && !text.contains("without a success"), "{text}");
     }
 
     #[test]
-    fn latencies_are_multiples_of_what_the_host_needs() {
+    fn latencies_are_shown_as_multiples_of_the_baseline() {
         let mut report = report(2_000);
         assert!(report.to_string().contains("   200.1    20.0\n"), "{report}");
         report.host.sync_us = None;
@@ -370,7 +370,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_file_says_the_same() {
+    fn a_report_round_trips_through_json() {
         let report = report(2_000);
         let text = serde_json::to_string(&report).unwrap();
         assert_eq!(serde_json::from_str::<Report>(&text).unwrap(), report);
@@ -379,9 +379,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn trouble_is_told() {
+    fn outages_are_reported() {
         let mut outcome = outcome(0.5, 2_000, 20);
-        outcome.sessions = vec![outcome.sessions[0].on_return(true)];
+        outcome.sessions = vec![outcome.sessions[0].on_reconnect(true)];
         let text = Report { measurements: vec![Measurement::from(&outcome)], ..report(2_000) }.to_string();
         assert!(text.contains("1 connections lost, 1 sessions expired"), "{text}");
         assert!(text.contains("1.998 s for the worst session"), "{text}");

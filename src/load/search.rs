@@ -7,16 +7,16 @@ const RATES: (f64, f64) = (1.0, 1e7);
 
 /// A search that doubles or halves the rate until it has a passing and a failing one, and then bisects between them.
 #[derive(Clone, Copy, Debug)]
-pub struct Search {
+pub struct RateSearch {
     trying: f64,
     holds: Option<f64>,
     fails: Option<f64>,
 }
 
-impl Search {
+impl RateSearch {
     /// Starts the search at `rate`.
-    pub fn from(rate: f64) -> Search {
-        Search { trying: rate, holds: None, fails: None }
+    pub fn from(rate: f64) -> RateSearch {
+        RateSearch { trying: rate, holds: None, fails: None }
     }
 
     /// Returns the next rate to try, or `None` if the search has finished.
@@ -41,9 +41,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_ends_close_below_the_truth() {
+    fn a_search_ends_just_below_the_true_limit() {
         for (first, truth) in [(1_000.0, 12_345.0), (50_000.0, 700.0), (10.0, 10.0), (100.0, 0.0)] {
-            let (mut search, mut tries) = (Search::from(first), 0);
+            let (mut search, mut tries) = (RateSearch::from(first), 0);
             while let Some(rate) = search.rate() {
                 search.on_tried(rate <= truth);
                 tries += 1;

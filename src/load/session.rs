@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use client::balance::Policy;
 use client::connect_string::Address;
-use client::core::{Action, Core, Failure, Reply, State, Ticket, Wishes};
+use client::core::{Action, Core, Failure, Reply, RequestId, SessionConfig, State};
 use client::secure;
 use client::servers::Servers as Order;
 use futures_lite::future;
@@ -34,19 +34,19 @@ use crate::template::Template;
 use crate::workload::Task;
 
 /// The maximum length of a reply, in bytes. It is enough to list about ten million children.
-const ANSWER_LEN_MAX: usize = 256 << 20;
+const REPLY_LEN_MAX: usize = 256 << 20;
 /// A session accepts no more requests once it has this many outstanding, or this many unsent bytes. A slow server must
 /// not exhaust the generator's memory.
 const OUTSTANDING_MAX: usize = 1 << 18;
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// The backoff after an attempt on every server has failed. It is short, because downtime is being measured.
-const REST_MS: i64 = 10;
+const BACKOFF_MS: i64 = 10;
 /// The origin of all sessions' clocks.
 static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The servers of a benchmark, and the settings for connecting to them.
 #[derive(Debug)]
-pub struct Servers {
+pub struct LoadTargets {
     /// The servers' addresses.
     pub addresses: Vec<SocketAddr>,
     /// The requested session timeout. The server clamps it to its allowed range.
@@ -59,12 +59,12 @@ pub struct Servers {
     pub handshakes: Handshakes,
 }
 
-impl Servers {
+impl LoadTargets {
     async fn connect(&self, address: SocketAddr, limit: Duration) -> io::Result<Connection> {
         let connection = Connection::connect(address, limit, ConnectionOptions::default(), &self.pool).await?;
         if let Some(settings) = self.tls.clone() {
-            let session =
-                TlsSession::client(settings, secure::name(&address.ip().to_string())?).map_err(io::Error::other)?;
+            let session = TlsSession::client(settings, secure::server_name(&address.ip().to_string())?)
+                .map_err(io::Error::other)?;
             // Box the handshake future, so that its few KiB are not a permanent part of each session.
             Box::pin(self.handshakes.secure(&connection, session, ReceiveBuffer::new(&self.pool))).await?;
         }
@@ -78,7 +78,7 @@ fn millis(now: Instant) -> Millis {
 
 /// A benchmark request that has no reply yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Sent {
+pub struct SentRequest {
     /// When the request was scheduled to be sent.
     pub due: Instant,
     /// The operation and its arguments.
@@ -91,7 +91,7 @@ pub struct Lost;
 
 /// The reply to a request that a caller awaits.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct RawReply {
     /// The error code, or 0 for success.
     pub code: i32,
     /// The encoded body of the reply, after the header.
@@ -99,16 +99,16 @@ pub struct Answer {
 }
 
 /// The recipient of a reply.
-enum Waiting {
+enum Recipient {
     /// The benchmark's statistics.
-    Load(Sent),
+    Load(SentRequest),
     /// A caller that awaits the reply.
-    Somebody(LocalSender<Answer>),
+    Caller(LocalSender<RawReply>),
 }
 
 /// The connection change that a step produced, if any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum News {
+pub enum StepEvent {
     /// No change.
     None,
     /// The session is connected again. The flag is true if the old session had expired and this is a new one.
@@ -117,15 +117,15 @@ pub enum News {
 
 /// One session of a benchmark, with its connection.
 pub struct Session {
-    servers: Rc<Servers>,
+    servers: Rc<LoadTargets>,
     core: RefCell<Core>,
     /// `None` while disconnected.
     connection: RefCell<Option<Rc<Connection>>>,
     /// The server to connect to next.
-    wanted: RefCell<Option<Address>>,
+    next_server: RefCell<Option<Address>>,
     /// The bytes queued while disconnected.
     unsent_bytes: Cell<usize>,
-    outstanding: RefCell<VecDeque<(Ticket, Waiting)>>,
+    outstanding: RefCell<VecDeque<(RequestId, Recipient)>>,
     /// The callers that wait for a watch event, by path.
     watchers: RefCell<HashMap<String, Vec<LocalSender<()>>>>,
     /// Reusable buffers for a frame and for the actions of a step.
@@ -139,21 +139,29 @@ impl Session {
     ///
     /// # Errors
     /// If the server is unreachable or does not establish a session within `limit`.
-    pub async fn open(servers: Rc<Servers>, at: usize, limit: Duration) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
+    pub async fn open(
+        servers: Rc<LoadTargets>,
+        at: usize,
+        limit: Duration,
+    ) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
         let address = |server: &SocketAddr| Address { host: server.ip().to_string().into(), port: server.port() };
         let addresses: Vec<Address> = servers.addresses.iter().map(address).collect();
         let first = addresses[at % addresses.len()].clone();
         let mut order = Order::new(addresses, Policy::RoundRobin, at as u64);
         order.prefer(first);
         let timeout_ms = i32::try_from(servers.timeout.as_millis()).unwrap_or(i32::MAX);
-        let wishes = Wishes { requests_max: OUTSTANDING_MAX, rest_ms: REST_MS, ..Wishes::of_timeout(timeout_ms) };
+        let wishes = SessionConfig {
+            requests_max: OUTSTANDING_MAX,
+            rest_ms: BACKOFF_MS,
+            ..SessionConfig::with_timeout(timeout_ms)
+        };
         let core = Core::new(order, wishes, millis(Instant::now()));
         let mut inbox = ReceiveBuffer::new(&servers.pool);
         let session = Rc::new(Session {
             servers,
             core: RefCell::new(core),
             connection: RefCell::default(),
-            wanted: RefCell::default(),
+            next_server: RefCell::default(),
             unsent_bytes: Cell::new(0),
             outstanding: RefCell::default(),
             watchers: RefCell::default(),
@@ -165,10 +173,10 @@ impl Session {
         let connected = async {
             let mut problem = None;
             // Do not fall back to another server, so that the sessions stay evenly spread.
-            while session.wanted.borrow().is_some() || session.connection.borrow().is_some() {
+            while session.next_server.borrow().is_some() || session.connection.borrow().is_some() {
                 match session.step(&mut inbox, |_, _, _| {}).await {
-                    Ok(News::Back(_)) => return Ok(()),
-                    Ok(News::None) => {}
+                    Ok(StepEvent::Back(_)) => return Ok(()),
+                    Ok(StepEvent::None) => {}
                     Err(error) => problem = Some(error),
                 }
                 if problem.is_some() {
@@ -189,7 +197,12 @@ impl Session {
     ///
     /// # Errors
     /// If the session cannot be opened within `limit`, or the connection is lost.
-    pub async fn visit(servers: &Rc<Servers>, at: usize, request: &Request<'_>, limit: Duration) -> io::Result<i32> {
+    pub async fn run_once(
+        servers: &Rc<LoadTargets>,
+        at: usize,
+        request: &Request<'_>,
+        limit: Duration,
+    ) -> io::Result<i32> {
         let (session, mut inbox) = Session::open(Rc::clone(servers), at, limit).await?;
         let heard = async {
             loop {
@@ -198,8 +211,8 @@ impl Session {
         };
         let asked = async {
             let lost = |_| io::Error::from(io::ErrorKind::ConnectionReset);
-            let code = session.ask(request).await.map_err(lost)?.code;
-            session.ask(&Request::CloseSession).await.map_err(lost)?;
+            let code = session.request(request).await.map_err(lost)?.code;
+            session.request(&Request::CloseSession).await.map_err(lost)?;
             Ok(code)
         };
         future::or(asked, heard).await
@@ -213,7 +226,7 @@ impl Session {
     /// Returns the scheduled time of the oldest outstanding request, if it is a benchmark request.
     pub fn waits_since(&self) -> Option<Instant> {
         match self.outstanding.borrow().front() {
-            Some((_, Waiting::Load(sent))) => Some(sent.due),
+            Some((_, Recipient::Load(sent))) => Some(sent.due),
             _ => None,
         }
     }
@@ -231,7 +244,7 @@ impl Session {
     }
 
     /// Queues a benchmark request. It is sent by the next [`flush`](Session::flush).
-    pub fn push(&self, template: &Template, value: &[u8], sent: Sent) {
+    pub fn push(&self, template: &Template, value: &[u8], sent: SentRequest) {
         let frame = &mut *self.frame.borrow_mut();
         frame.clear();
         template.append(frame, sent.task.node, value);
@@ -240,16 +253,16 @@ impl Session {
             Some(connection) if is_served => connection.outbox().raw(frame),
             _ => self.unsent_bytes.update(|bytes| bytes + frame.len()),
         }
-        self.outstanding.borrow_mut().push_back((ticket, Waiting::Load(sent)));
+        self.outstanding.borrow_mut().push_back((ticket, Recipient::Load(sent)));
     }
 
     /// Queues any request, and returns a future for its reply.
-    pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<Answer, Lost>> + use<> {
+    pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
         let (sender, receiver) = new_bounded(1);
         let mut actions = Vec::new();
         let ticket = self.core.borrow_mut().submit(request, millis(Instant::now()), &mut actions);
-        self.outstanding.borrow_mut().push_back((ticket, Waiting::Somebody(sender)));
-        self.carry_out(&mut actions, Instant::now(), &mut |_, _, _| {});
+        self.outstanding.borrow_mut().push_back((ticket, Recipient::Caller(sender)));
+        self.run_actions(&mut actions, Instant::now(), &mut |_, _, _| {});
         async move { receiver.recv().await.ok_or(Lost) }
     }
 
@@ -257,7 +270,7 @@ impl Session {
     ///
     /// # Errors
     /// If the connection is lost first.
-    pub async fn ask(&self, request: &Request<'_>) -> Result<Answer, Lost> {
+    pub async fn request(&self, request: &Request<'_>) -> Result<RawReply, Lost> {
         let answer = self.post(request);
         self.flush();
         answer.await
@@ -276,7 +289,7 @@ impl Session {
         let mut actions = Vec::new();
         self.core.borrow_mut().on_time(millis(now), &mut actions);
         if !actions.is_empty() {
-            self.carry_out(&mut actions, now, &mut |_, _, _| {});
+            self.run_actions(&mut actions, now, &mut |_, _, _| {});
             self.flush();
         }
     }
@@ -303,15 +316,15 @@ impl Session {
     pub async fn step(
         &self,
         inbox: &mut ReceiveBuffer,
-        mut ended: impl FnMut(Sent, Option<i32>, Instant),
-    ) -> io::Result<News> {
+        mut ended: impl FnMut(SentRequest, Option<i32>, Instant),
+    ) -> io::Result<StepEvent> {
         let connection = self.connection.borrow().clone();
         let Some(connection) = connection else { return self.connect(inbox, &mut ended).await };
         let received = connection.receive(inbox).await;
         let is_ours = |ours: &Rc<Connection>| Rc::ptr_eq(ours, &connection);
         if !self.connection.borrow().as_ref().is_some_and(is_ours) {
             // The connection was abandoned while we waited.
-            return Ok(News::None);
+            return Ok(StepEvent::None);
         }
         let (now, mut actions) = (Instant::now(), self.actions.take());
         let problem = match received {
@@ -330,11 +343,11 @@ impl Session {
         {
             let (core, at) = (&mut *self.core.borrow_mut(), millis(now));
             while problem.is_none()
-                && let Some(frame) = inbox.next_frame(ANSWER_LEN_MAX).map_err(io::Error::other)?
+                && let Some(frame) = inbox.next_frame(REPLY_LEN_MAX).map_err(io::Error::other)?
                 && core.on_message(frame.bytes(), at, &mut actions)
             {}
         }
-        let news = self.carry_out(&mut actions, now, &mut ended);
+        let news = self.run_actions(&mut actions, now, &mut ended);
         self.actions.replace(actions);
         problem.map_or(Ok(news), Err)
     }
@@ -343,16 +356,16 @@ impl Session {
     async fn connect(
         &self,
         inbox: &mut ReceiveBuffer,
-        ended: &mut dyn FnMut(Sent, Option<i32>, Instant),
-    ) -> io::Result<News> {
+        ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
+    ) -> io::Result<StepEvent> {
         let until = self.core.borrow().next_time().unwrap_or_else(|| millis(Instant::now()));
         let limit_ms = (until.to_i64() - millis(Instant::now()).to_i64()).max(1).unsigned_abs();
         let limit = Duration::from_millis(limit_ms);
-        let wanted = self.wanted.take();
+        let wanted = self.next_server.take();
         let Some(address) = wanted else {
             sleep(limit).await;
             self.on_time(Instant::now());
-            return Ok(News::None);
+            return Ok(StepEvent::None);
         };
         let address = SocketAddr::new(address.host.parse().map_err(io::Error::other)?, address.port);
         let connected = self.servers.connect(address, limit).await;
@@ -369,21 +382,21 @@ impl Session {
                 Some(error)
             }
         };
-        let news = self.carry_out(&mut actions, now, ended);
+        let news = self.run_actions(&mut actions, now, ended);
         self.flush();
         problem.map_or(Ok(news), Err)
     }
 
-    fn carry_out(
+    fn run_actions(
         &self,
         actions: &mut Vec<Action>,
         now: Instant,
-        ended: &mut dyn FnMut(Sent, Option<i32>, Instant),
-    ) -> News {
-        let mut news = News::None;
+        ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
+    ) -> StepEvent {
+        let mut news = StepEvent::None;
         for action in actions.drain(..) {
             match action {
-                Action::Connect(address) => drop(self.wanted.replace(Some(address))),
+                Action::Connect(address) => drop(self.next_server.replace(Some(address))),
                 Action::Send(bytes) => {
                     if let Some(connection) = &*self.connection.borrow() {
                         connection.outbox().raw(&bytes);
@@ -391,15 +404,15 @@ impl Session {
                 }
                 Action::Close => self.hang_up(),
                 Action::Answer(ticket, outcome) => self.answer(ticket, outcome, now, ended),
-                Action::Event(event) => self.tell(&event.path),
+                Action::Event(event) => self.notify_watchers(&event.path),
                 Action::Become(State::Connected { .. }) => {
                     self.unsent_bytes.set(0);
-                    news = News::Back(self.has_expired.take());
+                    news = StepEvent::Back(self.has_expired.take());
                 }
                 Action::Become(State::Suspended) => self.hang_up(),
                 Action::Become(State::Lost) => self.has_expired.set(true),
                 // A benchmark never accepts a read-only server, so there is nothing to probe.
-                Action::Become(State::Refused | State::Closed) | Action::Look(_) => {}
+                Action::Become(State::AuthFailed | State::Closed) | Action::Look(_) => {}
             }
         }
         news
@@ -415,10 +428,10 @@ impl Session {
 
     fn answer(
         &self,
-        ticket: Ticket,
+        ticket: RequestId,
         outcome: Result<Reply, Failure>,
         now: Instant,
-        ended: &mut dyn FnMut(Sent, Option<i32>, Instant),
+        ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) {
         let (first, waiting) =
             self.outstanding.borrow_mut().pop_front().expect("every reply has an outstanding request");
@@ -426,22 +439,22 @@ impl Session {
         let code = match &outcome {
             Ok(_) => Some(0),
             Err(Failure::Code(code)) => Some(*code),
-            Err(Failure::Unknown | Failure::SessionLost) => None,
+            Err(Failure::ConnectionLoss | Failure::SessionLost) => None,
         };
         match (waiting, code) {
-            (Waiting::Load(sent), code) => ended(sent, code, now),
-            (Waiting::Somebody(sender), Some(code)) => {
+            (Recipient::Load(sent), code) => ended(sent, code, now),
+            (Recipient::Caller(sender), Some(code)) => {
                 let record = outcome.map(|reply| reply.record).unwrap_or_default();
                 // The send fails if the caller no longer waits.
-                let _ = sender.try_send(Answer { code, record });
+                let _ = sender.try_send(RawReply { code, record });
             }
             // Dropping the sender reports the loss to the caller.
-            (Waiting::Somebody(_), None) => {}
+            (Recipient::Caller(_), None) => {}
         }
     }
 
     /// Notifies and removes all watchers of `path`.
-    pub fn tell(&self, path: &str) {
+    pub fn notify_watchers(&self, path: &str) {
         for sender in self.watchers.borrow_mut().remove(path).into_iter().flatten() {
             let _ = sender.try_send(());
         }
@@ -459,6 +472,6 @@ impl Session {
 }
 
 /// Decodes the body of a reply. An error reply or an invalid body is treated as lost.
-pub(super) fn record<'a, T: Record<'a>>(answer: &'a Answer) -> Result<T, Lost> {
+pub(super) fn record<'a, T: Record<'a>>(answer: &'a RawReply) -> Result<T, Lost> {
     if answer.code == 0 { decode(&answer.record).map_err(|_| Lost) } else { Err(Lost) }
 }

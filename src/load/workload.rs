@@ -174,25 +174,25 @@ impl FromStr for Mixes {
 
 /// Value lengths with their weights, written as `100`, `10..1000` or `100=9,10000..20000=1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Lengths(Vec<(RangeInclusive<u32>, u32)>);
+pub struct ValueLengths(Vec<(RangeInclusive<u32>, u32)>);
 
-impl Lengths {
+impl ValueLengths {
     /// Returns the maximum length, in bytes.
     pub fn max(&self) -> u32 {
         self.0.iter().map(|(range, _)| *range.end()).max().expect("there is at least one range")
     }
 }
 
-impl FromStr for Lengths {
+impl FromStr for ValueLengths {
     type Err = WorkloadError;
 
-    fn from_str(text: &str) -> Result<Lengths, WorkloadError> {
+    fn from_str(text: &str) -> Result<ValueLengths, WorkloadError> {
         let range = |text: &str| {
             let (least, most) = text.split_once("..").unwrap_or((text, text));
             let range = least.parse::<u32>().ok()?..=most.parse::<u32>().ok()?;
             (!range.is_empty() && *range.end() <= VALUE_LEN_MAX).then_some(range)
         };
-        shares(text, range).map(Lengths).ok_or_else(|| WorkloadError {
+        shares(text, range).map(ValueLengths).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
             expected: "a length of up to 1000000 bytes (100), a range (10..1000) or a weighted list (100=9,10000=1)",
         })
@@ -201,25 +201,25 @@ impl FromStr for Lengths {
 
 /// The distribution of requests over the znodes.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Keys {
+pub enum KeyDistribution {
     /// All znodes are equally likely.
     Uniform,
     /// A Zipf distribution with this exponent s: the n-th znode is chosen 1/n^s as often as the first.
     Zipf(f64),
 }
 
-impl FromStr for Keys {
+impl FromStr for KeyDistribution {
     type Err = WorkloadError;
 
-    fn from_str(text: &str) -> Result<Keys, WorkloadError> {
+    fn from_str(text: &str) -> Result<KeyDistribution, WorkloadError> {
         let exponent = match text.split_once('=') {
-            _ if text == "uniform" => return Ok(Keys::Uniform),
+            _ if text == "uniform" => return Ok(KeyDistribution::Uniform),
             _ if text == "zipf" => Some(ZIPF_EXPONENT),
             Some(("zipf", exponent)) => exponent.parse().ok(),
             _ => None,
         };
         let exponent = exponent.filter(|exponent| (0.0..=ZIPF_EXPONENT_MAX).contains(exponent));
-        exponent.map(Keys::Zipf).ok_or_else(|| WorkloadError {
+        exponent.map(KeyDistribution::Zipf).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
             expected: "uniform, zipf, or zipf with an exponent up to 5, as in zipf=0.9",
         })
@@ -245,7 +245,7 @@ impl Pace {
     }
 
     /// Returns the average time between operations, or zero for a closed loop.
-    pub fn rest(self) -> Duration {
+    pub fn mean_interval(self) -> Duration {
         match self {
             Pace::Random(rate) | Pace::Even(rate) => Duration::from_secs_f64(1.0 / rate),
             Pace::Outstanding(_) => Duration::ZERO,
@@ -276,7 +276,7 @@ pub struct Task {
 
 /// Generates a random sequence of tasks.
 #[derive(Clone, Debug)]
-pub struct Draw {
+pub struct TaskGenerator {
     random: SmallRng,
     operations: (Vec<Operation>, WeightedIndex<u32>),
     lengths: (Vec<RangeInclusive<u32>>, WeightedIndex<u32>),
@@ -297,16 +297,16 @@ fn weighted<T: Clone>(shares: &[(T, u32)]) -> (Vec<T>, WeightedIndex<u32>) {
     )
 }
 
-impl Draw {
+impl TaskGenerator {
     /// Creates a generator over `nodes` existing znodes.
-    pub fn new(mix: &Mix, lengths: &Lengths, keys: Keys, nodes: u32, seed: u64) -> Draw {
+    pub fn new(mix: &Mix, lengths: &ValueLengths, keys: KeyDistribution, nodes: u32, seed: u64) -> TaskGenerator {
         assert!(nodes > 0, "there must be a node to choose");
         let zipf = |exponent| Zipf::new(f64::from(nodes), exponent).expect("the exponent was checked");
-        Draw {
+        TaskGenerator {
             random: SmallRng::seed_from_u64(seed),
             operations: weighted(&mix.0),
             lengths: weighted(&lengths.0),
-            popularity: if let Keys::Zipf(exponent) = keys { Some(zipf(exponent)) } else { None },
+            popularity: if let KeyDistribution::Zipf(exponent) = keys { Some(zipf(exponent)) } else { None },
             nodes,
             next_new: nodes,
             new: VecDeque::new(),
@@ -381,12 +381,12 @@ impl Draw {
 mod tests {
     use super::*;
 
-    fn draw(mix: &str, keys: &str, lengths: &str) -> Draw {
-        Draw::new(&mix.parse().unwrap(), &lengths.parse().unwrap(), keys.parse().unwrap(), 100, 7)
+    fn draw(mix: &str, keys: &str, lengths: &str) -> TaskGenerator {
+        TaskGenerator::new(&mix.parse().unwrap(), &lengths.parse().unwrap(), keys.parse().unwrap(), 100, 7)
     }
 
     #[test]
-    fn text_is_what_it_says_and_nothing_else() {
+    fn valid_specifications_parse_and_invalid_ones_fail() {
         for right in ["get=3,set=1", "create", "delete=0,notify=2"] {
             assert_eq!(right.parse::<Mix>().unwrap().to_string(), right);
         }
@@ -395,13 +395,13 @@ mod tests {
         }
         assert_eq!("set;get=1,set=1;get".parse::<Mixes>().unwrap().0.len(), 3);
         assert!("set;;get".parse::<Mixes>().is_err());
-        assert_eq!("100=9,10..2000=1".parse::<Lengths>().unwrap().max(), 2000);
+        assert_eq!("100=9,10..2000=1".parse::<ValueLengths>().unwrap().max(), 2000);
         for wrong in ["", "-1", "10..5", "1000001", "1..2..3"] {
-            assert!(wrong.parse::<Lengths>().is_err(), "{wrong}");
+            assert!(wrong.parse::<ValueLengths>().is_err(), "{wrong}");
         }
-        assert_eq!("zipf=1.5".parse(), Ok(Keys::Zipf(1.5)));
+        assert_eq!("zipf=1.5".parse(), Ok(KeyDistribution::Zipf(1.5)));
         for wrong in ["", "zipf=", "zipf=-1", "zipf=6", "zipf=nan", "uniform=1"] {
-            assert!(wrong.parse::<Keys>().is_err(), "{wrong}");
+            assert!(wrong.parse::<KeyDistribution>().is_err(), "{wrong}");
         }
     }
 
@@ -426,7 +426,7 @@ mod tests {
 
     /// With exponent 1 and 100 znodes, the first gets 1/5.187 of the requests, and the tenth a tenth of that.
     #[test]
-    fn popular_nodes_are_asked_for_as_often_as_the_law_says() {
+    fn zipf_keys_follow_the_zipf_distribution() {
         let mut draw = draw("get", "zipf=1", "0");
         let mut seen = [0_u32; 100];
         (0..100_000).for_each(|_| seen[draw.task().node as usize] += 1);
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_there_is_deleted() {
+    fn only_existing_znodes_are_deleted() {
         let mut draw = draw("delete", "uniform", "5");
         assert_eq!(draw.task(), Task { operation: Operation::Create, node: 100, value_len: 5 });
         assert_eq!(draw.task().operation, Operation::Create, "the first create has not completed yet");

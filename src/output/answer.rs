@@ -7,39 +7,39 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::errln;
 
 /// Set when a write to stdout has failed.
-static IS_ANSWER_LOST: AtomicBool = AtomicBool::new(false);
+static IS_OUTPUT_LOST: AtomicBool = AtomicBool::new(false);
 /// Set when the reader of stdout has closed the pipe, as `head` does.
-static IS_READER_GONE: AtomicBool = AtomicBool::new(false);
+static IS_PIPE_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Prints one line; this implements the crate's `println!`. A write error is reported on stderr and affects the exit
 /// code.
-pub fn answer(line: fmt::Arguments<'_>) {
-    note(print(format!("{line}\n")));
+pub fn print_line(line: fmt::Arguments<'_>) {
+    report_write_error(print(format!("{line}\n")));
 }
 
-fn note(printed: Result<(), String>) {
+fn report_write_error(printed: Result<(), String>) {
     if let Err(complaint) = printed {
         // Later writes are likely to fail too, so only the first error is reported.
-        if !IS_ANSWER_LOST.swap(true, Ordering::Relaxed) {
+        if !IS_OUTPUT_LOST.swap(true, Ordering::Relaxed) {
             errln!("error: {complaint}");
         }
     }
 }
 
 /// Returns whether any output could not be written.
-pub fn is_answer_lost() -> bool {
-    IS_ANSWER_LOST.load(Ordering::Relaxed)
+pub fn is_output_lost() -> bool {
+    IS_OUTPUT_LOST.load(Ordering::Relaxed)
 }
 
 /// Returns whether the reader of stdout has closed the pipe. Commands that print indefinitely should then exit.
-pub fn is_reader_gone() -> bool {
-    IS_READER_GONE.load(Ordering::Relaxed)
+pub fn is_pipe_closed() -> bool {
+    IS_PIPE_CLOSED.load(Ordering::Relaxed)
 }
 
 /// Prints stored data unchanged, and adds a newline if it does not end with one.
 pub fn print_item(item: &[u8]) {
     let end: &[u8] = if item.ends_with(b"\n") { b"" } else { b"\n" };
-    note(print([item, end].concat()));
+    report_write_error(print([item, end].concat()));
 }
 
 /// Writes `text` to stdout and flushes it. A closed pipe is not an error.
@@ -49,7 +49,7 @@ pub fn print(text: impl AsRef<[u8]>) -> Result<(), String> {
     match out.write_all(text.as_ref()).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
-            IS_READER_GONE.store(true, Ordering::Relaxed);
+            IS_PIPE_CLOSED.store(true, Ordering::Relaxed);
             Ok(())
         }
         Err(error) => Err(format!("cannot write to standard output: {error}")),

@@ -49,14 +49,14 @@ impl Zone {
     fn of(tz: &str) -> Zone {
         let id = tz.strip_prefix(':').unwrap_or(tz);
         let id = id.strip_prefix("posix/").unwrap_or(id);
-        let named = if id.is_empty() { of_host() } else { TimeZone::get(id).ok() };
+        let named = if id.is_empty() { host_zone() } else { TimeZone::get(id).ok() };
         if let Some(rules) = named {
             return Zone { rules, has_name: true };
         }
-        let unnamed = custom(id)
+        let unnamed = parse_java_custom_id(id)
             .or_else(|| TimeZone::posix(id).ok())
             .or_else(|| TimeZone::posix(&format!("{id}{DEFAULT_RULE}")).ok())
-            .or_else(|| of_file(Path::new(id)));
+            .or_else(|| zone_from_file(Path::new(id)));
         Zone { rules: unnamed.unwrap_or(TimeZone::UTC), has_name: false }
     }
 
@@ -76,19 +76,19 @@ impl Zone {
 
 /// Returns the host's zone. The name in the link's target is tried first, because it works even if the target file is
 /// missing. Otherwise the file is read.
-fn of_host() -> Option<TimeZone> {
+fn host_zone() -> Option<TimeZone> {
     let link = fs::read_link(LOCALTIME).ok();
     let name = link.as_ref().and_then(|link| link.to_str()?.rsplit_once("zoneinfo/"));
-    name.and_then(|(_, name)| TimeZone::get(name).ok()).or_else(|| of_file(Path::new(LOCALTIME)))
+    name.and_then(|(_, name)| TimeZone::get(name).ok()).or_else(|| zone_from_file(Path::new(LOCALTIME)))
 }
 
-fn of_file(path: &Path) -> Option<TimeZone> {
+fn zone_from_file(path: &Path) -> Option<TimeZone> {
     let data = path.is_absolute().then(|| fs::read(path).ok())??;
     TimeZone::tzif("local", &data).ok()
 }
 
 /// Parses Java's custom zone ids: `GMT+5`, `GMT-0530`, `GMT+5:30`. Unlike in POSIX, `+` means east of Greenwich.
-fn custom(id: &str) -> Option<TimeZone> {
+fn parse_java_custom_id(id: &str) -> Option<TimeZone> {
     let time = id.strip_prefix("GMT")?;
     let (sign, time) = match time.strip_prefix('+') {
         Some(time) => (1, time),
@@ -123,7 +123,7 @@ mod tests {
 
     /// The expected strings were printed by Java 17 with the same `TZ`.
     #[test]
-    fn a_date_reads_as_java_prints_it() {
+    fn dates_match_javas_output() {
         for (tz, winter, summer) in [
             ("UTC", "Fri Nov 20 09:59:36 UTC 2026", "Sun Jun 21 00:00:00 UTC 2026"),
             ("GMT", "Fri Nov 20 09:59:36 GMT 2026", "Sun Jun 21 00:00:00 GMT 2026"),
@@ -149,7 +149,7 @@ mod tests {
 
     /// Java keeps the offset that a POSIX rule had when the process started. Ringkeeper applies daylight saving time.
     #[test]
-    fn a_rule_has_its_daylight_saving_and_an_offset_for_a_name() {
+    fn a_posix_rule_applies_daylight_saving_and_is_shown_as_an_offset() {
         for tz in ["CET-1CEST,M3.5.0,M10.5.0/3", "CET-1CEST"] {
             let zone = Zone::of(tz);
             assert_eq!(zone.java_date(WINTER), "Fri Nov 20 10:59:36 GMT+01:00 2026", "{tz}");
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_a_zone_and_the_host_has_one() {
+    fn zones_load_from_a_file_and_from_the_host() {
         // A TZif file with no transitions and one local time type with a four-byte name, in both its version 1 and
         // version 2 parts.
         let counts = [0, 0, 0, 0, 1, 4_u32].map(u32::to_be_bytes).concat();

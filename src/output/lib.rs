@@ -11,11 +11,11 @@ pub mod logging;
 /// Prints a line to standard output. A failed write is reported once, and changes the exit code.
 #[macro_export]
 macro_rules! outln {
-    ($($part:tt)*) => { $crate::answer::answer(format_args!($($part)*)) };
+    ($($part:tt)*) => { $crate::answer::print_line(format_args!($($part)*)) };
 }
 
 /// Prints a line to standard error, in order with the log. Never blocks: the line is dropped if the buffer is full.
 #[macro_export]
 macro_rules! errln {
-    ($($part:tt)*) => { $crate::logging::say(format_args!($($part)*)) };
+    ($($part:tt)*) => { $crate::logging::write_line(format_args!($($part)*)) };
 }

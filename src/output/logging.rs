@@ -23,14 +23,14 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use lines::Lines;
-use recent::Keeper;
+use lines::LineQueue;
+use recent::RecentLayer;
 
 /// The target of audit lines. It is the name of ZooKeeper's audit logger, which existing log filters look for.
 pub const AUDIT_TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
 /// The queue of lines for standard error.
-static LINES: Lines = Lines::new();
+static LINES: LineQueue = LineQueue::new();
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -76,16 +76,16 @@ impl std::error::Error for InitError {}
 /// # Errors
 /// `level` is invalid, or logging was already initialised.
 pub fn init(level: &str, format: Format) -> Result<(), InitError> {
-    let builder = tracing_subscriber::fmt().with_env_filter(filter(level)?).with_writer(|| Outlet);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter(level)?).with_writer(|| LineWriter);
     let done = match format {
-        Format::Text => builder.with_ansi(has_colours()).finish().with(Keeper).try_init(),
+        Format::Text => builder.with_ansi(has_colours()).finish().with(RecentLayer).try_init(),
         Format::Json => {
             let builder = builder.json().flatten_event(true).with_current_span(false).with_span_list(false);
-            builder.finish().with(Keeper).try_init()
+            builder.finish().with(RecentLayer).try_init()
         }
     };
     done.map_err(|_| InitError::Twice)?;
-    panic::set_hook(Box::new(tell_panic));
+    panic::set_hook(Box::new(report_panic));
     Ok(())
 }
 
@@ -100,7 +100,7 @@ pub fn dropped() -> u64 {
 }
 
 /// Writes `text` to standard error, in order with the log lines.
-pub fn say(text: fmt::Arguments<'_>) {
+pub fn write_line(text: fmt::Arguments<'_>) {
     LINES.push(format!("{text}\n").as_bytes());
 }
 
@@ -110,9 +110,9 @@ pub fn flush() {
 }
 
 /// The writer for the log formatter, which passes one whole line per call.
-struct Outlet;
+struct LineWriter;
 
-impl Write for Outlet {
+impl Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         LINES.push(line);
         Ok(line.len())
@@ -125,14 +125,14 @@ impl Write for Outlet {
 
 /// Reports a panic like the standard hook, which could block on standard error. Flushes, because the process may exit
 /// next.
-fn tell_panic(panic: &PanicHookInfo<'_>) {
+fn report_panic(panic: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let backtrace = Backtrace::capture();
     let trace = match backtrace.status() {
         BacktraceStatus::Captured => format!("stack backtrace:\n{backtrace}"),
         _ => "note: set RUST_BACKTRACE=1 to get a backtrace".to_owned(),
     };
-    say(format_args!("\nthread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")));
+    write_line(format_args!("\nthread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")));
     flush();
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_parts_are_understood() {
+    fn levels_and_module_filters_are_accepted() {
         for level in ["info", "WARN", "off", "trace", "info,ringkeeper::server=debug"] {
             assert!(filter(level).is_ok(), "{level}");
         }

@@ -17,7 +17,7 @@ pub fn bits() -> u64 {
                  Allow the getrandom(2) system call"
             );
         });
-        of_clock()
+        bits_from_clock()
     })
 }
 
@@ -26,7 +26,7 @@ pub fn nonce() -> String {
     [(); 3].map(|()| format!("{:016x}", bits())).concat()
 }
 
-fn of_clock() -> u64 {
+fn bits_from_clock() -> u64 {
     let mut hasher = DefaultHasher::new();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     hasher.write_u128(now.as_nanos());

@@ -11,7 +11,7 @@ use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
 use client::watches::Change;
-use client::znodes::{Life, delete};
+use client::znodes::{CreateMode, delete};
 use ids::Millis;
 use tree::code::Code;
 
@@ -25,7 +25,7 @@ const READY: &str = "ready";
 /// # Errors
 /// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
-    client.ensure(path, Life::Persistent).await.inspect(|()| client.note_created(path))
+    client.ensure(path, CreateMode::Persistent).await.inspect(|()| client.note_created(path))
 }
 
 /// Opens a barrier, which releases all waiters.
@@ -36,22 +36,26 @@ pub async fn open(client: &Client, path: &str) -> Result<(), ClientError> {
     client.remove(path).await
 }
 
-/// Waits until the barrier is open. Returns `None` if the deadline `give_up` passes first.
+/// Waits until the barrier is open. Returns `None` if the deadline `deadline` passes first.
 ///
 /// # Errors
 /// If the server rejects a request.
 pub async fn wait(client: &Client, path: &str, give_up: Option<Millis>) -> Result<Option<()>, ClientError> {
-    gone(client, path, give_up).await
+    until_deleted(client, path, give_up).await
 }
 
 /// Waits until the znode does not exist. Returns `None` if the deadline passes first.
-pub(super) async fn gone(client: &Client, path: &str, give_up: Option<Millis>) -> Result<Option<()>, ClientError> {
+pub(super) async fn until_deleted(
+    client: &Client,
+    path: &str,
+    give_up: Option<Millis>,
+) -> Result<Option<()>, ClientError> {
     loop {
-        let happened = client.happened();
-        if client.stat(path, true).await?.is_none() {
+        let happened = client.change_count();
+        if client.exists(path, true).await?.is_none() {
             return Ok(Some(()));
         }
-        if !client.happened_until(happened, give_up).await {
+        if !client.wait_for_change_until(happened, give_up).await {
             return Ok(None);
         }
     }
@@ -75,7 +79,7 @@ impl DoubleBarrier {
         format!("{}/{READY}", self.path)
     }
 
-    /// Waits until all participants have arrived. If the deadline `give_up` passes first, withdraws and returns `None`.
+    /// Waits until all participants have arrived. If the deadline `deadline` passes first, withdraws and returns `None`.
     /// A participant that arrives while the others are inside is admitted too.
     ///
     /// # Errors
@@ -88,12 +92,12 @@ impl DoubleBarrier {
             let path = format!("{}/{}", self.path, uuid([client.random(), client.random()]));
             let Some(place) = Ephemerals::announce(client, &path, self.owner.as_bytes()).await? else { continue };
             while client.session() == Some(place.session()) {
-                let happened = client.happened();
+                let happened = client.change_count();
                 // Check the events too, because a participant may have entered, left and deleted `ready` before we read
                 // it.
                 let is_told = std::iter::from_fn(|| events.take())
                     .any(|event| event.change == Change::Created && *event.path == *ready);
-                let opened = client.stat(&ready, true).await?;
+                let opened = client.exists(&ready, true).await?;
                 if is_told || opened.is_some_and(|opened| place.token() < opened.czxid) {
                     return Ok(Some(place));
                 }
@@ -107,13 +111,13 @@ impl DoubleBarrier {
                 }
                 let here = client.children(&self.path, false).await?.map_or(0, |children| children.len());
                 if here >= self.members as usize {
-                    match client.create(&ready, &[], Life::Persistent).await {
+                    match client.create(&ready, &[], CreateMode::Persistent).await {
                         Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                             return Err(ClientError::refused(code, &ready));
                         }
                         _ => {}
                     }
-                } else if !client.happened_until(happened, give_up).await {
+                } else if !client.wait_for_change_until(happened, give_up).await {
                     place.remove().await;
                     return Ok(None);
                 }
@@ -124,7 +128,7 @@ impl DoubleBarrier {
     /// Returns whether a participant is present that arrived before the transaction `czxid`.
     async fn is_occupied(&self, czxid: i64) -> Result<bool, ClientError> {
         for name in self.client.children(&self.path, false).await?.unwrap_or_default() {
-            let member = self.client.stat(&format!("{}/{name}", self.path), false).await?;
+            let member = self.client.exists(&format!("{}/{name}", self.path), false).await?;
             if name != READY && member.is_some_and(|member| member.czxid < czxid) {
                 return Ok(true);
             }
@@ -150,7 +154,7 @@ impl DoubleBarrier {
                 (_, []) => return Ok(()),
                 (Some(_), [_]) => {
                     // The multi fails if a kazoo client left first and already deleted `ready`.
-                    if client.commit(vec![delete(place.paths()[0].as_str()), delete(self.ready())]).await.is_err() {
+                    if client.multi(vec![delete(place.paths()[0].as_str()), delete(self.ready())]).await.is_err() {
                         place.remove().await;
                     }
                     return Ok(());
@@ -163,7 +167,7 @@ impl DoubleBarrier {
                 }
                 (None, [lowest, ..]) => lowest,
             };
-            gone(client, &format!("{}/{other}", self.path), None).await?;
+            until_deleted(client, &format!("{}/{other}", self.path), None).await?;
         }
     }
 }

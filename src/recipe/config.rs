@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CommitError, Life, delete, set};
+use client::znodes::{CreateMode, MultiError, delete, set};
 use proto::record::MultiOp;
 use tree::code::Code;
 
@@ -24,10 +24,10 @@ pub type Settings = BTreeMap<String, String>;
 /// If the server rejects a request.
 pub async fn read(client: &Client, root: &str, watch: bool) -> Result<Settings, ClientError> {
     client.sync(root).await?;
-    let mut view = View::look(client, root, Depth::All, watch).await?;
+    let mut view = View::read(client, root, Depth::All, watch).await?;
     loop {
         // If two reads are identical, the tree was in that state when the first one ended.
-        let again = View::look(client, root, Depth::All, watch).await?;
+        let again = View::read(client, root, Depth::All, watch).await?;
         if again.changes(&view).is_empty() {
             return Ok(settings(&again));
         }
@@ -58,7 +58,7 @@ pub async fn write(
 ) -> Result<(), ClientError> {
     let path = |key: &str| format!("{root}/{}", key.replace('.', "/"));
     loop {
-        let view = View::look(client, root, Depth::All, false).await?;
+        let view = View::read(client, root, Depth::All, false).await?;
         let is_there = |path: &str| view.0.contains_key(path);
         let mut made: Vec<String> = Vec::new();
         let mut ops: Vec<MultiOp<'_>> = Vec::new();
@@ -68,14 +68,14 @@ pub async fn write(
             for (end, _) in below.match_indices('/') {
                 if !is_there(&below[..end]) && !made.iter().any(|one| one == &below[..end]) {
                     made.push(below[..end].to_owned());
-                    ops.push(client.create_op(format!("{root}/{}", &below[..end]), &[], Life::Persistent));
+                    ops.push(client.create_op(format!("{root}/{}", &below[..end]), &[], CreateMode::Persistent));
                 }
             }
             if is_there(below) || made.iter().any(|one| one == below) {
                 ops.push(set(path, value.as_bytes(), -1));
             } else {
                 made.push(below.to_owned());
-                ops.push(client.create_op(path.as_str(), value.as_bytes(), Life::Persistent));
+                ops.push(client.create_op(path.as_str(), value.as_bytes(), CreateMode::Persistent));
             }
         }
         let empty: Vec<String> = unwanted.iter().map(|key| path(key)).collect();
@@ -91,17 +91,17 @@ pub async fn write(
         if ops.is_empty() {
             return Ok(());
         }
-        match client.commit(ops).await {
+        match client.multi(ops).await {
             Ok(_) => return Ok(()),
-            Err(CommitError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                client.ensure(root, Life::Persistent).await?;
+            Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                client.ensure(root, CreateMode::Persistent).await?;
             }
             // Another client created or deleted one of the znodes since we read them.
-            Err(CommitError::Refused { code, .. })
+            Err(MultiError::Refused { code, .. })
                 if [Code::NodeExists, Code::NotEmpty].map(Code::to_i32).contains(&code) => {}
-            Err(CommitError::Refused { code, .. }) => return Err(ClientError::refused(code, root)),
+            Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, root)),
             // The write is idempotent, so it is safe to retry.
-            Err(CommitError::Unknown | CommitError::SessionLost) => drop(client.connected().await?),
+            Err(MultiError::ConnectionLoss | MultiError::SessionLost) => drop(client.connected().await?),
         }
     }
 }

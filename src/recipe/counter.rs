@@ -9,10 +9,10 @@ use std::fmt;
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{Life, parent, set};
+use client::znodes::{CreateMode, parent, set};
 use tree::code::Code;
 
-use crate::once::{Once, OnceError};
+use crate::once::{ExactlyOnce, OnceError};
 
 /// How the number is encoded in the znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,13 +77,13 @@ pub struct Counter {
     client: Client,
     path: String,
     form: Option<Form>,
-    once: Once,
+    once: ExactlyOnce,
 }
 
 impl Counter {
     /// Creates a handle for the counter at `path`. `form` selects the encoding if the data is ambiguous.
     pub fn new(client: &Client, path: &str, form: Option<Form>) -> Counter {
-        Counter { client: client.clone(), path: path.to_owned(), form, once: Once::new(client, path) }
+        Counter { client: client.clone(), path: path.to_owned(), form, once: ExactlyOnce::new(client, path) }
     }
 
     /// Returns the value, its encoding and the znode's version. A missing znode has the value 0 and no version.
@@ -94,8 +94,8 @@ impl Counter {
         if node.data.is_empty() {
             return Ok((0, self.form.unwrap_or(Form::Long), Some(node.stat.version)));
         }
-        let (value, form) =
-            Form::read(&node.data, self.form).map_err(|error| ClientError::nonsense(&self.path, error.to_string()))?;
+        let (value, form) = Form::read(&node.data, self.form)
+            .map_err(|error| ClientError::invalid_data(&self.path, error.to_string()))?;
         Ok((value, form, Some(node.stat.version)))
     }
 
@@ -117,21 +117,21 @@ impl Counter {
             let (value, form, version) = self.read().await?;
             let next = change(value).and_then(|next| Some((next, form.write(next)?)));
             let (next, data) = next.ok_or_else(|| {
-                ClientError::nonsense(&self.path, format!("the counter is {value}, and the update would overflow"))
+                ClientError::invalid_data(&self.path, format!("the counter is {value}, and the update would overflow"))
             })?;
             let op = match version {
                 Some(version) => set(&self.path, &data, version),
-                None => self.client.create_op(self.path.as_str(), &data, Life::Persistent),
+                None => self.client.create_op(self.path.as_str(), &data, CreateMode::Persistent),
             };
             match self.once.commit(&[op]).await {
                 Ok(_) => return Ok(next),
                 Err(OnceError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
-                    self.client.ensure(parent(&self.path), Life::Persistent).await?;
+                    self.client.ensure(parent(&self.path), CreateMode::Persistent).await?;
                 }
                 // Another client updated the counter first.
                 Err(OnceError::Refused { op: 0, code })
                     if [Code::BadVersion, Code::NodeExists].map(Code::to_i32).contains(&code) => {}
-                Err(error) => return Err(error.about(&self.path)),
+                Err(error) => return Err(error.into_client_error(&self.path)),
             }
         }
     }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_known_by_its_bytes() {
+    fn the_encoding_is_detected_from_the_data() {
         for (form, value, data) in [
             (Form::Long, 1, &b"\0\0\0\0\0\0\0\x01"[..]),
             (Form::Int, -2, b"\xff\xff\xff\xfe"),

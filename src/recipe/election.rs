@@ -13,7 +13,7 @@ use crate::view::{Depth, View};
 /// # Errors
 /// If the server rejects a request.
 pub async fn candidates(client: &Client, path: &str) -> Result<Vec<String>, ClientError> {
-    Ok(in_order(&View::look(client, path, Depth::One, false).await?))
+    Ok(in_order(&View::read(client, path, Depth::One, false).await?))
 }
 
 fn in_order(view: &View) -> Vec<String> {

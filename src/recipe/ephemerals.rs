@@ -9,7 +9,7 @@
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CommitError, Done, Life, delete, parent};
+use client::znodes::{CreateMode, MultiError, OpOutcome, delete, parent};
 use futures_lite::future;
 use proto::record::Stat;
 use tree::code::Code;
@@ -29,7 +29,7 @@ pub struct Ephemerals {
 }
 
 /// Returns the sequence number at the end of a sequential znode's name.
-pub fn number(name: &str) -> Option<i64> {
+pub fn sequence_number(name: &str) -> Option<i64> {
     let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
@@ -44,7 +44,7 @@ impl Id {
 
     /// Returns the name prefix in Curator's or kazoo's format. The kazoo form starts with a letter, so that it sorts
     /// after Curator's sequence numbers.
-    fn before(&self, ending: &str) -> String {
+    fn prefix(&self, ending: &str) -> String {
         match ending.starts_with('-') {
             true => format!("_c_{}{ending}", uuid(self.0)),
             false => format!("{:016x}{:016x}{ending}", self.0[0] | 0xa << 60, self.0[1]),
@@ -73,24 +73,25 @@ impl Ephemerals {
     ) -> Result<Option<Ephemerals>, ClientError> {
         let session = client.connected().await?;
         let id = Id::new(client);
-        let prefixes: Vec<String> = endings.iter().map(|ending| format!("{dir}/{}", id.before(ending))).collect();
+        let prefixes: Vec<String> = endings.iter().map(|ending| format!("{dir}/{}", id.prefix(ending))).collect();
         let of = |paths, czxid| Ephemerals { client: client.clone(), paths, czxid, session };
         while client.connected().await? == session {
-            let ops = prefixes.iter().map(|prefix| client.create_op(prefix.as_str(), data, Life::EphemeralSequential));
-            match client.commit(ops.collect()).await {
+            let ops =
+                prefixes.iter().map(|prefix| client.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
+            match client.multi(ops.collect()).await {
                 Ok((done, czxid)) => {
-                    let path = |done| if let Done::Created(path) = done { Some(path.into_string()) } else { None };
+                    let path = |done| if let OpOutcome::Created(path) = done { Some(path.into_string()) } else { None };
                     return Ok(Some(of(done.into_iter().filter_map(path).collect(), czxid)));
                 }
-                Err(CommitError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                    client.ensure(dir, Life::Persistent).await?;
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                    client.ensure(dir, CreateMode::Persistent).await?;
                 }
-                Err(CommitError::Refused { code, .. }) => return Err(ClientError::refused(code, dir)),
-                Err(CommitError::SessionLost) => {}
-                Err(CommitError::Unknown) => {
+                Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, dir)),
+                Err(MultiError::SessionLost) => {}
+                Err(MultiError::ConnectionLoss) => {
                     let found = of(find(client, dir, &prefixes).await?, 0);
                     if found.paths.len() == prefixes.len()
-                        && let Some(stat) = client.stat(&found.paths[0], false).await?
+                        && let Some(stat) = client.exists(&found.paths[0], false).await?
                     {
                         return Ok(Some(Ephemerals { czxid: stat.czxid, ..found }));
                     }
@@ -114,21 +115,21 @@ impl Ephemerals {
         while client.connected().await? == session {
             // Delete the old znode, so that watchers see that it was replaced.
             let old = before.take().map(|_| delete(path));
-            let ops = old.into_iter().chain([client.create_op(path, data, Life::Ephemeral)]);
-            match client.commit(ops.collect()).await {
+            let ops = old.into_iter().chain([client.create_op(path, data, CreateMode::Ephemeral)]);
+            match client.multi(ops.collect()).await {
                 Ok((_, czxid)) => {
                     let paths = vec![path.to_owned()];
                     return Ok(Some(Ephemerals { client: client.clone(), paths, czxid, session }));
                 }
-                Err(CommitError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
-                    client.ensure(parent(path), Life::Container).await?;
+                Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
+                    client.ensure(parent(path), CreateMode::Container).await?;
                 }
-                Err(CommitError::Refused { code, .. }) if code != Code::NodeExists.to_i32() => {
+                Err(MultiError::Refused { code, .. }) if code != Code::NodeExists.to_i32() => {
                     return Err(ClientError::refused(code, path));
                 }
                 Err(_) => {
                     client.sync(path).await?;
-                    before = client.stat(path, false).await?;
+                    before = client.exists(path, false).await?;
                     if let Some(stat) = before.filter(|stat| stat.ephemeral_owner == session) {
                         let paths = vec![path.to_owned()];
                         return Ok(Some(Ephemerals { client: client.clone(), paths, czxid: stat.czxid, session }));
@@ -149,15 +150,15 @@ impl Ephemerals {
         let data = format!("{owner} {}", uuid([client.random(), client.random()]));
         let of = |czxid| Ephemerals { client: client.clone(), paths: vec![path.to_owned()], czxid, session };
         while client.connected().await? == session {
-            match client.create(path, data.as_bytes(), Life::Ephemeral).await {
+            match client.create(path, data.as_bytes(), CreateMode::Ephemeral).await {
                 Ok((_, stat)) => return Ok(Some(of(stat.czxid))),
                 Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-                    client.ensure(parent(path), Life::Persistent).await?;
+                    client.ensure(parent(path), CreateMode::Persistent).await?;
                 }
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),
                 Err(Failure::SessionLost) => {}
-                Err(Failure::Unknown) => {
+                Err(Failure::ConnectionLoss) => {
                     client.sync(path).await?;
                     match client.get(path, false).await? {
                         Some(node) if node.data == data.as_bytes() => return Ok(Some(of(node.stat.czxid))),
@@ -202,7 +203,7 @@ impl Ephemerals {
     pub(super) async fn during_session<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let session_ends = async {
             while self.has_session() {
-                self.client.happened_since(self.client.happened()).await;
+                self.client.wait_for_change(self.client.change_count()).await;
             }
             None
         };
@@ -215,7 +216,7 @@ impl Ephemerals {
             return;
         }
         let removed = async {
-            if self.client.commit(self.paths.iter().map(|path| delete(path.as_str())).collect()).await.is_err() {
+            if self.client.multi(self.paths.iter().map(|path| delete(path.as_str())).collect()).await.is_err() {
                 for path in &self.paths {
                     // If the delete is rejected, the znode stays until the session ends.
                     let _ = self.client.remove(path).await;
@@ -234,7 +235,7 @@ async fn find(client: &Client, dir: &str, prefixes: &[String]) -> Result<Vec<Str
     let paths = children.into_iter().map(|name| format!("{dir}/{name}"));
     let mut ours: Vec<String> =
         paths.filter(|path| prefixes.iter().any(|prefix| path.starts_with(prefix.as_str()))).collect();
-    ours.sort_by_key(|path| number(path));
+    ours.sort_by_key(|path| sequence_number(path));
     Ok(ours)
 }
 
@@ -243,17 +244,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_uuids_of_the_random_kind() {
+    fn ids_are_version_4_uuids() {
         assert_eq!(uuid([u64::MAX; 2]), "ffffffff-ffff-4fff-bfff-ffffffffffff");
         assert_eq!(uuid([0; 2]), "00000000-0000-4000-8000-000000000000");
     }
 
     #[test]
     fn a_number_has_ten_digits() {
-        assert_eq!(number("x-lock-0000000012"), Some(12));
-        assert_eq!(number("0000000012"), Some(12));
+        assert_eq!(sequence_number("x-lock-0000000012"), Some(12));
+        assert_eq!(sequence_number("0000000012"), Some(12));
         for name in ["lock-000000001", "x-lock-00000000a2", "", "héllo-é"] {
-            assert_eq!(number(name), None, "{name}");
+            assert_eq!(sequence_number(name), None, "{name}");
         }
     }
 }

@@ -9,7 +9,7 @@ use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::Znode;
 
-use crate::barrier::gone;
+use crate::barrier::until_deleted;
 use crate::ephemerals::{Ephemerals, uuid};
 use crate::view::{Depth, View};
 
@@ -63,12 +63,12 @@ pub fn members(view: &View) -> Vec<Member> {
 ///
 /// # Errors
 /// If the server rejects a request.
-pub async fn look(client: &Client, path: &str, watch: bool) -> Result<View, ClientError> {
-    View::look(client, path, Depth::One, watch).await
+pub async fn read(client: &Client, path: &str, watch: bool) -> Result<View, ClientError> {
+    View::read(client, path, Depth::One, watch).await
 }
 
 /// Returns the path and the data of a member's znode.
-pub fn place(client: &Client, group: &str, member: &Member, layout: Layout) -> (String, Vec<u8>) {
+pub fn member_znode(client: &Client, group: &str, member: &Member, layout: Layout) -> (String, Vec<u8>) {
     match layout {
         Layout::Curator => (format!("{group}/{}", member.name), member.data.clone()),
         Layout::Kazoo => {
@@ -86,7 +86,7 @@ pub fn place(client: &Client, group: &str, member: &Member, layout: Layout) -> (
 ///
 /// # Cancel safety
 /// If the future is dropped, the znode remains until the session ends.
-pub async fn stay(
+pub async fn keep_registered(
     client: &Client,
     path: &str,
     data: &[u8],
@@ -96,7 +96,7 @@ pub async fn stay(
         let Some(place) = Ephemerals::announce(client, path, data).await? else { continue };
         on_there(&place);
         // Membership excludes no other client, so it needs no lease.
-        place.during_session(gone(client, path, None)).await.transpose()?;
+        place.during_session(until_deleted(client, path, None)).await.transpose()?;
     }
 }
 

@@ -236,7 +236,7 @@ mod tests {
     );
 
     #[test]
-    fn what_curator_writes_is_written_the_same() {
+    fn curators_json_round_trips() {
         let instance = Instance::read("i-1", CURATOR.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(instance.to_json()).unwrap(), CURATOR);
         assert_eq!(instance.uri().as_deref(), Some("http://10.0.0.1:8080"));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_read_too() {
+    fn serverset_and_nerve_formats_are_read() {
         let address = |text: &str| Instance::read("x", text.as_bytes()).map(|one| (one.address(), one.enabled));
         let at = |text: &str, enabled| Ok((Some(text.to_owned()), enabled));
         let serverset =

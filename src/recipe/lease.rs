@@ -12,7 +12,7 @@ use std::pin::pin;
 
 use client::core::State;
 use client::error::ClientError;
-use client::znodes::CommitError;
+use client::znodes::MultiError;
 use futures_lite::future;
 use ids::Millis;
 use proto::record::{CheckVersionRequest, MultiOp, MultiRequest, Request, SyncRequest};
@@ -70,11 +70,11 @@ impl Ephemerals {
         };
         let deleted = async {
             loop {
-                let happened = client.happened();
+                let happened = client.change_count();
                 if matches!(client.state(), State::Connected { .. }) && !self.exist(true).await? {
                     return Ok(());
                 }
-                client.happened_since(happened).await;
+                client.wait_for_change(happened).await;
             }
         };
         let renewing = async {
@@ -92,7 +92,7 @@ impl Ephemerals {
     /// When the ACL does not allow reading the nodes.
     pub async fn exist(&self, watch: bool) -> Result<bool, ClientError> {
         for path in self.paths() {
-            if self.client().stat(path, watch).await?.is_none_or(|stat| stat.ephemeral_owner != self.session()) {
+            if self.client().exists(path, watch).await?.is_none_or(|stat| stat.ephemeral_owner != self.session()) {
                 return Ok(false);
             }
         }
@@ -107,7 +107,7 @@ impl Ephemerals {
             true => Request::Sync(SyncRequest { path: Some(self.paths()[0].as_str().into()) }),
             false => Request::Multi(MultiRequest { ops: self.checks() }),
         };
-        client.act(|core, now, out| core.probe(&request, now, out));
+        client.with_core(|core, now, out| core.probe(&request, now, out));
     }
 
     /// Extends the lease in two round trips. Returns false if the nodes are gone.
@@ -116,12 +116,12 @@ impl Ephemerals {
         loop {
             // If the sync is rejected, by an overloaded server for example, the lease is merely not extended.
             let _ = client.sync(&paths[0]).await;
-            match client.commit(self.checks()).await {
-                Err(CommitError::Unknown | CommitError::SessionLost) => drop(client.connected().await?),
-                Err(CommitError::Refused { code, .. }) if code == Code::NoAuth.to_i32() => {
+            match client.multi(self.checks()).await {
+                Err(MultiError::ConnectionLoss | MultiError::SessionLost) => drop(client.connected().await?),
+                Err(MultiError::Refused { code, .. }) if code == Code::NoAuth.to_i32() => {
                     return Err(ClientError::refused(code, &paths[0]));
                 }
-                Err(CommitError::Refused { code, .. }) => {
+                Err(MultiError::Refused { code, .. }) => {
                     return Ok(![Code::NoNode, Code::SessionExpired].map(Code::to_i32).contains(&code));
                 }
                 Ok(_) => return Ok(true),

@@ -15,10 +15,10 @@ use client::error::ClientError;
 use client::handle::Client;
 use ids::Millis;
 
-use crate::ephemerals::{DIGITS, Ephemerals, number};
+use crate::ephemerals::{DIGITS, Ephemerals, sequence_number};
 
 /// The interval between deadlock checks, in ms.
-const KNOT_PAUSE_MS: i64 = 10_000;
+const DEADLOCK_CHECK_MS: i64 = 10_000;
 
 /// The mode of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,10 +53,10 @@ pub struct Lock {
 }
 
 /// The result of waiting in the queue.
-enum Turn {
-    Ours,
+enum WaitOutcome {
+    First,
     /// The deadline has passed.
-    Over,
+    TimedOut,
     /// We are no longer in the queue, or had to leave it to break a deadlock.
     Lost,
 }
@@ -73,7 +73,7 @@ pub struct Contender<'n> {
 impl<'n> Contender<'n> {
     /// Parses a child's name. Returns `None` if the child is not a contender.
     pub fn of(name: &'n str) -> Option<Contender<'n>> {
-        let number = number(name)?;
+        let number = sequence_number(name)?;
         let ending = &name[..name.len() - DIGITS];
         (ending.ends_with('-') || ending.ends_with("__")).then_some(Contender { number, name })
     }
@@ -90,7 +90,7 @@ impl Lock {
         Lock { client: client.clone(), dir: dir.to_owned(), mode, owner: owner.as_bytes().to_vec() }
     }
 
-    /// Acquires the lock. Returns `None` if the deadline `give_up` passes first, but a free lock is acquired even after
+    /// Acquires the lock. Returns `None` if the deadline `deadline` passes first, but a free lock is acquired even after
     /// the deadline. Use the lock only while [`Ephemerals::in_danger`] is pending, because that future renews the
     /// lease.
     ///
@@ -105,34 +105,34 @@ impl Lock {
             let queued = Ephemerals::queue(&self.client, &self.dir, self.mode.endings(), &self.owner).await?;
             let Some(place) = queued else { continue };
             match self.wait_turn(&place, give_up).await? {
-                Turn::Ours if place.confirm().await? => return Ok(Some(place)),
-                Turn::Ours => place.remove().await,
-                Turn::Over => return Ok(None),
-                Turn::Lost => {}
+                WaitOutcome::First if place.confirm().await? => return Ok(Some(place)),
+                WaitOutcome::First => place.remove().await,
+                WaitOutcome::TimedOut => return Ok(None),
+                WaitOutcome::Lost => {}
             }
         }
     }
 
     /// Waits until no earlier contender blocks us.
-    async fn wait_turn(&self, place: &Ephemerals, give_up: Option<Millis>) -> Result<Turn, ClientError> {
+    async fn wait_turn(&self, place: &Ephemerals, give_up: Option<Millis>) -> Result<WaitOutcome, ClientError> {
         let client = &self.client;
         let turn = loop {
-            let happened = client.happened();
+            let happened = client.change_count();
             let children = client.children(&self.dir, false).await?.unwrap_or_default();
             let is_there = |path: &String| children.iter().any(|name| path[self.dir.len() + 1..] == *name);
             if !place.paths().iter().all(is_there)
                 || client.session() != Some(place.session())
-                || is_knotted(&children, place.name())
+                || is_deadlocked(&children, place.name())
             {
-                break Turn::Lost;
+                break WaitOutcome::Lost;
             }
-            let Some(before) = blocker(&children, place.name(), self.mode) else { return Ok(Turn::Ours) };
+            let Some(before) = blocker(&children, place.name(), self.mode) else { return Ok(WaitOutcome::First) };
             if give_up.is_some_and(|give_up| client.now() >= give_up) {
-                break Turn::Over;
+                break WaitOutcome::TimedOut;
             }
             if client.get(&format!("{}/{before}", self.dir), true).await?.is_some() {
-                let look = client.now().plus(KNOT_PAUSE_MS);
-                client.happened_until(happened, Some(give_up.map_or(look, |give_up| give_up.min(look)))).await;
+                let look = client.now().plus(DEADLOCK_CHECK_MS);
+                client.wait_for_change_until(happened, Some(give_up.map_or(look, |give_up| give_up.min(look)))).await;
             }
         };
         place.remove().await;
@@ -150,7 +150,7 @@ fn blocker<'c>(children: &'c [String], own: &str, mode: Mode) -> Option<&'c str>
 }
 
 /// Returns whether an earlier Curator contender waits for a kazoo znode that is later than ours, which is a deadlock.
-fn is_knotted(children: &[String], own: &str) -> bool {
+fn is_deadlocked(children: &[String], own: &str) -> bool {
     let own = Contender::of(own).expect("our znode is sequential");
     let contenders: Vec<Contender<'_>> = children.iter().filter_map(|name| Contender::of(name)).collect();
     let is_curators = |one: &&Contender<'_>| one.name.starts_with("_c_") && one.number < own.number;
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_before_is_found_whoever_made_it() {
+    fn the_blocker_is_found_in_every_librarys_layout() {
         let own = "_c_74053d98-bfdc-4b47-9d5d-9b35d63397ea-lock-0000000007";
         let others = [
             "_c_fba95368-0317-49cb-a53c-3e4a040b2276-lock-0000000001",
@@ -187,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn a_knot_is_seen() {
+    fn a_curator_kazoo_deadlock_is_detected() {
         let waiter = "_c_fba95368-0317-49cb-a53c-3e4a040b2276-lock-0000000002";
         let own = "_c_74053d98-bfdc-4b47-9d5d-9b35d63397ea-lock-0000000005";
         let early = "00000000000000000000000000000000__lock__0000000009";
         let late = "b7997391d03640819c84e53d152f0417__lock__0000000009";
-        assert!(is_knotted(&names(&[waiter, own, early]), own));
-        assert!(!is_knotted(&names(&[waiter, own, late]), own));
+        assert!(is_deadlocked(&names(&[waiter, own, early]), own));
+        assert!(!is_deadlocked(&names(&[waiter, own, late]), own));
         let before_us = "00000000000000000000000000000000__lock__0000000003";
-        assert!(!is_knotted(&names(&[waiter, own, before_us]), own), "rejoining the queue breaks the cycle");
+        assert!(!is_deadlocked(&names(&[waiter, own, before_us]), own), "rejoining the queue breaks the cycle");
     }
 }

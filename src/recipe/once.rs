@@ -9,13 +9,13 @@
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CommitError, Done, Life, delete};
+use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
 use proto::record::MultiOp;
 
 use crate::ephemerals::uuid;
 
 /// Applies transactions exactly once.
-pub struct Once {
+pub struct ExactlyOnce {
     client: Client,
     /// The parent of the markers. It must exist before a commit.
     dir: String,
@@ -45,7 +45,7 @@ impl From<ClientError> for OnceError {
 
 impl OnceError {
     /// Converts this into a [`ClientError`] about `path`, for callers that cannot recover.
-    pub fn about(self, path: &str) -> ClientError {
+    pub fn into_client_error(self, path: &str) -> ClientError {
         match self {
             OnceError::Refused { code, .. } => ClientError::refused(code, path),
             OnceError::Client(error) => error,
@@ -53,10 +53,10 @@ impl OnceError {
     }
 }
 
-impl Once {
+impl ExactlyOnce {
     /// Creates a writer that keeps its markers below `dir`.
-    pub fn new(client: &Client, dir: &str) -> Once {
-        Once { client: client.clone(), dir: dir.to_owned(), marker: None }
+    pub fn new(client: &Client, dir: &str) -> ExactlyOnce {
+        ExactlyOnce { client: client.clone(), dir: dir.to_owned(), marker: None }
     }
 
     /// Applies the operations atomically and exactly once. Returns their results, or `None` if they were applied but
@@ -64,31 +64,34 @@ impl Once {
     ///
     /// # Errors
     /// See [`OnceError`].
-    pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<Done>>, OnceError> {
+    pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<OpOutcome>>, OnceError> {
         let marker = format!("{}/_c_{}", self.dir, uuid([self.client.random(), self.client.random()]));
         let mut session = self.client.connected().await?;
         loop {
             let last = self.marker.take_if(|(_, of)| *of == session);
             let old = last.as_ref().map(|(path, _)| delete(path.as_str()));
-            let all =
-                ops.iter().cloned().chain([self.client.create_op(marker.as_str(), &[], Life::Ephemeral)]).chain(old);
-            match self.client.commit(all.collect()).await {
+            let all = ops
+                .iter()
+                .cloned()
+                .chain([self.client.create_op(marker.as_str(), &[], CreateMode::Ephemeral)])
+                .chain(old);
+            match self.client.multi(all.collect()).await {
                 Ok((mut done, _)) => {
                     self.marker = Some((marker, session));
                     done.truncate(ops.len());
                     return Ok(Some(done));
                 }
                 // Another client deleted the old marker, so retry without deleting it.
-                Err(CommitError::Refused { op, .. }) if op > ops.len() => {}
-                Err(CommitError::Refused { op, code }) => {
+                Err(MultiError::Refused { op, .. }) if op > ops.len() => {}
+                Err(MultiError::Refused { op, code }) => {
                     self.marker = last;
                     return Err(OnceError::Refused { op, code });
                 }
-                Err(CommitError::SessionLost) => session = self.client.connected().await?,
-                Err(CommitError::Unknown) => {
-                    let was_done = self.is_there(&marker).await?;
+                Err(MultiError::SessionLost) => session = self.client.connected().await?,
+                Err(MultiError::ConnectionLoss) => {
+                    let was_done = self.marker_exists(&marker).await?;
                     if self.client.session() != Some(session) {
-                        return Err(ClientError::Unknown.into());
+                        return Err(ClientError::ConnectionLoss.into());
                     }
                     if was_done {
                         self.marker = Some((marker, session));
@@ -100,8 +103,8 @@ impl Once {
         }
     }
 
-    async fn is_there(&self, marker: &str) -> Result<bool, ClientError> {
+    async fn marker_exists(&self, marker: &str) -> Result<bool, ClientError> {
         self.client.sync(marker).await?;
-        Ok(self.client.stat(marker, false).await?.is_some())
+        Ok(self.client.exists(marker, false).await?.is_some())
     }
 }

@@ -10,13 +10,13 @@ use std::collections::{HashSet, VecDeque};
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CommitError, Life, delete};
+use client::znodes::{CreateMode, MultiError, delete};
 use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
-use crate::ephemerals::{Ephemerals, number};
-use crate::once::{Once, OnceError};
+use crate::ephemerals::{Ephemerals, sequence_number};
+use crate::once::{ExactlyOnce, OnceError};
 
 /// The default priority. Lower values come first.
 pub const PRIORITY: u16 = 100;
@@ -38,14 +38,14 @@ const ENTRY: &str = "entry-";
 pub struct Queue {
     client: Client,
     path: String,
-    once: Once,
+    once: ExactlyOnce,
     owner: String,
     /// The free entries from the last listing, in the order in which they are taken.
-    known: VecDeque<String>,
+    cached: VecDeque<String>,
     /// The client's change counter and the time of the last listing.
-    looked: (u64, Millis),
+    listed: (u64, Millis),
     /// How many more items may be pushed before the queue's length is checked again.
-    until_look: usize,
+    until_length_check: usize,
 }
 
 /// An entry in a queue listing.
@@ -74,7 +74,7 @@ pub struct Item {
 fn entry(name: &str, is_taken: bool) -> Entry {
     let priority = name.strip_prefix(ENTRY).and_then(|rest| rest.get(..3)?.parse().ok());
     let priority = priority.unwrap_or(PRIORITY);
-    Entry { priority, number: number(name).unwrap_or_default(), name: name.to_owned(), is_taken }
+    Entry { priority, number: sequence_number(name).unwrap_or_default(), name: name.to_owned(), is_taken }
 }
 
 impl Queue {
@@ -83,11 +83,11 @@ impl Queue {
         Queue {
             client: client.clone(),
             path: path.to_owned(),
-            once: Once::new(client, path),
+            once: ExactlyOnce::new(client, path),
             owner: owner.to_owned(),
-            known: VecDeque::new(),
-            looked: (0, client.now()),
-            until_look: 0,
+            cached: VecDeque::new(),
+            listed: (0, client.now()),
+            until_length_check: 0,
         }
     }
 
@@ -105,30 +105,32 @@ impl Queue {
     /// If the queue is full, the server rejects a request, or the outcome can no longer be determined.
     pub async fn push(&mut self, items: &[&[u8]], priority: u16) -> Result<(), ClientError> {
         let entries = self.entries();
-        self.until_look = self.until_look.saturating_sub(items.len());
-        if self.until_look == 0 {
-            let waiting = self.client.stat(&entries, false).await?.unwrap_or_default().num_children;
+        self.until_length_check = self.until_length_check.saturating_sub(items.len());
+        if self.until_length_check == 0 {
+            let waiting = self.client.exists(&entries, false).await?.unwrap_or_default().num_children;
             if waiting as usize + items.len() > ITEMS_MAX as usize {
                 let problem = format!("the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}");
-                return Err(ClientError::nonsense(&self.path, problem));
+                return Err(ClientError::invalid_data(&self.path, problem));
             }
-            self.until_look = (ITEMS_MAX - waiting) as usize / PRODUCERS;
+            self.until_length_check = (ITEMS_MAX - waiting) as usize / PRODUCERS;
         }
         let path = format!("{entries}/{ENTRY}{:03}-", priority.min(PRIORITY_MAX));
-        let ops: Vec<_> =
-            items.iter().map(|item| self.client.create_op(path.as_str(), item, Life::PersistentSequential)).collect();
+        let ops: Vec<_> = items
+            .iter()
+            .map(|item| self.client.create_op(path.as_str(), item, CreateMode::PersistentSequential))
+            .collect();
         loop {
             match self.once.commit(&ops).await {
                 Ok(_) => return Ok(()),
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => self.ensure().await?,
-                Err(error) => return Err(error.about(&self.path)),
+                Err(error) => return Err(error.into_client_error(&self.path)),
             }
         }
     }
 
     async fn ensure(&self) -> Result<(), ClientError> {
-        self.client.ensure(&self.entries(), Life::Persistent).await?;
-        self.client.ensure(&self.taken(), Life::Persistent).await
+        self.client.ensure(&self.entries(), CreateMode::Persistent).await?;
+        self.client.ensure(&self.taken(), CreateMode::Persistent).await
     }
 
     /// Lists all entries, in the order in which they are taken.
@@ -146,29 +148,29 @@ impl Queue {
         Ok(entries)
     }
 
-    /// Waits for an item and claims it. Returns `None` if the deadline `give_up` passes first.
+    /// Waits for an item and claims it. Returns `None` if the deadline `deadline` passes first.
     ///
     /// # Errors
     /// If the server rejects a request.
     pub async fn take(&mut self, give_up: Option<Millis>) -> Result<Option<Item>, ClientError> {
         self.client.prepare_lease();
         loop {
-            let happened = self.client.happened();
-            let has_news = happened > self.looked.0 && self.client.now() >= self.looked.1.plus(URGENT_MS);
-            if self.known.is_empty() || has_news {
-                self.looked = (happened, self.client.now());
+            let happened = self.client.change_count();
+            let has_news = happened > self.listed.0 && self.client.now() >= self.listed.1.plus(URGENT_MS);
+            if self.cached.is_empty() || has_news {
+                self.listed = (happened, self.client.now());
                 let free = self.list(true).await?.into_iter().filter(|entry| !entry.is_taken);
-                self.known = free.map(|entry| entry.name).collect();
+                self.cached = free.map(|entry| entry.name).collect();
             }
-            while let Some(name) = self.known.pop_front() {
+            while let Some(name) = self.cached.pop_front() {
                 if let Some(item) = self.try_take(&name).await? {
                     return Ok(Some(item));
                 }
             }
-            if self.client.stat(&self.entries(), false).await?.is_none() {
+            if self.client.exists(&self.entries(), false).await?.is_none() {
                 // A child watch cannot be set on a missing znode.
                 self.ensure().await?;
-            } else if !self.client.happened_until(self.looked.0, give_up).await {
+            } else if !self.client.wait_for_change_until(self.listed.0, give_up).await {
                 return Ok(None);
             }
         }
@@ -201,15 +203,15 @@ impl Item {
     pub async fn done(self) -> Result<bool, ClientError> {
         let (taken, mut is_certain) = (&self.taken.paths()[0], true);
         while self.client.session() == Some(self.taken.session()) {
-            match self.client.commit(vec![delete(taken.as_str()), delete(self.entry.as_str())]).await {
+            match self.client.multi(vec![delete(taken.as_str()), delete(self.entry.as_str())]).await {
                 Ok(_) => return Ok(true),
-                Err(CommitError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(false),
-                Err(CommitError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry)),
-                Err(CommitError::SessionLost) => {}
-                Err(CommitError::Unknown) => {
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(false),
+                Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry)),
+                Err(MultiError::SessionLost) => {}
+                Err(MultiError::ConnectionLoss) => {
                     is_certain = false;
                     self.client.sync(taken).await?;
-                    let is_gone = self.client.stat(taken, false).await?.is_none();
+                    let is_gone = self.client.exists(taken, false).await?.is_none();
                     // The claim lasts as long as the session. If it is gone, our multi deleted it together with the
                     // entry.
                     if self.client.session() == Some(self.taken.session()) {
@@ -221,7 +223,7 @@ impl Item {
                 }
             }
         }
-        if is_certain { Ok(false) } else { Err(ClientError::Unknown) }
+        if is_certain { Ok(false) } else { Err(ClientError::ConnectionLoss) }
     }
 
     /// Releases the claim, so that another consumer can take the item.

@@ -11,7 +11,7 @@
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{Life, parent};
+use client::znodes::{CreateMode, parent};
 use ids::Millis;
 use tree::code::Code;
 
@@ -28,8 +28,8 @@ pub enum Layout {
 }
 
 /// The result of waiting for a lease.
-enum Outcome {
-    Over(Option<Ephemerals>),
+enum LeaseOutcome {
+    Finished(Option<Ephemerals>),
     LockLost,
 }
 
@@ -48,7 +48,7 @@ impl Semaphore {
         Semaphore { client: client.clone(), path: path.to_owned(), leases, layout, owner: owner.to_owned() }
     }
 
-    /// Acquires a lease, which is held while its znode exists. Returns `None` if the deadline `give_up` passes first.
+    /// Acquires a lease, which is held while its znode exists. Returns `None` if the deadline `deadline` passes first.
     ///
     /// # Errors
     /// If the server rejects a request, or the semaphore has a different number of leases.
@@ -59,7 +59,7 @@ impl Semaphore {
         let (lock, leases, ending) = match self.layout {
             Layout::Curator => (format!("{}/locks", self.path), format!("{}/leases", self.path), "-lease-"),
             Layout::Kazoo => {
-                self.agree().await?;
+                self.check_lease_count().await?;
                 (format!("{}-__lock__", self.path), self.path.clone(), "")
             }
         };
@@ -69,9 +69,9 @@ impl Semaphore {
             let lease = self.lease(&held, &leases, ending, give_up).await?;
             held.remove().await;
             match lease {
-                Outcome::Over(Some(lease)) if !lease.confirm().await? => {}
-                Outcome::Over(lease) => return Ok(lease),
-                Outcome::LockLost => {}
+                LeaseOutcome::Finished(Some(lease)) if !lease.confirm().await? => {}
+                LeaseOutcome::Finished(lease) => return Ok(lease),
+                LeaseOutcome::LockLost => {}
             }
         }
     }
@@ -83,35 +83,35 @@ impl Semaphore {
         dir: &str,
         ending: &str,
         give_up: Option<Millis>,
-    ) -> Result<Outcome, ClientError> {
+    ) -> Result<LeaseOutcome, ClientError> {
         let client = &self.client;
         while client.session() == Some(held.session()) {
-            let happened = client.happened();
+            let happened = client.change_count();
             let taken = client.children(dir, true).await?.map_or(0, |children| children.len());
             if taken < self.leases as usize {
                 if let Some(lease) = Ephemerals::queue(client, dir, &[ending], self.owner.as_bytes()).await? {
                     if lease.session() == held.session() {
-                        return Ok(Outcome::Over(Some(lease)));
+                        return Ok(LeaseOutcome::Finished(Some(lease)));
                     }
                     // The lock ended with its session while we counted, so another client may have taken the free lease.
                     lease.remove().await;
                 }
-            } else if !client.happened_until(happened, give_up).await {
-                return Ok(Outcome::Over(None));
+            } else if !client.wait_for_change_until(happened, give_up).await {
+                return Ok(LeaseOutcome::Finished(None));
             }
         }
-        Ok(Outcome::LockLost)
+        Ok(LeaseOutcome::LockLost)
     }
 
     /// Stores or verifies the number of leases, which kazoo keeps in the semaphore's znode.
-    async fn agree(&self) -> Result<(), ClientError> {
+    async fn check_lease_count(&self) -> Result<(), ClientError> {
         let wanted = self.leases.to_string();
         loop {
             match self.client.get(&self.path, false).await? {
                 Some(node) if node.data == wanted.as_bytes() => return Ok(()),
                 Some(node) if !node.data.is_empty() => {
                     let found = String::from_utf8_lossy(&node.data);
-                    return Err(ClientError::nonsense(
+                    return Err(ClientError::invalid_data(
                         &self.path,
                         format!("the semaphore has {found} leases, not {wanted}"),
                     ));
@@ -122,9 +122,9 @@ impl Semaphore {
                     }
                     _ => {}
                 },
-                None => match self.client.create(&self.path, wanted.as_bytes(), Life::Persistent).await {
+                None => match self.client.create(&self.path, wanted.as_bytes(), CreateMode::Persistent).await {
                     Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-                        self.client.ensure(parent(&self.path), Life::Persistent).await?;
+                        self.client.ensure(parent(&self.path), CreateMode::Persistent).await?;
                     }
                     Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                         return Err(ClientError::refused(code, &self.path));

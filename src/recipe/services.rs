@@ -10,7 +10,7 @@ use crate::view::{Depth, View};
 
 /// The children of a service or of a base path.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Known {
+pub struct ServiceListing {
     /// The instances, by znode name.
     pub instances: BTreeMap<String, Instance>,
     /// The znodes that could not be decoded, each with the reason.
@@ -23,13 +23,13 @@ pub struct Known {
 ///
 /// # Errors
 /// If the server rejects a request.
-pub async fn look(client: &Client, path: &str, watch: bool) -> Result<Known, ClientError> {
-    Ok(Known::of(&View::look(client, path, Depth::One, watch).await?))
+pub async fn list(client: &Client, path: &str, watch: bool) -> Result<ServiceListing, ClientError> {
+    Ok(ServiceListing::of(&View::read(client, path, Depth::One, watch).await?))
 }
 
-impl Known {
-    fn of(view: &View) -> Known {
-        let mut known = Known::default();
+impl ServiceListing {
+    fn of(view: &View) -> ServiceListing {
+        let mut known = ServiceListing::default();
         for (name, node) in &view.0 {
             match Instance::read(name, &node.data) {
                 _ if node.data.is_empty() => known.services.push(name.clone()),
@@ -57,7 +57,7 @@ mod tests {
     use client::znodes::Znode;
 
     #[test]
-    fn one_that_cannot_be_read_hides_nobody() {
+    fn an_unreadable_instance_does_not_hide_the_others() {
         let node = |data: &str| Znode { data: data.into(), stat: Stat::default() };
         let nodes = [
             ("a", r#"{"name":"s","address":"h","port":1,"payload":{"weight":3}}"#),
@@ -66,7 +66,8 @@ mod tests {
             ("c", r#"{"address":"off","port":1,"enabled":false}"#),
             ("other", ""),
         ];
-        let known = Known::of(&View(nodes.iter().map(|(name, data)| ((*name).to_owned(), node(data))).collect()));
+        let known =
+            ServiceListing::of(&View(nodes.iter().map(|(name, data)| ((*name).to_owned(), node(data))).collect()));
         assert_eq!(known.backends(), [("h:1".to_owned(), 3), ("g:2".to_owned(), 1)]);
         assert_eq!((known.unreadable.len(), known.services), (1, vec!["other".to_owned()]));
     }

@@ -6,7 +6,7 @@
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{Life, parent};
+use client::znodes::{CreateMode, parent};
 use tree::code::Code;
 
 /// The maximum number of locks under one parent.
@@ -29,11 +29,11 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
                     "has {found:?} stripes, not {wanted}; use that number, or delete the znode while it is not \
                          in use"
                 );
-                return Err(ClientError::nonsense(root, problem));
+                return Err(ClientError::invalid_data(root, problem));
             }
-            None => match client.create(root, wanted.as_bytes(), Life::Persistent).await {
+            None => match client.create(root, wanted.as_bytes(), CreateMode::Persistent).await {
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-                    client.ensure(parent(root), Life::Persistent).await?;
+                    client.ensure(parent(root), CreateMode::Persistent).await?;
                 }
                 Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                     return Err(ClientError::refused(code, root));

@@ -15,21 +15,21 @@ use std::ops::RangeInclusive;
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{Done, Life, delete};
+use client::znodes::{CreateMode, OpOutcome, delete};
 use ids::Millis;
 use proto::record::Stat;
 use tree::code::Code;
 
-use crate::ephemerals::{DIGITS, Ephemerals, number};
+use crate::ephemerals::{DIGITS, Ephemerals, sequence_number};
 use crate::lock::{Lock, Mode};
-use crate::once::{Once, OnceError};
+use crate::once::{ExactlyOnce, OnceError};
 
 /// The default number of messages to retain.
-pub const KEPT: u32 = 10_000;
+pub const RETAINED_DEFAULT: u32 = 10_000;
 /// A publisher applies the retention policy once per this many messages.
-const LOOK_EVERY: u32 = 64;
+const PRUNE_EVERY: u32 = 64;
 /// The maximum number of old messages deleted in one transaction.
-const FORGOTTEN_AT_ONCE: usize = 256;
+const PRUNE_BATCH: usize = 256;
 /// The prefix before the offset in a message's name.
 const MESSAGE: &str = "msg-";
 
@@ -44,7 +44,7 @@ pub struct Retention {
 
 impl Default for Retention {
     fn default() -> Retention {
-        Retention { count: KEPT, age_ms: None }
+        Retention { count: RETAINED_DEFAULT, age_ms: None }
     }
 }
 
@@ -64,26 +64,26 @@ pub struct Topic {
     client: Client,
     path: String,
     retention: Retention,
-    once: Once,
+    once: ExactlyOnce,
     published: u32,
 }
 
 /// Returns the next offset, which is the number of messages ever published. `cversion` is creates plus deletes, and
 /// `num_children` is creates minus deletes.
-fn given(messages: &Stat) -> i64 {
+fn next_offset(messages: &Stat) -> i64 {
     (i64::from(messages.cversion) + i64::from(messages.num_children)) / 2
 }
 
 /// Returns the offsets of the retained messages, assuming that only the oldest were deleted.
-fn present(messages: &Stat) -> RangeInclusive<i64> {
-    let given = given(messages);
+fn retained_offsets(messages: &Stat) -> RangeInclusive<i64> {
+    let given = next_offset(messages);
     given - i64::from(messages.num_children)..=given - 1
 }
 
 impl Topic {
     /// Creates a handle for the topic at `path`. `retention` applies only when this handle publishes.
     pub fn new(client: &Client, path: &str, retention: Retention) -> Topic {
-        let once = Once::new(client, path);
+        let once = ExactlyOnce::new(client, path);
         Topic { client: client.clone(), path: path.to_owned(), retention, once, published: 0 }
     }
 
@@ -102,56 +102,60 @@ impl Topic {
     pub async fn publish(&mut self, data: &[u8]) -> Result<Option<i64>, ClientError> {
         let path = format!("{}/{MESSAGE}", self.messages());
         let offset = loop {
-            match self.once.commit(&[self.client.create_op(path.as_str(), data, Life::PersistentSequential)]).await {
+            match self
+                .once
+                .commit(&[self.client.create_op(path.as_str(), data, CreateMode::PersistentSequential)])
+                .await
+            {
                 Ok(Some(done)) => {
-                    let [Done::Created(path)] = &done[..] else { unreachable!("the only operation was a create") };
-                    break number(path);
+                    let [OpOutcome::Created(path)] = &done[..] else { unreachable!("the only operation was a create") };
+                    break sequence_number(path);
                 }
                 Ok(None) => break None,
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                    self.client.ensure(&self.messages(), Life::Persistent).await?;
+                    self.client.ensure(&self.messages(), CreateMode::Persistent).await?;
                 }
-                Err(error) => return Err(error.about(&self.path)),
+                Err(error) => return Err(error.into_client_error(&self.path)),
             }
         };
-        if self.published.is_multiple_of(LOOK_EVERY) {
-            self.forget_old(offset).await?;
+        if self.published.is_multiple_of(PRUNE_EVERY) {
+            self.prune(offset).await?;
         }
         self.published += 1;
         Ok(offset)
     }
 
     /// Deletes the messages outside the retention policy, oldest first. Other publishers may do the same concurrently.
-    async fn forget_old(&self, last: Option<i64>) -> Result<(), ClientError> {
-        let Some(messages) = self.client.stat(&self.messages(), false).await? else { return Ok(()) };
+    async fn prune(&self, last: Option<i64>) -> Result<(), ClientError> {
+        let Some(messages) = self.client.exists(&self.messages(), false).await? else { return Ok(()) };
         let now_ms = match last {
-            Some(last) => self.client.stat(&self.message(last), false).await?.map(|stat| stat.ctime),
+            Some(last) => self.client.exists(&self.message(last), false).await?.map(|stat| stat.ctime),
             None => None,
         };
-        let kept_from = given(&messages) - i64::from(self.retention.count);
+        let kept_from = next_offset(&messages) - i64::from(self.retention.count);
         let mut old = Vec::new();
-        for offset in present(&messages) {
+        for offset in retained_offsets(&messages) {
             let path = self.message(offset);
             if offset >= kept_from && !self.is_too_old(&path, now_ms).await? {
                 break;
             }
             old.push(path);
-            if old.len() == FORGOTTEN_AT_ONCE {
-                self.forget(&mem::take(&mut old)).await?;
+            if old.len() == PRUNE_BATCH {
+                self.delete_messages(&mem::take(&mut old)).await?;
             }
         }
-        self.forget(&old).await
+        self.delete_messages(&old).await
     }
 
     async fn is_too_old(&self, message: &str, now_ms: Option<i64>) -> Result<bool, ClientError> {
         let Some((now_ms, age_ms)) = now_ms.zip(self.retention.age_ms) else { return Ok(false) };
-        let stat = self.client.stat(message, false).await?;
+        let stat = self.client.exists(message, false).await?;
         Ok(stat.is_none_or(|stat| stat.ctime + age_ms < now_ms))
     }
 
-    async fn forget(&self, messages: &[String]) -> Result<(), ClientError> {
+    async fn delete_messages(&self, messages: &[String]) -> Result<(), ClientError> {
         if messages.is_empty()
-            || self.client.commit(messages.iter().map(|path| delete(path.as_str())).collect()).await.is_ok()
+            || self.client.multi(messages.iter().map(|path| delete(path.as_str())).collect()).await.is_ok()
         {
             return Ok(());
         }
@@ -167,20 +171,20 @@ impl Topic {
     /// # Errors
     /// If the server rejects a request.
     pub async fn range(&self) -> Result<(i64, i64), ClientError> {
-        self.client.ensure(&self.messages(), Life::Persistent).await?;
-        let messages = self.client.stat(&self.messages(), false).await?.unwrap_or_default();
-        Ok((*present(&messages).start(), given(&messages)))
+        self.client.ensure(&self.messages(), CreateMode::Persistent).await?;
+        let messages = self.client.exists(&self.messages(), false).await?.unwrap_or_default();
+        Ok((*retained_offsets(&messages).start(), next_offset(&messages)))
     }
 
     /// Waits for the message at `offset`. If that message was deleted, returns the next retained one. Returns `None` if
-    /// the deadline `give_up` passes first.
+    /// the deadline `deadline` passes first.
     ///
     /// # Errors
     /// If the server rejects a request.
     pub async fn read(&self, offset: i64, give_up: Option<Millis>) -> Result<Option<Message>, ClientError> {
         let mut offset = offset;
         loop {
-            let happened = self.client.happened();
+            let happened = self.client.change_count();
             let path = self.message(offset);
             if let Some(node) = self.client.get(&path, false).await? {
                 return Ok(Some(Message { offset, data: node.data, time_ms: node.stat.ctime }));
@@ -188,8 +192,8 @@ impl Topic {
             let (first, next) = self.range().await?;
             if offset < next {
                 offset = first.max(offset + 1);
-            } else if self.client.stat(&path, true).await?.is_none()
-                && !self.client.happened_until(happened, give_up).await
+            } else if self.client.exists(&path, true).await?.is_none()
+                && !self.client.wait_for_change_until(happened, give_up).await
             {
                 return Ok(None);
             }
@@ -197,7 +201,7 @@ impl Topic {
     }
 
     /// Opens a named subscription, which stores its position. Waits while another client has it open, and returns
-    /// `None` if the deadline `give_up` passes first.
+    /// `None` if the deadline `deadline` passes first.
     ///
     /// # Errors
     /// If the server rejects a request.
@@ -212,7 +216,8 @@ impl Topic {
         let next = match text.trim() {
             "" => None,
             text => Some(
-                text.parse().map_err(|_| ClientError::nonsense(&path, format!("{text:?} is not a valid offset")))?,
+                text.parse()
+                    .map_err(|_| ClientError::invalid_data(&path, format!("{text:?} is not a valid offset")))?,
             ),
         };
         Ok(Some(Subscription { client: self.client.clone(), path, held, next, version }))
@@ -257,7 +262,7 @@ impl Subscription {
                             return Ok(());
                         }
                         Some((0, _)) if is_held => {}
-                        _ => return Err(ClientError::Over),
+                        _ => return Err(ClientError::SessionExpired),
                     }
                 }
             }
@@ -270,10 +275,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parent_knows_which_numbers_are_there() {
+    fn retained_offsets_follow_from_the_parents_stat() {
         // Ten creates and four deletes make 14 changes.
         let stat = Stat { cversion: 14, num_children: 6, ..Stat::default() };
-        assert_eq!((given(&stat), present(&stat)), (10, 4..=9));
-        assert!(present(&Stat::default()).is_empty());
+        assert_eq!((next_offset(&stat), retained_offsets(&stat)), (10, 4..=9));
+        assert!(retained_offsets(&Stat::default()).is_empty());
     }
 }

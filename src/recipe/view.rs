@@ -42,10 +42,10 @@ impl View {
     ///
     /// # Errors
     /// If the server rejects a request.
-    pub async fn look(client: &Client, root: &str, depth: Depth, watch: bool) -> Result<View, ClientError> {
+    pub async fn read(client: &Client, root: &str, depth: Depth, watch: bool) -> Result<View, ClientError> {
         if watch {
             // Only `exists` can set a watch on a missing znode.
-            client.stat(root, true).await?;
+            client.exists(root, true).await?;
         }
         let mut nodes = BTreeMap::new();
         let mut parents = vec![String::new()];
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_by_transactions() {
+    fn changes_are_detected_by_zxid() {
         let before = view(&[("same", 1, 1), ("set", 2, 2), ("again", 3, 3), ("gone", 4, 4)]);
         let now = view(&[("same", 1, 1), ("set", 2, 7), ("again", 8, 8), ("new", 9, 9)]);
         let told: Vec<String> = now.changes(&before).iter().map(|change| format!("{change:?}")).collect();

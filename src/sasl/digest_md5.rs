@@ -38,7 +38,7 @@ pub struct Exchange {
 
 /// The result of a successful authentication.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Known {
+pub struct AuthenticatedUser {
     /// The user's name.
     pub user: String,
     /// The server's own proof, to be sent to the client.
@@ -57,18 +57,18 @@ impl Exchange {
     }
 
     /// Verifies the client's response. `password` looks up a user's password. Returns `None` if authentication fails.
-    pub fn judge<'p>(&self, token: &[u8], password: impl Fn(&str) -> Option<&'p str>) -> Option<Known> {
-        let answer = Answer::read(std::str::from_utf8(token).ok()?)?;
+    pub fn verify<'p>(&self, token: &[u8], password: impl Fn(&str) -> Option<&'p str>) -> Option<AuthenticatedUser> {
+        let answer = DigestResponse::read(std::str::from_utf8(token).ok()?)?;
         let is_right = answer.realm == self.service.realm
             && answer.nonce == self.nonce
             && answer.uri.eq_ignore_ascii_case(self.service.uri)
             && answer.count.as_ref().is_none_or(|count| u32::from_str_radix(count, 16) == Ok(1))
             && answer.qop.as_ref().is_none_or(|qop| qop == QOP);
         let password = password(&answer.user).filter(|_| is_right)?;
-        let Answer { user, realm, cnonce, uri, authzid, .. } = &answer;
+        let DigestResponse { user, realm, cnonce, uri, authzid, .. } = &answer;
         let proofs = Proofs::new([user, realm, password], [&self.nonce, cnonce], authzid.as_deref(), uri);
-        is_same(&answer.response, &proofs.client)
-            .then(|| Known { token: format!("rspauth={}", proofs.server), user: user.clone() })
+        constant_time_eq(&answer.response, &proofs.client)
+            .then(|| AuthenticatedUser { token: format!("rspauth={}", proofs.server), user: user.clone() })
     }
 }
 
@@ -131,7 +131,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Compares in constant time, so that timing reveals nothing about the digest.
-fn is_same(one: &str, other: &str) -> bool {
+fn constant_time_eq(one: &str, other: &str) -> bool {
     one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
@@ -147,7 +147,7 @@ fn latin(parts: [&str; 3]) -> Vec<u8> {
 
 /// The relevant fields of a client's response.
 #[derive(Debug, Default)]
-struct Answer {
+struct DigestResponse {
     user: String,
     realm: String,
     nonce: String,
@@ -159,11 +159,11 @@ struct Answer {
     authzid: Option<String>,
 }
 
-impl Answer {
-    fn read(text: &str) -> Option<Answer> {
+impl DigestResponse {
+    fn read(text: &str) -> Option<DigestResponse> {
         let mut directives = directives(text)?;
         let mut take = |name: &str| directives.remove(name);
-        Some(Answer {
+        Some(DigestResponse {
             user: take("username")?,
             realm: take("realm")?,
             nonce: take("nonce")?,
@@ -218,8 +218,8 @@ fn value(text: &str) -> Option<(String, &str)> {
 pub fn fuzz_digest_md5(bytes: &[u8]) {
     drop(answer(CLIENTS, bytes, "user", "password", "cnonce"));
     let exchange = Exchange::new(CLIENTS, "nonce".to_owned());
-    assert_eq!(exchange.judge(bytes, |_| None), None);
-    drop(exchange.judge(bytes, |_| Some("password")));
+    assert_eq!(exchange.verify(bytes, |_| None), None);
+    drop(exchange.verify(bytes, |_| Some("password")));
 }
 
 #[cfg(test)]
@@ -232,15 +232,16 @@ mod tests {
         cnonce=\"dFBwk3SUWWxPvqx8IfYnnNLTs5dlJqyvHzIRt/uo\",digest-uri=\"zookeeper/zk-sasl-md5\",maxbuf=65536,\
         response=31fd65eb25d1810b528fcf4540d0dac7,qop=auth,authzid=\"bob\"";
 
-    fn judge(answer: &str) -> Option<Known> {
-        Exchange::new(CLIENTS, NONCE.to_owned()).judge(answer.as_bytes(), |user| (user == "bob").then_some("bobsecret"))
+    fn judge(answer: &str) -> Option<AuthenticatedUser> {
+        Exchange::new(CLIENTS, NONCE.to_owned())
+            .verify(answer.as_bytes(), |user| (user == "bob").then_some("bobsecret"))
     }
 
-    fn own(password: &str, change: impl Fn(String) -> String) -> Option<Known> {
+    fn own(password: &str, change: impl Fn(String) -> String) -> Option<AuthenticatedUser> {
         let exchange = Exchange::new(CLIENTS, "n".to_owned());
         let (answer, expected) = answer(CLIENTS, exchange.challenge().as_bytes(), "bob", password, "c").unwrap();
         let answer = answer.replace("charset=utf-8,", "").replace(",nc=00000001", "").replace(",qop=auth", "");
-        let known = exchange.judge(change(answer).as_bytes(), |user| (user == "bob").then_some("bobsecret"))?;
+        let known = exchange.verify(change(answer).as_bytes(), |user| (user == "bob").then_some("bobsecret"))?;
         assert_eq!(known.token, expected);
         Some(known)
     }

@@ -61,7 +61,7 @@ pub enum Source {
 
 /// A client's Kerberos identity.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Client {
+pub struct KerberosIdentity {
     /// The principal. `None` uses that of the first key or ticket.
     pub principal: Option<Box<str>>,
     /// Where the client's tickets come from.
@@ -70,24 +70,24 @@ pub struct Client {
 
 /// The client's side of a GSSAPI exchange.
 #[derive(Debug)]
-pub struct Introduction {
+pub struct GssContext {
     context: Context,
     /// The first token to send.
     pub ticket: Vec<u8>,
 }
 
-impl Introduction {
+impl GssContext {
     /// Obtains a ticket for the server at `host`. This blocks if the KDC must be contacted.
     ///
     /// # Errors
     /// If no ticket can be obtained.
-    pub fn begin(client: &Client, service: &Service, host: &str) -> Result<Introduction, GssError> {
+    pub fn begin(client: &KerberosIdentity, service: &Service, host: &str) -> Result<GssContext, GssError> {
         let server = service.at(host);
-        let begun = Introduction::for_server(client, &server);
+        let begun = GssContext::for_server(client, &server);
         begun.map_err(|error| GssError(format!("cannot obtain a Kerberos ticket for {server}: {error}")))
     }
 
-    fn for_server(client: &Client, server: &str) -> Result<Introduction, GssError> {
+    fn for_server(client: &KerberosIdentity, server: &str) -> Result<GssContext, GssError> {
         let principal = client.principal.as_deref();
         let credentials = match &client.source {
             Source::Keytab(path) => {
@@ -99,14 +99,14 @@ impl Introduction {
         };
         let mut context = Context::default();
         let ticket = context.initiate(&credentials, server)?;
-        Ok(Introduction { context, ticket })
+        Ok(GssContext { context, ticket })
     }
 
     /// Returns the response to the server's offer.
     ///
     /// # Errors
     /// If the offer's signature is invalid, or the offer requires a security layer.
-    pub fn agree(&self, offer: &[u8]) -> Result<Vec<u8>, GssError> {
+    pub fn accept_offer(&self, offer: &[u8]) -> Result<Vec<u8>, GssError> {
         match self.context.unwrap(offer)?.first() {
             Some(offered) if offered & CHOICE != 0 => self.context.wrap(&[CHOICE, 0, 0, 0]),
             _ => Err(GssError(
@@ -136,7 +136,7 @@ enum Stage {
 
 /// The result of one step of the exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum GssStep {
     /// Send this token to the client and continue.
     Said(Vec<u8>),
     /// The client is authenticated as this principal.
@@ -156,7 +156,7 @@ impl Exchange {
     ///
     /// # Errors
     /// If authentication fails.
-    pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<Answer, GssError> {
+    pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
         match self.stage {
             Stage::Ticket => {
                 // Read the keytab each time, because it may have been replaced.
@@ -165,16 +165,16 @@ impl Exchange {
                     (true, true) => self.offer(),
                     (true, false) => {
                         self.stage = Stage::Proven;
-                        Ok(Answer::Said(proof))
+                        Ok(GssStep::Said(proof))
                     }
-                    (false, _) => Ok(Answer::Said(proof)),
+                    (false, _) => Ok(GssStep::Said(proof)),
                 }
             }
             Stage::Proven => self.offer(),
             Stage::Offered => {
                 let choice = self.context.unwrap(token)?;
                 match (choice.first(), self.context.peer()) {
-                    (Some(&CHOICE), Some(peer)) => Ok(Answer::Known(peer.to_owned())),
+                    (Some(&CHOICE), Some(peer)) => Ok(GssStep::Known(peer.to_owned())),
                     _ => Err(GssError(
                         "the client requires signed or encrypted messages, which ZooKeeper's protocol does not \
                              support"
@@ -185,9 +185,9 @@ impl Exchange {
         }
     }
 
-    fn offer(&mut self) -> Result<Answer, GssError> {
+    fn offer(&mut self) -> Result<GssStep, GssError> {
         self.stage = Stage::Offered;
-        self.context.wrap(&OFFER).map(Answer::Said)
+        self.context.wrap(&OFFER).map(GssStep::Said)
     }
 }
 

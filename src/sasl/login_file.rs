@@ -61,7 +61,7 @@ pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Se
     let mut tokens = Tokens { rest: text.trim_start_matches('\u{feff}'), line: 1, property: &property };
     let mut sections = Sections::new();
     while let Some(token) = tokens.next()? {
-        let Token::Text(name) = token else { return Err(tokens.wrong("expected the name of a section")) };
+        let Token::Text(name) = token else { return Err(tokens.error("expected the name of a section")) };
         tokens.expect('{')?;
         let mut entries = Vec::new();
         while let Some(class) = tokens.text_or('}')? {
@@ -69,7 +69,7 @@ pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Se
         }
         tokens.expect(';')?;
         if sections.insert(name.clone(), entries).is_some() {
-            return Err(tokens.wrong(&format!("the section {name} is defined twice")));
+            return Err(tokens.error(&format!("the section {name} is defined twice")));
         }
     }
     Ok(sections)
@@ -82,21 +82,21 @@ struct Tokens<'t> {
 }
 
 impl Tokens<'_> {
-    fn wrong(&self, problem: &str) -> LoginFileError {
+    fn error(&self, problem: &str) -> LoginFileError {
         LoginFileError { line: self.line, problem: problem.to_owned() }
     }
 
     fn entry(&mut self, class: String) -> Result<Entry, LoginFileError> {
         match self.next()? {
             Some(Token::Text(flag)) if FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) => {}
-            _ => return Err(self.wrong("expected required, requisite, sufficient or optional after the class name")),
+            _ => return Err(self.error("expected required, requisite, sufficient or optional after the class name")),
         }
         let mut options = BTreeMap::new();
         while let Some(key) = self.text_or(';')? {
             self.expect('=')?;
             match self.next()? {
                 Some(Token::Text(value)) => drop(options.insert(key, self.expanded(&value)?)),
-                _ => return Err(self.wrong(&format!("expected a value for {key}; numbers and paths need quotes"))),
+                _ => return Err(self.error(&format!("expected a value for {key}; numbers and paths need quotes"))),
             }
         }
         Ok(Entry { class, options })
@@ -105,15 +105,15 @@ impl Tokens<'_> {
     /// Like Java, refuses a value that expands to nothing: an unset variable in a start script must not become an empty password.
     fn expanded(&self, value: &str) -> Result<String, LoginFileError> {
         match expand(value, self.property) {
-            Ok(text) if text.is_empty() && !value.is_empty() => Err(self.wrong(&format!("{value} expands to nothing"))),
-            expanded => expanded.map_err(|problem| self.wrong(&problem)),
+            Ok(text) if text.is_empty() && !value.is_empty() => Err(self.error(&format!("{value} expands to nothing"))),
+            expanded => expanded.map_err(|problem| self.error(&problem)),
         }
     }
 
     fn expect(&mut self, sign: char) -> Result<(), LoginFileError> {
         match self.next()? {
             Some(Token::Sign(found)) if found == sign => Ok(()),
-            _ => Err(self.wrong(&format!("expected {sign:?}"))),
+            _ => Err(self.error(&format!("expected {sign:?}"))),
         }
     }
 
@@ -122,7 +122,7 @@ impl Tokens<'_> {
         match self.next()? {
             Some(Token::Text(text)) => Ok(Some(text)),
             Some(Token::Sign(found)) if found == sign => Ok(None),
-            _ => Err(self.wrong(&format!("expected a name or {sign:?}"))),
+            _ => Err(self.error(&format!("expected a name or {sign:?}"))),
         }
     }
 
@@ -139,7 +139,7 @@ impl Tokens<'_> {
             if self.rest.starts_with("//") {
                 self.skip(self.rest.find('\n').unwrap_or(self.rest.len()));
             } else if self.rest.starts_with("/*") {
-                let end = self.rest.find("*/").ok_or_else(|| self.wrong("unterminated comment"))?;
+                let end = self.rest.find("*/").ok_or_else(|| self.error("unterminated comment"))?;
                 self.skip(end + 2);
             } else if blank == 0 {
                 return Ok(());
@@ -160,7 +160,7 @@ impl Tokens<'_> {
         let is_first = first.is_alphabetic() || "_$*".contains(first);
         let len = self.rest.find(|c: char| !c.is_alphanumeric() && !"_$*-.".contains(c)).unwrap_or(self.rest.len());
         if !is_first {
-            return Err(self.wrong(&format!("unexpected {first:?}; put the text that contains it in quotes")));
+            return Err(self.error(&format!("unexpected {first:?}; put the text that contains it in quotes")));
         }
         let word = self.rest[..len].to_owned();
         self.skip(len);
@@ -172,7 +172,7 @@ impl Tokens<'_> {
         let mut letters = self.rest.char_indices().skip(1).peekable();
         let end = loop {
             match letters.next() {
-                None | Some((_, '\n' | '\r')) => return Err(self.wrong("unterminated quoted string")),
+                None | Some((_, '\n' | '\r')) => return Err(self.error("unterminated quoted string")),
                 Some((at, '"')) => break at + 1,
                 Some((_, '\\')) => {
                     let Some((_, escaped)) = letters.next() else { continue };
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_as_operators_have_it() {
+    fn a_typical_file_is_parsed() {
         let text = r#"
             // ours
             Server { /* who may

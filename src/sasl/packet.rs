@@ -12,7 +12,7 @@ const TOKEN_LEN_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Status {
     /// Another token is expected.
-    Underway = 0,
+    InProgress = 0,
     /// Authentication succeeded.
     Done = 1,
     /// Authentication failed.
@@ -46,7 +46,7 @@ pub fn split(received: &[u8]) -> Split<'_> {
     let int = |at: usize| received.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(i32::from_be_bytes);
     let (Some(status), Some(token_len)) = (int(8), int(12)) else { return Split::Partial };
     let status = match status {
-        0 => Status::Underway,
+        0 => Status::InProgress,
         1 => Status::Done,
         _ => Status::Failed,
     };
@@ -80,13 +80,13 @@ mod tests {
     fn packets_are_those_of_java() {
         let refusal = [&MAGIC[..], &[255, 255, 255, 255, 0, 0, 0, 0]].concat();
         assert_eq!(encode(Status::Failed, b""), refusal);
-        let packet = encode(Status::Underway, b"abc");
+        let packet = encode(Status::InProgress, b"abc");
         for len in 0..packet.len() {
             assert_eq!(split(&packet[..len]), Split::Partial, "{len}");
         }
         assert_eq!(
             split(&[&packet[..], b"more"].concat()),
-            Split::Whole { status: Status::Underway, token: b"abc", len: 19 }
+            Split::Whole { status: Status::InProgress, token: b"abc", len: 19 }
         );
         // A null token, and then an election notification.
         assert!(matches!(split(&[&packet[..12], &[255; 4]].concat()), Split::Whole { token: b"", len: 16, .. }));

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use client::connect_string::Address;
-use config::{Config, Effective, Local};
+use config::{Config, EffectiveSetting, LocalSettings};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
@@ -45,31 +45,31 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tree::code::Code;
 
-use crate::backup_source::Copies;
+use crate::backup_source::BackupChannels;
 use crate::executor::shared::Shared;
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
-use crate::serve::inspect::browse::{Shown, Wish};
-use crate::task::request_channel::Desk;
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::inspect::browse::{NodeQuery, NodeView};
+use crate::task::request_channel::RequestChannel;
 use dispatch::Connection;
 pub use page::fuzz_page;
-pub use page::record::Record;
+pub use page::record::PageHistory;
 pub use restore::RestoreGate;
 pub use route::routes;
-use secure::{Certificate, Peer, Secure, Stream};
+use secure::{AdminTls, Certificate, Peer, Stream};
 
 /// Maximum number of connections per port.
 const CONNECTIONS_MAX: usize = 64;
 /// Timeout for a status query to the server.
-const PATIENCE: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum lifetime of a connection to the metrics port.
-const LIFE_MAX: Duration = Duration::from_secs(600);
+const METRICS_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(600);
 /// Maximum lifetime of a connection to the admin port, which may download a large tree over a slow link.
-const COPY_MAX: Duration = Duration::from_secs(6 * 3600);
+const ADMIN_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Pause before `accept` is retried, for example when file descriptors have run out.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The thread's nice value. Commits take priority over HTTP requests.
 const NICENESS: i32 = 10;
 
@@ -80,19 +80,19 @@ const HTML: &str = "text/html;charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The state that admin request handlers share.
-pub struct Office {
+pub struct AdminState {
     /// The configuration at startup.
     pub config: Config,
     /// The text of the configuration file at startup, with secrets removed.
     pub file: Option<String>,
     /// The effective settings and the origin of each.
-    pub settings: Vec<Effective>,
+    pub settings: Vec<EffectiveSetting>,
     /// Channel for status queries.
-    pub desk: Desk<Word, Report>,
+    pub desk: RequestChannel<FourLetterCommand, StatusReport>,
     /// Channel for reading znodes for the web page.
-    pub views: Desk<Wish, Result<Shown, Code>>,
+    pub views: RequestChannel<NodeQuery, Result<NodeView, Code>>,
     /// Channels for requesting snapshots and log entries.
-    pub copies: Copies,
+    pub copies: BackupChannels,
     /// Settings reloaded since startup.
     pub reloads: Reloads,
     /// State shared with all executors.
@@ -106,14 +106,14 @@ pub struct Office {
     /// Orders the response to a restore and the restart.
     pub restore_gate: RestoreGate,
     /// The metric history for the web page.
-    pub record: Record,
+    pub record: PageHistory,
     /// TLS settings of the admin port.
-    pub secure: Option<Secure>,
+    pub secure: Option<AdminTls>,
 }
 
 /// The purpose of an HTTP port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Port {
+enum HttpPort {
     /// Serves all routes.
     Admin,
     /// Serves only metrics and health checks, so it can be exposed more widely.
@@ -124,24 +124,24 @@ enum Port {
 type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
 /// An HTTP response.
-struct Answer {
+struct AdminResponse {
     status: StatusCode,
     kind: &'static str,
     headers: Vec<(&'static str, String)>,
     body: Body,
 }
 
-impl Answer {
-    fn new(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Answer {
+impl AdminResponse {
+    fn new(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> AdminResponse {
         let body = Full::new(body.into()).map_err(|never: Infallible| match never {}).boxed_unsync();
-        Answer { status, kind, headers: Vec::new(), body }
+        AdminResponse { status, kind, headers: Vec::new(), body }
     }
 
-    fn text(status: StatusCode, body: &str) -> Answer {
-        Answer::new(status, TEXT, format!("{body}\n"))
+    fn text(status: StatusCode, body: &str) -> AdminResponse {
+        AdminResponse::new(status, TEXT, format!("{body}\n"))
     }
 
-    fn with_header(mut self, name: &'static str, value: impl Into<String>) -> Answer {
+    fn with_header(mut self, name: &'static str, value: impl Into<String>) -> AdminResponse {
         self.headers.push((name, value.into()));
         self
     }
@@ -163,7 +163,7 @@ impl Answer {
 
 /// Returns the address at which this server can connect to itself as a client. This is the TLS port if there is no
 /// plaintext port.
-pub fn own_address(local: &Local) -> Address {
+pub fn own_address(local: &LocalSettings) -> Address {
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref()).filter(|_| local.client_port == 0);
     let (addresses, port) =
         secure.map_or((&local.client_addresses, local.client_port), |(addresses, port)| (addresses, *port));
@@ -172,9 +172,9 @@ pub fn own_address(local: &Local) -> Address {
 }
 
 /// Listens on the configured ports. If a port cannot be bound, the server continues without it.
-pub fn start(office: Office) {
+pub fn start(office: AdminState) {
     let operators = &office.config.local.operators;
-    let wished = [(Port::Admin, operators.admin), (Port::Metrics, operators.metrics)];
+    let wished = [(HttpPort::Admin, operators.admin), (HttpPort::Metrics, operators.metrics)];
     let mut listeners = Vec::new();
     for (port, address) in wished.into_iter().filter_map(|(port, address)| Some((port, address?))) {
         match listen(address) {
@@ -194,10 +194,10 @@ pub fn start(office: Office) {
     }
 }
 
-fn hint(port: Port) -> &'static str {
+fn hint(port: HttpPort) -> &'static str {
     match port {
-        Port::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
-        Port::Metrics => "choose another with metricsProvider.httpPort",
+        HttpPort::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
+        HttpPort::Metrics => "choose another with metricsProvider.httpPort",
     }
 }
 
@@ -207,7 +207,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-fn run(office: Arc<Office>, listeners: Vec<(Port, TcpListener)>) {
+fn run(office: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
     // If this fails, the thread keeps its normal priority, which is harmless.
     let _ = rustix::process::nice(NICENESS);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -216,10 +216,10 @@ fn run(office: Arc<Office>, listeners: Vec<(Port, TcpListener)>) {
     };
     runtime.block_on(async {
         let mut tasks = Vec::new();
-        if listeners.iter().any(|(port, _)| *port == Port::Admin) {
+        if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
             tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&office))));
-            tasks.push(tokio::spawn(page::record::keep(Arc::clone(&office))));
-            tasks.push(tokio::spawn(page::record::ask_others(Arc::clone(&office))));
+            tasks.push(tokio::spawn(page::record::poll_server(Arc::clone(&office))));
+            tasks.push(tokio::spawn(page::record::poll_members(Arc::clone(&office))));
         }
         for (port, listener) in listeners {
             match tokio::net::TcpListener::from_std(listener) {
@@ -234,23 +234,23 @@ fn run(office: Arc<Office>, listeners: Vec<(Port, TcpListener)>) {
     });
 }
 
-async fn accept(office: Arc<Office>, port: Port, listener: tokio::net::TcpListener) {
+async fn accept(office: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let idle = Duration::from_millis(office.config.local.operators.idle_timeout_ms.into());
     loop {
         let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
         let Ok((stream, peer)) = listener.accept().await else {
-            sleep(PAUSE).await;
+            sleep(ACCEPT_RETRY_PAUSE).await;
             continue;
         };
         let office = Arc::clone(&office);
         tokio::spawn(async move {
             // A failed handshake is the client's problem, and not worth a log line.
             if let Ok((stream, certificate)) = handshake(&office, port, stream).await {
-                let peer = Peer { address: peer.ip(), is_tls: matches!(stream, Stream::Sealed(_)), certificate };
+                let peer = Peer { address: peer.ip(), is_tls: matches!(stream, Stream::Tls(_)), certificate };
                 match stream {
                     Stream::Plain(stream) => serve(&office, (port, peer), stream, idle).await,
-                    Stream::Sealed(stream) => serve(&office, (port, peer), stream, idle).await,
+                    Stream::Tls(stream) => serve(&office, (port, peer), stream, idle).await,
                 }
             }
             drop(place);
@@ -258,18 +258,22 @@ async fn accept(office: Arc<Office>, port: Port, listener: tokio::net::TcpListen
     }
 }
 
-async fn handshake(office: &Office, port: Port, stream: tokio::net::TcpStream) -> io::Result<(Stream, Certificate)> {
-    let Some(secure) = office.secure.as_ref().filter(|_| port == Port::Admin) else {
+async fn handshake(
+    office: &AdminState,
+    port: HttpPort,
+    stream: tokio::net::TcpStream,
+) -> io::Result<(Stream, Certificate)> {
+    let Some(secure) = office.secure.as_ref().filter(|_| port == HttpPort::Admin) else {
         return Ok((Stream::Plain(stream), Certificate::None));
     };
-    let stream = secure.greet(stream).await?;
+    let stream = secure.accept(stream).await?;
     let certificate = secure.certificate(&stream).await;
     Ok((stream, certificate))
 }
 
 async fn serve(
-    office: &Office,
-    (port, peer): (Port, Peer),
+    office: &AdminState,
+    (port, peer): (HttpPort, Peer),
     stream: impl AsyncRead + AsyncWrite + Unpin,
     idle: Duration,
 ) {
@@ -281,20 +285,21 @@ async fn serve(
     server.timer(TokioTimer::new()).header_read_timeout(idle);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
     // Close connections that stop reading, to free their slot. Client errors are not logged.
-    let life_max = if port == Port::Admin { COPY_MAX } else { LIFE_MAX };
+    let life_max =
+        if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { METRICS_CONNECTION_LIFETIME_MAX };
     if timeout(life_max, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();
-        let _ = timeout(PATIENCE, connection).await;
+        let _ = timeout(QUERY_TIMEOUT, connection).await;
     }
 }
 
-fn silent() -> Answer {
-    Answer::text(
+fn not_responding() -> AdminResponse {
+    AdminResponse::text(
         StatusCode::SERVICE_UNAVAILABLE,
         "the server is not responding: it is starting, stopping or overloaded",
     )
 }
 
-async fn ask(office: &Office, word: Word) -> Option<Report> {
-    timeout(PATIENCE, office.desk.ask(word)).await.ok().flatten()
+async fn query_status(office: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
+    timeout(QUERY_TIMEOUT, office.desk.request(word)).await.ok().flatten()
 }

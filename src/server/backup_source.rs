@@ -12,15 +12,15 @@ use glommio::timer::sleep;
 use ids::Zxid;
 use storage::Disk;
 
-use crate::log::member_store::{COPIER, Keeper};
-use crate::task::request_channel::Desk;
+use crate::log::member_store::{BACKUP_LINK, MemberStore};
+use crate::task::request_channel::RequestChannel;
 
 /// Pause between two checks of a condition that a backup request waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A range of the log that a backup requests.
 #[derive(Clone, Copy, Debug)]
-pub struct Part {
+pub struct LogRange {
     /// The last transaction that the backup has.
     pub after: Zxid,
     /// The last transaction known to be committed. The log may contain later ones.
@@ -29,26 +29,28 @@ pub struct Part {
 
 /// The request channels that serve backups.
 #[derive(Clone, Default)]
-pub struct Copies {
+pub struct BackupChannels {
     /// Returns encoded transactions from the log. A large range is returned only in part. `None` if its start has been
     /// purged.
-    pub log: Desk<Part, Option<Vec<(Zxid, Bytes)>>>,
+    pub log: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
     /// The path of a newly written snapshot. `None` if writing it failed.
-    pub snapshots: Desk<(), Option<PathBuf>>,
+    pub snapshots: RequestChannel<(), Option<PathBuf>>,
     /// The last applied zxid after a sync with the leader. There is no reply if this member has no leader.
-    pub barriers: Desk<(), Zxid>,
+    pub barriers: RequestChannel<(), Zxid>,
     /// How far a backup has read, so that the log after that is kept.
-    pub positions: Desk<retention::Position, ()>,
+    pub positions: RequestChannel<retention::BackupPosition, ()>,
 }
 
 /// Serves requests for ranges of the log, one at a time.
-pub async fn lend_log<D: Disk>(keeper: Rc<Keeper<D>>, desk: Desk<Part, Option<Vec<(Zxid, Bytes)>>>)
-where
+pub async fn serve_log_ranges<D: Disk>(
+    keeper: Rc<MemberStore<D>>,
+    desk: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
+) where
     D::Map: Send,
 {
     loop {
         let question = desk.next().await;
-        let Part { after, upto } = question.asked;
+        let LogRange { after, upto } = question.asked;
         // A member may apply a committed transaction before its own disk has it. Wait for the disk, because an empty
         // reply must mean that nothing is left.
         let is_behind = |log: &storage::Log<D>| log.durable_seq() < upto.to_u64().min(log.last_seq());
@@ -56,6 +58,6 @@ where
             sleep(POLL_INTERVAL).await;
         }
         // The caller may have timed out.
-        drop(question.answer.send(keeper.read(COPIER, after, upto).await));
+        drop(question.answer.send(keeper.read(BACKUP_LINK, after, upto).await));
     }
 }

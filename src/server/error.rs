@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_cause_is_told_once() {
+    fn each_cause_appears_once() {
         let source = io::Error::other("the disk is gone");
         let io = OpenError::Io { doing: "open", path: PathBuf::from("/data/1"), source };
         assert_eq!(with_cause(&io).matches("the disk is gone").count(), 1, "{}", with_cause(&io));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_start_says_why_a_record_is_not_understood() {
+    fn a_recovery_error_includes_why_a_record_cannot_be_decoded() {
         let path = PathBuf::from("/data/log.1");
         let refused = OpenError::Refused { path, seq: 0x10_0000_0007, source: "unknown type 99".into() };
         let text = with_cause(&RunError::Recovery(refused.into()));

@@ -26,34 +26,34 @@ use glommio::task::JoinHandle;
 use storage::{DirLock, OsDisk, Wait};
 use tree::code::Code;
 
-use crate::backup_source::{Copies, lend_log, retention};
+use crate::backup_source::{BackupChannels, retention, serve_log_ranges};
 use crate::error::RunError;
 use crate::link::LinkSettings;
 use crate::link::links::Links;
-use crate::log::member_store::Keeper;
+use crate::log::member_store::MemberStore;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::log::recovery::{self, Recovery};
 use crate::log::server_log::ServerLog;
-use crate::log::wait::{Moments, WaitRule};
-use crate::log::{Glommio, Pipeline};
+use crate::log::wait::{RecentLoad, WaitRule};
+use crate::log::{Glommio, LogTasks};
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::FromLog;
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
 use crate::security::certificates::Certificates;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
-use crate::serve::inspect::browse::{Shown, Wish};
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::start::dump::DumpEntry;
 use crate::task::notify::Notify;
-use crate::task::request_channel::Desk;
+use crate::task::request_channel::RequestChannel;
 use shared::Shared;
 use turn::Roles;
-use wiring::{LinkEnds, Loaded, LogEnds, Wired, Wiring};
+use wiring::{LinkEnds, LogEnds, RecoveredData, Wired, Wiring};
 
 /// The configuration and shared handles that every executor receives.
 #[derive(Clone)]
-pub struct Common {
+pub struct ExecutorContext {
     /// The server's configuration.
     pub config: Config,
     /// Which executor holds which roles, as text.
@@ -65,11 +65,11 @@ pub struct Common {
     /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
     /// Lets other threads request status reports from a serving core.
-    pub desk: Desk<Word, Report>,
+    pub desk: RequestChannel<FourLetterCommand, StatusReport>,
     /// Lets other threads read znodes.
-    pub views: Desk<Wish, Result<Shown, Code>>,
+    pub views: RequestChannel<NodeQuery, Result<NodeView, Code>>,
     /// Lets other threads request snapshots and log for backups.
-    pub copies: Copies,
+    pub copies: BackupChannels,
     /// Delivers reloaded settings.
     pub reloads: Reloads,
     /// The TLS configuration of the client port.
@@ -86,12 +86,12 @@ pub struct Common {
 ///
 /// # Errors
 /// A role failed to start, or the server had to stop.
-pub async fn live(common: Common, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
+pub async fn run_executor(common: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
     let relief = Rc::new(Notify::default());
     let Wired { serve, replica, log, link, loaded } = wiring.connect(&relief).await;
     let paths = DataPaths::new(&common.config);
     let mut life =
-        Life { common, paths, log: None, roles: None, accepting: None, links: None, requests: Rc::default() };
+        ExecutorState { common, paths, log: None, roles: None, accepting: None, links: None, requests: Rc::default() };
     if let Some(ends) = log {
         life.start_log(ends, loaded.is_none()).await?;
     }
@@ -101,16 +101,16 @@ pub async fn live(common: Common, wiring: Wiring, dump: DumpEntry) -> Result<(),
         let Ok(loaded) = loaded.await else { return Ok(()) };
         life.start_roles(loaded, serve, replica, relief).await?;
     }
-    life.answer_for(dump);
+    life.serve_thread_dumps(dump);
     let reason = life.common.stop.wait().await;
     life.end(reason).await
 }
 
 /// The roles running on this executor.
-struct Life {
-    common: Common,
+struct ExecutorState {
+    common: ExecutorContext,
     paths: DataPaths,
-    log: Option<LogLife>,
+    log: Option<LogRole>,
     roles: Option<Rc<Roles>>,
     accepting: Option<JoinHandle<io::Result<()>>>,
     links: Option<Rc<Links>>,
@@ -119,18 +119,18 @@ struct Life {
 }
 
 /// The state of the log role, on the executor that runs it.
-struct LogLife {
+struct LogRole {
     log: Rc<ServerLog>,
     /// Notified when the replica has sent `End`.
     ended: Rc<Notify>,
     _locks: Vec<DirLock>,
 }
 
-impl Life {
+impl ExecutorState {
     /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
         let config = &self.common.config;
-        recovery::restored::take_place(config)?;
+        recovery::restored::activate(config)?;
         // Check before locking, because locking creates files.
         recovery::refuse_foreign_data(config, &self.paths)?;
         let locks = recovery::lock(&self.paths, config)?;
@@ -143,22 +143,22 @@ impl Life {
         for delivery in ends.deliveries {
             let (tree, snapshot_dir) = (Arc::clone(&tree), snapshot_dir.clone());
             // The receiving executor may have stopped already.
-            drop(delivery.send(Loaded { tree, epochs, snapshot_dir, record_len_max, cost }));
+            drop(delivery.send(RecoveredData { tree, epochs, snapshot_dir, record_len_max, cost }));
         }
         drop(tree);
         let (log, ended) = (Rc::clone(keeper.log()), Rc::new(Notify::default()));
         let pipeline = self.pipeline(keeper, ends.to_replica, is_alone);
         pipeline.spawn();
-        glommio::spawn_local(lend_log(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
+        glommio::spawn_local(serve_log_ranges(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
         let (positions, held_mib) = (self.common.copies.positions.clone(), config.local.storage.backup_log_max_mib);
         glommio::spawn_local(retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
         glommio::spawn_local(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
-        self.log = Some(LogLife { log, ended, _locks: locks });
+        self.log = Some(LogRole { log, ended, _locks: locks });
         Ok(())
     }
 
-    fn pipeline(&self, keeper: Keeper<OsDisk>, reports: Outlet<FromLog>, is_alone: bool) -> Pipeline {
-        Pipeline {
+    fn pipeline(&self, keeper: MemberStore<OsDisk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks {
+        LogTasks {
             log: Rc::clone(keeper.log()),
             keeper: Rc::new(keeper),
             runtime: Glommio,
@@ -177,7 +177,7 @@ impl Life {
         match self.common.config.local.storage.strategy {
             LogStrategy::Blocking => WaitRule::Always(Wait::Blocking),
             LogStrategy::Auto if is_alone => WaitRule::Always(Wait::Blocking),
-            LogStrategy::Auto if !self.common.has_peers => WaitRule::ByMoment(Moments::default()),
+            LogStrategy::Auto if !self.common.has_peers => WaitRule::ByMoment(RecentLoad::default()),
             _ => WaitRule::Always(Wait::Async),
         }
     }

@@ -29,17 +29,17 @@ use ids::Zxid;
 use output::cause::with_cause;
 use storage::{AppendError, Disk, OsDisk, Wait};
 
-use crate::executor::shared::{Room, Shared};
+use crate::executor::shared::{LogRoom, Shared};
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
-use crate::process::signals::{Reason, Stop};
+use crate::process::signals::{Stop, StopReason};
 use crate::task::notify::Notify;
-use member_store::Keeper;
-use server_log::{ServerLog, Synced, Taken};
+use member_store::MemberStore;
+use server_log::{AppendTotals, ServerLog, Synced};
 use wait::WaitRule;
 
 /// How long the log must be idle before its last batch is confirmed by `Log::mark`.
-const QUIET: Duration = Duration::from_secs(1);
+const IDLE_BEFORE_MARK: Duration = Duration::from_secs(1);
 
 /// Delay between attempts to create a segment on a full disk, and between checks of the free space.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
@@ -72,11 +72,11 @@ impl Runtime for Glommio {
 }
 
 /// The state shared by the log role's tasks.
-pub struct Pipeline<D: Disk = OsDisk, R = Glommio> {
+pub struct LogTasks<D: Disk = OsDisk, R = Glommio> {
     /// The log.
     pub log: Rc<ServerLog<D>>,
     /// Executes the disk operations that only ensemble members need, on the log and the epochs.
-    pub keeper: Rc<Keeper<D>>,
+    pub keeper: Rc<MemberStore<D>>,
     /// The runtime that the tasks run on.
     pub runtime: R,
     /// The sync progress that has already been reported to the replica.
@@ -95,9 +95,9 @@ pub struct Pipeline<D: Disk = OsDisk, R = Glommio> {
     pub requests: Rc<Cell<u64>>,
 }
 
-impl<D: Disk, R: Clone> Clone for Pipeline<D, R> {
-    fn clone(&self) -> Pipeline<D, R> {
-        Pipeline {
+impl<D: Disk, R: Clone> Clone for LogTasks<D, R> {
+    fn clone(&self) -> LogTasks<D, R> {
+        LogTasks {
             log: Rc::clone(&self.log),
             keeper: Rc::clone(&self.keeper),
             runtime: self.runtime.clone(),
@@ -112,17 +112,17 @@ impl<D: Disk, R: Clone> Clone for Pipeline<D, R> {
     }
 }
 
-impl<D: Disk + 'static, R: Runtime> Pipeline<D, R>
+impl<D: Disk + 'static, R: Runtime> LogTasks<D, R>
 where
     D::Map: Send,
 {
     /// Starts the log's background tasks, which are needed on whichever executor it runs.
     pub fn spawn(&self) {
-        self.look_for_room();
+        self.publish_room();
         self.runtime.spawn(self.clone().sync());
-        self.runtime.spawn(self.clone().mark_when_quiet());
+        self.runtime.spawn(self.clone().mark_when_idle());
         self.runtime.spawn(self.clone().prepare_segments());
-        if self.log.log().look_at_disk() {
+        if self.log.log().check_free_space() {
             self.runtime.spawn(self.clone().watch_disk());
         }
     }
@@ -131,9 +131,9 @@ where
     async fn watch_disk(self) {
         let mut is_short = false;
         loop {
-            self.log.log().look_at_disk();
-            self.look_for_room();
-            let was_short = std::mem::replace(&mut is_short, self.log.log().is_short());
+            self.log.log().check_free_space();
+            self.publish_room();
+            let was_short = std::mem::replace(&mut is_short, self.log.log().is_low_on_space());
             if is_short && !was_short {
                 tracing::error!(
                     "the log disk is nearly full: writes are rejected, reads continue; free some space, and \
@@ -158,11 +158,11 @@ where
             let started = Instant::now();
             let wait = self.choose_wait(started);
             if let Err(error) = self.log.sync_by(wait).await {
-                return self.failed(&error);
+                return self.stop_on_error(&error);
             }
             let took = started.elapsed();
             self.wait.borrow_mut().on_synced(took);
-            self.look_for_room();
+            self.publish_room();
             self.report_synced(took, wait);
             if took > self.sync_warning {
                 tracing::warn!(?took, "slow fsync of the log, which delays every write (see fsync.warningthresholdms)");
@@ -172,7 +172,7 @@ where
 
     fn choose_wait(&self, now: Instant) -> Wait {
         let (taken, synced) = (self.log.taken(), self.log.synced().taken);
-        let batch = Taken { entries: taken.entries - synced.entries, bytes: taken.bytes - synced.bytes };
+        let batch = AppendTotals { entries: taken.entries - synced.entries, bytes: taken.bytes - synced.bytes };
         let others = self.requests.get().saturating_sub(taken.entries);
         self.wait.borrow_mut().choose(batch, others, now)
     }
@@ -188,22 +188,22 @@ where
     }
 
     /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`].
-    async fn mark_when_quiet(self) {
+    async fn mark_when_idle(self) {
         let mut before = self.log.taken();
         loop {
-            self.runtime.sleep(QUIET).await;
+            self.runtime.sleep(IDLE_BEFORE_MARK).await;
             let taken = self.log.taken();
             if std::mem::replace(&mut before, taken) == taken
                 && let Err(error) = self.log.mark().await
             {
-                return self.failed(&error);
+                return self.stop_on_error(&error);
             }
         }
     }
 
-    fn failed(&self, error: &(dyn Error + 'static)) {
+    fn stop_on_error(&self, error: &(dyn Error + 'static)) {
         self.report(FromLog::Failed);
-        self.stop.set(Reason::Fatal(format!(
+        self.stop.set(StopReason::Fatal(format!(
             "{}; no more writes are acknowledged, because the state of the disk is unknown",
             with_cause(error)
         )));
@@ -216,8 +216,8 @@ where
 
     /// Publishes whether the log can accept writes. A replica on another executor needs this; one on the same executor
     /// asks the log directly.
-    fn look_for_room(&self) {
-        self.log.take_waiting();
+    fn publish_room(&self) {
+        self.log.append_queued();
         if self.shared.set_log_room(self.log.room()) {
             self.report(FromLog::Room);
         }
@@ -236,19 +236,19 @@ where
                         }
                     }
                     ToLog::PurgeBefore(oldest) => {
-                        self.log.want_purge(oldest);
+                        self.log.request_purge(oldest);
                         let log = Rc::clone(&self.log);
                         self.runtime.spawn(async move { log.purge().await });
                     }
-                    ToLog::End => ended.ring(),
+                    ToLog::End => ended.notify(),
                     order => {
-                        if let Err(error) = self.carry_out(order).await {
-                            return self.failed(&error);
+                        if let Err(error) = self.execute(order).await {
+                            return self.stop_on_error(&error);
                         }
                     }
                 }
             }
-            self.look_for_room();
+            self.publish_room();
         }
     }
 
@@ -256,7 +256,7 @@ where
     async fn append(&self, zxid: Zxid, entry: &[u8]) {
         while let Err(error) = self.log.append(zxid, entry) {
             assert!(error != AppendError::TooLong, "the replica has checked the length");
-            self.shared.set_log_room(if self.log.room() == Room::Out { Room::Out } else { Room::Soon });
+            self.shared.set_log_room(if self.log.room() == LogRoom::Out { LogRoom::Out } else { LogRoom::Soon });
             self.runtime.sleep(NO_ROOM_PAUSE).await;
         }
     }
@@ -282,7 +282,7 @@ where
                 }
             }
             self.log.set_disk_full(is_full);
-            self.look_for_room();
+            self.publish_room();
             // Report unconditionally: a writer may have started to wait for this segment after the last check.
             self.report(FromLog::Room);
             if is_full {

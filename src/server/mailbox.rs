@@ -60,7 +60,7 @@ pub enum Inlet<T: Send + 'static> {
 pub struct Near<T> {
     queue: RefCell<VecDeque<T>>,
     waiting_bytes: Cell<usize>,
-    bell: Notify,
+    posted: Notify,
     /// Whether a task receives the messages. Only then can the queue build up.
     has_task: Cell<bool>,
     /// Notified when that task has emptied a full queue.
@@ -85,7 +85,7 @@ pub fn near<T: Send + 'static>(relief: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
     let near = Rc::new(Near {
         queue: RefCell::default(),
         waiting_bytes: Cell::new(0),
-        bell: Notify::default(),
+        posted: Notify::default(),
         has_task: Cell::new(false),
         relief,
     });
@@ -93,7 +93,7 @@ pub fn near<T: Send + 'static>(relief: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
 }
 
 /// One executor's ends of a mailbox, before they are connected on its thread.
-pub enum Ends<T: Send + 'static> {
+pub enum MailboxEnds<T: Send + 'static> {
     /// The sender and the receiver are both on this executor.
     Both,
     /// Only the sender is on this executor.
@@ -102,15 +102,15 @@ pub enum Ends<T: Send + 'static> {
     Inlet(SharedReceiver<Vec<T>>),
 }
 
-impl<T: Send + 'static> Ends<T> {
+impl<T: Send + 'static> MailboxEnds<T> {
     /// Creates a mailbox between two executors. Returns the sender's end and the receiver's end.
-    pub fn apart() -> (Ends<T>, Ends<T>) {
+    pub fn between_executors() -> (MailboxEnds<T>, MailboxEnds<T>) {
         let (sender, receiver) = shared_channel::new_bounded(BATCHES_MAX);
-        (Ends::Outlet(sender), Ends::Inlet(receiver))
+        (MailboxEnds::Outlet(sender), MailboxEnds::Inlet(receiver))
     }
 }
 
-impl<T: Send + Weigh + 'static> Ends<T> {
+impl<T: Send + Weigh + 'static> MailboxEnds<T> {
     /// Connects the ends. Must be called on the executor that will use them. `relief` is notified whenever the mailbox
     /// has room again after being full.
     ///
@@ -118,11 +118,11 @@ impl<T: Send + Weigh + 'static> Ends<T> {
     /// in the same order.
     pub async fn connect(self, relief: &Rc<Notify>) -> (Option<Outlet<T>>, Option<Inlet<T>>) {
         match self {
-            Ends::Both => {
+            MailboxEnds::Both => {
                 let (outlet, inlet) = near(Rc::clone(relief));
                 (Some(outlet), Some(inlet))
             }
-            Ends::Outlet(sender) => {
+            MailboxEnds::Outlet(sender) => {
                 let far = Rc::new(Far {
                     sender: sender.connect().await,
                     waiting: RefCell::new(Vec::new()),
@@ -134,7 +134,7 @@ impl<T: Send + Weigh + 'static> Ends<T> {
                 glommio::spawn_local(Rc::clone(&far).deliver()).detach();
                 (Some(Outlet(Sending::Far(far))), None)
             }
-            Ends::Inlet(receiver) => (None, Some(Inlet::Far(receiver.connect().await))),
+            MailboxEnds::Inlet(receiver) => (None, Some(Inlet::Far(receiver.connect().await))),
         }
     }
 }
@@ -146,7 +146,7 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
             Sending::Near(near) => {
                 near.waiting_bytes.set(near.waiting_bytes.get() + message.weight_bytes());
                 near.queue.borrow_mut().push_back(message);
-                near.bell.ring();
+                near.posted.notify();
             }
             Sending::Far(far) => {
                 far.waiting_bytes.set(far.waiting_bytes.get() + message.weight_bytes());
@@ -193,18 +193,18 @@ impl<T: Send + Weigh + 'static> Far<T> {
 
     fn dispatch(&self) {
         while !self.is_stuck.get() {
-            let Some(batch) = self.cut_batch() else { return };
+            let Some(batch) = self.take_batch() else { return };
             // If the receiver has stopped, the batch is dropped.
             if let Err(GlommioError::WouldBlock(ResourceType::Channel(batch))) = self.sender.try_send(batch) {
                 self.put_back(batch);
                 self.is_stuck.set(true);
-                self.stuck.ring();
+                self.stuck.notify();
             }
         }
     }
 
     /// Removes up to one batch from the front of the queue.
-    fn cut_batch(&self) -> Option<Vec<T>> {
+    fn take_batch(&self) -> Option<Vec<T>> {
         let waiting = &mut *self.waiting.borrow_mut();
         if waiting.is_empty() {
             return None;
@@ -231,14 +231,14 @@ impl<T: Send + Weigh + 'static> Far<T> {
     async fn deliver(self: Rc<Self>) {
         loop {
             self.stuck.wait().await;
-            while let Some(batch) = self.cut_batch() {
+            while let Some(batch) = self.take_batch() {
                 if self.sender.send(batch).await.is_err() {
                     self.waiting.borrow_mut().clear();
                     self.waiting_bytes.set(0);
                 }
             }
             self.is_stuck.set(false);
-            self.relief.ring();
+            self.relief.notify();
         }
     }
 }
@@ -289,12 +289,12 @@ impl<T: Send + 'static> Inlet<T> {
                 let queue = mem::take(&mut *near.queue.borrow_mut());
                 near.waiting_bytes.set(0);
                 if was_full {
-                    near.relief.ring();
+                    near.relief.notify();
                 }
                 if !queue.is_empty() {
                     return Some(queue.into());
                 }
-                near.bell.wait().await;
+                near.posted.wait().await;
             },
             Inlet::Far(receiver) => receiver.recv().await,
         }

@@ -27,7 +27,7 @@ use std::time::Duration;
 use ids::Sid;
 
 use figures::LATENCY_MAX_US;
-pub use figures::{Figures, RequestLatency, Sizes, Spread, Times, decimal_text};
+pub use figures::{LatencyHistogram, RequestLatency, Sizes, SummaryStats, ValueHistogram, decimal_text};
 pub use names::{Counter, Latency, Summary};
 
 /// Maximum number of top-level znodes whose quota violations are counted separately.
@@ -37,10 +37,10 @@ const NAMESPACES_MAX: usize = 1000;
 #[derive(Clone, Debug)]
 pub struct Metrics {
     counters: Vec<u64>,
-    summaries: Vec<Spread>,
-    latencies: Vec<Times>,
+    summaries: Vec<ValueHistogram>,
+    latencies: Vec<LatencyHistogram>,
     /// The lag of each learner of this leader, in unacknowledged transactions and in ms.
-    learners: BTreeMap<Sid, [Spread; 2]>,
+    learners: BTreeMap<Sid, [ValueHistogram; 2]>,
     /// Requests rejected by a hard quota, by the first path component.
     over_quota: BTreeMap<Box<str>, u64>,
     /// Frames read, including four-letter commands.
@@ -66,8 +66,8 @@ impl Metrics {
     pub fn new() -> Metrics {
         Metrics {
             counters: vec![0; Counter::NAMES.len()],
-            summaries: vec![Spread::default(); Summary::NAMES.len()],
-            latencies: Latency::units_us().map(Times::new).collect(),
+            summaries: vec![ValueHistogram::default(); Summary::NAMES.len()],
+            latencies: Latency::units_us().map(LatencyHistogram::new).collect(),
             learners: BTreeMap::new(),
             over_quota: BTreeMap::new(),
             packets_received: 0,
@@ -84,17 +84,17 @@ impl Metrics {
     }
 
     /// Returns the value of `counter`.
-    pub fn counted(&self, counter: Counter) -> u64 {
+    pub fn counter_value(&self, counter: Counter) -> u64 {
         self.counters[counter as usize]
     }
 
     /// Records one `value` of `summary`.
-    pub fn note(&mut self, summary: Summary, value: u64) {
+    pub fn record(&mut self, summary: Summary, value: u64) {
         self.summaries[summary as usize].add(value);
     }
 
     /// Records a learner's lag.
-    pub fn behind(&mut self, learner: Sid, txns: u64, ms: u64) {
+    pub fn record_learner_lag(&mut self, learner: Sid, txns: u64, ms: u64) {
         let [size, time] = self.learners.entry(learner).or_default();
         size.add(txns);
         time.add(ms);
@@ -188,9 +188,9 @@ mod tests {
     #[test]
     fn merging_two_cores_keeps_extremes_and_sums() {
         let (mut one, mut two) = (Metrics::new(), Metrics::new());
-        one.note(Summary::Fsync, 4);
-        two.note(Summary::Fsync, 2);
-        two.note(Summary::Fsync, 9);
+        one.record(Summary::Fsync, 4);
+        two.record(Summary::Fsync, 2);
+        two.record(Summary::Fsync, 9);
         two.time(Latency::StageSync, Duration::from_micros(120));
         two.answered(Duration::from_millis(3), 2);
         one.merge(&two);

@@ -41,19 +41,19 @@ use tree::tree::Tree;
 use tree::txn::TxnOp;
 use zab::message::LinkId;
 
-use crate::executor::shared::{Room, Shared};
+use crate::executor::shared::{LogRoom, Shared};
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Asked, Committed, Origin, Stages, ToReplica, ToServe, Write};
+use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, StageTimes, ToReplica, ToServe, Write};
 use crate::metrics::{Counter, Latency, Metrics};
-use crate::serve::four_letter::facts::{Facts, ReplicaFacts, SurveyId};
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::facts::{ReplicaStatus, RoleStatus, StatusQueryId};
+use crate::serve::four_letter::word::FourLetterCommand;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 use log_port::LogPort;
 use member::{Member, MemberParts};
 use snapshots::SnapshotControl;
-use syncs::Syncs;
+use syncs::SyncHistory;
 
 /// The arguments of [`Replica::new`].
 pub struct ReplicaParts {
@@ -87,9 +87,9 @@ pub struct ReplicaParts {
 
 /// The current owner of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Holder {
+enum SessionOwner {
     /// A client connection on this server.
-    Here(Origin),
+    Here(ClientConn),
     /// A learner of this leader, identified by its link.
     There(LinkId),
 }
@@ -106,7 +106,7 @@ pub struct Replica {
     prep: Prep,
     settings: PrepSettings,
     sessions: SessionTracker,
-    owners: HashMap<SessionId, Holder>,
+    owners: HashMap<SessionId, SessionOwner>,
     /// Sessions that have expired and are marked as closing, but whose close is not logged yet. Bounded by the number
     /// of sessions.
     expired: VecDeque<SessionId>,
@@ -121,7 +121,7 @@ pub struct Replica {
     outstanding: VecDeque<Arc<Committed>>,
     prepared: Zxid,
     durable: Zxid,
-    syncs: Syncs,
+    syncs: SyncHistory,
     /// The last zxid that may be announced: durable here on a standalone server, or on a quorum in an ensemble.
     committed: Zxid,
     announced: Zxid,
@@ -141,7 +141,7 @@ pub struct Replica {
     member: Option<Box<Member>>,
     accepting: bool,
     /// When a write was last logged as rejected to protect Java members.
-    spared_java_at: Option<Millis>,
+    java_warning_at: Option<Millis>,
     /// Transactions and log bytes since the last snapshot began, and the thresholds for the next one.
     since_snapshot: (u64, u64),
     snapshot_at: (u64, u64),
@@ -178,7 +178,7 @@ impl Replica {
         } = parts;
         let snapshot_control = Rc::new(SnapshotControl::default());
         let last = tree.borrow().last_zxid();
-        let seen = member::seen_members(&tree.borrow());
+        let seen = member::config_in_tree(&tree.borrow());
         if member.is_some() {
             snapshot_control.set_durable(last);
         }
@@ -191,7 +191,7 @@ impl Replica {
         Replica {
             tree,
             applies,
-            effects: Effects::deaf(),
+            effects: Effects::without_changes(),
             prep: Prep::new(),
             settings,
             sessions,
@@ -204,7 +204,7 @@ impl Replica {
             outstanding: VecDeque::new(),
             prepared: last,
             durable: last,
-            syncs: Syncs::default(),
+            syncs: SyncHistory::default(),
             committed: last,
             announced: last,
             behind_bytes,
@@ -218,7 +218,7 @@ impl Replica {
             member: member.map(|parts| Box::new(Member::new(parts, last, seen, now))),
             members_changed: Rc::new(Notify::default()),
             accepting: true,
-            spared_java_at: None,
+            java_warning_at: None,
             since_snapshot: (0, 0),
             snapshot_at: NOT_DUE,
             snapshot_due: Rc::new(Notify::default()),
@@ -235,8 +235,8 @@ impl Replica {
         match message {
             ToReplica::Touch(session) if self.leads() || self.is_local(session) => self.touch(session, now),
             ToReplica::Touch(session) => self.note_touch(session),
-            ToReplica::Ask(survey, word) => self.ask(survey, word, now),
-            ToReplica::Facts(survey, facts) => self.tell(survey.core, ToServe::Facts(survey, facts)),
+            ToReplica::Ask(survey, word) => self.start_survey(survey, word, now),
+            ToReplica::Facts(survey, facts) => self.post_to_core(survey.core, ToServe::Facts(survey, facts)),
             message if !self.held.is_empty() || self.must_wait() => self.held.push_back(message),
             message => self.handle_in_order(message, now),
         }
@@ -263,8 +263,8 @@ impl Replica {
             }
             ToReplica::Close { asked, session, cxid } => self.close_session(asked, session, cxid, now),
             ToReplica::Sync { asked, .. } if self.member.is_some() => self.sync_here(asked),
-            ToReplica::Sync { asked: Asked { origin, ticket }, .. } => {
-                self.tell(origin.core, ToServe::Synced { conn: origin.conn, ticket });
+            ToReplica::Sync { asked: ReplyTo { origin, ticket }, .. } => {
+                self.post_to_core(origin.core, ToServe::Synced { conn: origin.conn, ticket });
             }
             // The leader keeps the session's last owner, so that it can reject stale requests that a learner forwards
             // late.
@@ -277,23 +277,23 @@ impl Replica {
     }
 
     /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
-    pub fn prefetch_asked(&self, messages: &[ToReplica]) {
+    pub fn prefetch_requests(&self, messages: &[ToReplica]) {
         let paths = messages.iter().filter_map(|message| match message {
-            ToReplica::Write(write) => codec::request::path_in_front(&write.body),
+            ToReplica::Write(write) => codec::request::peek_path(&write.body),
             _ => None,
         });
         self.tree.borrow().prefetch(paths);
     }
 
     fn write(&mut self, write: &Write, now: Now) {
-        let Asked { origin, ticket } = write.asked;
+        let ReplyTo { origin, ticket } = write.asked;
         if self.sessions.state(write.session) != SessionState::Open && !self.is_local(write.session) {
-            return self.tell(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
+            return self.post_to_core(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
         }
-        if self.is_foreign(write.session, origin) {
-            return self.tell(origin.core, ToServe::Kicked(origin.conn));
+        if self.is_not_owner(write.session, origin) {
+            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
         }
-        if self.turns_away(write.asked) {
+        if self.reject_if_unavailable(write.asked) {
             return;
         }
         let decoded = match wire::Request::decode(write.op, &write.body) {
@@ -319,7 +319,7 @@ impl Replica {
         if let wire::Request::Reconfig(request) = decoded
             && self.member.is_some()
         {
-            return match self.next_members(request) {
+            return match self.next_config(request) {
                 Ok(text) => act(self, Some(&Request::Reconfig { text: Some(&text) })),
                 Err(code) => act(self, Some(&Request::Refused(code))),
             };
@@ -330,7 +330,7 @@ impl Replica {
     /// Opens the election and quorum ports, if this server is a member of an ensemble.
     pub fn open_member_ports(&self) {
         if let Some(member) = &self.member {
-            member.tell_hosts();
+            member.send_hosts_to_link();
             member.link().post(ToLink::Listen);
         }
     }
@@ -339,46 +339,46 @@ impl Replica {
     pub fn delete_container(&mut self, path: &str, now: Now) {
         if self.has_room() {
             let request = Request::DeleteContainer { path };
-            self.order(&request, &Order::by_server(SessionId::NONE), now);
+            self.order(&request, &RequestSource::by_server(SessionId::NONE), now);
         }
     }
 
     /// Collects the data for a four-letter command from the replica and all serving cores. The results go to the core
     /// that received the command.
-    fn ask(&mut self, survey: SurveyId, word: Word, now: Now) {
+    fn start_survey(&mut self, survey: StatusQueryId, word: FourLetterCommand, now: Now) {
         let by_expiry = |sessions: &SessionTracker| {
-            let buckets = sessions.buckets().filter(|_| word == Word::Dump);
+            let buckets = sessions.buckets().filter(|_| word == FourLetterCommand::Dump);
             buckets.map(|(due, ids)| (due, ids.collect())).collect()
         };
         let ensemble = self.ensemble_facts(now.monotonic);
-        if let Some(ensemble) = ensemble.as_ref().filter(|_| word == Word::Mntr) {
+        if let Some(ensemble) = ensemble.as_ref().filter(|_| word == FourLetterCommand::Mntr) {
             // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
             self.note_lag(&ensemble.members);
         }
-        let facts = ReplicaFacts {
+        let facts = ReplicaStatus {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),
             local_sessions: self.local_sessions().map_or(0, SessionTracker::len),
             outstanding: self.outstanding.len(),
-            has_room: self.log.room() != Room::Out,
+            has_room: self.log.room() != LogRoom::Out,
             ensemble,
             expiries: self.leads().then(|| by_expiry(&self.sessions)),
             local_expiries: self.local_sessions().map(by_expiry),
         };
-        if word == Word::Srst {
+        if word == FourLetterCommand::Srst {
             self.metrics.reset();
         }
         for core in &self.serve {
             core.post(ToServe::Ask(survey, word));
         }
-        self.tell(survey.core, ToServe::Facts(survey, Box::new(Facts::Replica(facts))));
+        self.post_to_core(survey.core, ToServe::Facts(survey, Box::new(RoleStatus::Replica(facts))));
     }
 
-    fn tell(&self, core: u16, message: ToServe) {
+    fn post_to_core(&self, core: u16, message: ToServe) {
         self.serve[usize::from(core)].post(message);
     }
 
-    fn refuse(&self, asked: Asked, code: Code) {
-        self.tell(asked.origin.core, ToServe::Refused { conn: asked.origin.conn, ticket: asked.ticket, code });
+    fn refuse(&self, asked: ReplyTo, code: Code) {
+        self.post_to_core(asked.origin.core, ToServe::Refused { conn: asked.origin.conn, ticket: asked.ticket, code });
     }
 
     /// Returns the ensemble state, or `None` on a standalone server.
@@ -419,7 +419,7 @@ impl Replica {
         self.since_snapshot.1 += bytes;
         if self.since_snapshot.0 >= self.snapshot_at.0 || self.since_snapshot.1 >= self.snapshot_at.1 {
             self.snapshot_at = NOT_DUE;
-            self.snapshot_due.ring();
+            self.snapshot_due.notify();
         }
     }
 
@@ -436,20 +436,20 @@ impl Replica {
 
     /// Whether the log is temporarily unable to take writes.
     fn lacks_room(&self) -> bool {
-        self.accepting && self.log.room() == Room::Soon
+        self.accepting && self.log.room() == LogRoom::Soon
     }
 
     /// Whether writes must be rejected. A log on another executor may have become temporarily full since `must_wait`
     /// was checked; the write is then ordered anyway and waits at the log.
     fn refuses_writes(&self) -> bool {
-        !self.accepting || self.log.room() == Room::Out
+        !self.accepting || self.log.room() == LogRoom::Out
     }
 
     /// Returns whether the write is rejected, and sends the client an error if so.
     ///
     /// During shutdown no error is sent. The client would treat an error as final, but after a closed connection it
     /// tries the next server.
-    fn turns_away(&self, asked: Asked) -> bool {
+    fn reject_if_unavailable(&self, asked: ReplyTo) -> bool {
         if self.accepting && self.refuses_writes() {
             self.refuse(asked, Code::SystemError);
         }
@@ -458,11 +458,11 @@ impl Replica {
 
     /// Whether the server may order a write of its own now. If not, it can retry later.
     fn has_room(&self) -> bool {
-        self.accepting && self.leads() && !self.is_paused() && self.log.room() == Room::Free
+        self.accepting && self.leads() && !self.is_paused() && self.log.room() == LogRoom::Free
     }
 
     fn order_write(&mut self, request: &Request<'_>, write: &Write, now: Now) {
-        let order = Order {
+        let order = RequestSource {
             asked: Some(write.asked),
             session: write.session,
             cxid: write.cxid,
@@ -472,8 +472,8 @@ impl Replica {
         self.order(request, &order, now);
     }
 
-    fn order(&mut self, request: &Request<'_>, order: &Order<'_>, now: Now) {
-        self.look_at_neighbours(request, now);
+    fn order(&mut self, request: &Request<'_>, order: &RequestSource<'_>, now: Now) {
+        self.protect_java_members(request, now);
         // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
         let zxid = match self.member {
             Some(_) => self.prepared.next().expect("a leader starts a new epoch long before the counter overflows"),
@@ -498,7 +498,7 @@ impl Replica {
             self.metrics.time(Latency::ClosePrep, began.elapsed());
         }
         if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
-            let path = order.frame.and_then(|frame| str::from_utf8(codec::request::path_in_front(frame)?).ok());
+            let path = order.frame.and_then(|frame| str::from_utf8(codec::request::peek_path(frame)?).ok());
             self.metrics.over_quota(path.unwrap_or_default());
         }
         let hashes = self.prep.hashes();
@@ -509,7 +509,7 @@ impl Replica {
                 txn,
                 hashes,
                 asked: order.asked,
-                stages: Stages::new(now.instant),
+                stages: StageTimes::new(now.instant),
             }));
             return self.propose(zxid, entry, now);
         }
@@ -520,7 +520,7 @@ impl Replica {
             txn,
             hashes,
             asked: order.asked,
-            stages: Stages::new(now.instant),
+            stages: StageTimes::new(now.instant),
         }));
     }
 
@@ -532,24 +532,24 @@ impl Replica {
     }
 
     /// Whether `origin` does not own the session. A held request can outlive its connection's ownership.
-    fn is_foreign(&self, session: SessionId, origin: Origin) -> bool {
-        self.owners.get(&session) != Some(&Holder::Here(origin))
+    fn is_not_owner(&self, session: SessionId, origin: ClientConn) -> bool {
+        self.owners.get(&session) != Some(&SessionOwner::Here(origin))
     }
 }
 
 /// The sender of a request being ordered, and where to reply.
-struct Order<'a> {
-    asked: Option<Asked>,
+struct RequestSource<'a> {
+    asked: Option<ReplyTo>,
     session: SessionId,
     cxid: Xid,
     identities: &'a [Identity],
     frame: Option<&'a bytes::Bytes>,
 }
 
-impl Order<'_> {
+impl RequestSource<'_> {
     /// For a request that the server itself issues.
-    fn by_server(session: SessionId) -> Order<'static> {
-        Order { asked: None, session, cxid: Xid::new(0), identities: &[], frame: None }
+    fn by_server(session: SessionId) -> RequestSource<'static> {
+        RequestSource { asked: None, session, cxid: Xid::new(0), identities: &[], frame: None }
     }
 }
 

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ids::{Millis, SessionId, Zxid};
-use net::buffer::{Kept, ReceiveBuffer};
+use net::buffer::{ReceiveBuffer, RequestCopier};
 use net::conn::Flushed;
 use tree::effects::Effects;
 use tree::tree::Tree;
@@ -41,16 +41,16 @@ use tree::watch::Watches;
 
 use crate::executor::shared::Shared;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Asked, ConnId, Mode, Origin, ToReplica};
+use crate::mailbox::messages::{ClientConn, ConnId, Mode, ReplyTo, ToReplica};
 use crate::metrics::{Counter, Latency, Metrics, Summary};
 use crate::task::clock::Now;
-use crate::task::log_throttle::Troubles;
+use crate::task::log_throttle::LogThrottle;
 use crate::task::notify::Notify;
-use auth::login::Login;
+use auth::login::SaslState;
 use connection::{Conn, Phase};
-use inspect::top::Heavy;
-use limits::backpressure::{Cause, Lines, Turn};
-use limits::budget::Budget;
+use inspect::top::RequestSampler;
+use limits::backpressure::{PauseCause, ReadPass, WaitQueues};
+use limits::budget::MemoryBudget;
 use queue::Backlog;
 use settings::ServeSettings;
 
@@ -67,14 +67,14 @@ const FIRST_FRAME_MAX: usize = 1024;
 
 /// Maximum bytes of unsent notifications for a client that does not read. Beyond this it is disconnected. It recovers
 /// missed events with setWatches when it reconnects.
-const NOTIFIED_MAX_BYTES: usize = 8 << 20;
+const UNSENT_NOTIFICATIONS_MAX_BYTES: usize = 8 << 20;
 
 /// Maximum connections flushed in one turn: about 1 ms of work.
 const FLUSH_TURN_MAX: usize = 128;
 
 /// What a connection's reader task does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum ReaderAction {
     /// Receive more bytes.
     Receive,
     /// Reading is paused. Wait for the connection's `resume` notification.
@@ -111,7 +111,7 @@ pub struct Frontend {
     watches: Watches,
     effects: Effects,
     /// Copies the requests of this turn that have to wait.
-    kept: Kept,
+    request_copier: RequestCopier,
     /// Connections with replies to send at the end of this turn or a following one.
     dirty: Vec<ConnId>,
     /// Connections whose replies are being sent by a separate flush task.
@@ -121,19 +121,19 @@ pub struct Frontend {
     /// This core's share of `globalOutstandingLimit`.
     in_process_max: usize,
     /// Connections whose reading is paused.
-    lines: Lines,
+    paused: WaitQueues,
     /// Tracks the memory that connections use.
-    budget: Budget,
+    budget: MemoryBudget,
     /// Connections whose first queued request has a reply that takes several turns, oldest first.
     long_answers: Vec<ConnId>,
     /// The rate limit for handshakes.
     handshakes: limits::throttle::HandshakeBucket,
     /// Throttles warnings about peers that use the wrong protocol.
-    strangers: connection::wrong_protocol::Strangers,
+    wrong_protocol_log: connection::wrong_protocol::WrongProtocolLog,
     /// Verifies Kerberos tickets.
-    pub tickets: auth::tickets::Tickets,
+    pub tickets: auth::tickets::KerberosVerifier,
     /// Throttles warnings about rejected certificates and passwords.
-    troubles: Troubles,
+    auth_failure_log: LogThrottle,
     /// Notified when `long_answers` gets its first entry.
     pub listing_work: Rc<Notify>,
     /// Notified when a turn ends with connections still in `dirty`.
@@ -151,14 +151,14 @@ pub struct Frontend {
     slow: inspect::slow::SlowLog,
     audit: auth::audit::Auditor,
     /// When the server entered its current mode.
-    stands_since: Millis,
-    surveys: inspect::survey::Surveys,
+    mode_since: Millis,
+    status_queries: inspect::survey::StatusQueries,
     /// Samples requests to find the busiest clients and paths.
-    heavy: Heavy,
+    sampler: RequestSampler,
     /// The digest after each transaction whose zxid is a multiple of 128, oldest first.
     digests: VecDeque<(Zxid, u64)>,
     /// How often the tree has been replaced.
-    trees: u64,
+    tree_replacements: u64,
 }
 
 impl Frontend {
@@ -173,7 +173,7 @@ impl Frontend {
         let (settings_mode, stands_since) = (settings.first_mode, settings.started);
         let watches = Watches::new(settings.hash_seed);
         let in_process_max = settings.global_outstanding_limit.div_ceil(serve_cores);
-        let budget = Budget::new(settings.connection_memory_bytes, serve_cores);
+        let budget = MemoryBudget::new(settings.connection_memory_bytes, serve_cores);
         let handshakes =
             limits::throttle::HandshakeBucket::new(settings.config.local.connection_throttle.clone(), settings.started);
         Frontend {
@@ -191,18 +191,18 @@ impl Frontend {
             connections: 0,
             watches,
             effects: Effects::default(),
-            kept: Kept::default(),
+            request_copier: RequestCopier::default(),
             dirty: Vec::new(),
             sending: Vec::new(),
             waiting: Rc::default(),
             in_process_max,
-            lines: Lines::default(),
+            paused: WaitQueues::default(),
             budget,
             long_answers: Vec::new(),
             handshakes,
-            strangers: connection::wrong_protocol::Strangers::default(),
-            tickets: auth::tickets::Tickets::default(),
-            troubles: Troubles::of_clients(),
+            wrong_protocol_log: connection::wrong_protocol::WrongProtocolLog::default(),
+            tickets: auth::tickets::KerberosVerifier::default(),
+            auth_failure_log: LogThrottle::of_clients(),
             listing_work: Rc::new(Notify::default()),
             flush_work: Rc::new(Notify::default()),
             ended: Rc::new(Notify::default()),
@@ -212,34 +212,34 @@ impl Frontend {
             reads: 0,
             slow: inspect::slow::SlowLog::default(),
             audit: auth::audit::Auditor::default(),
-            stands_since,
-            surveys: inspect::survey::Surveys::default(),
-            heavy: Heavy::new(),
+            mode_since: stands_since,
+            status_queries: inspect::survey::StatusQueries::default(),
+            sampler: RequestSampler::new(),
             digests: VecDeque::new(),
-            trees: 0,
+            tree_replacements: 0,
         }
     }
 
     /// Handles all frames in `inbox`, or as many as backpressure allows.
-    pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> Next {
-        let mut turn = self.leave_line(id);
+    pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
+        let mut turn = self.leave_wait_queue(id);
         let next = self.take_frames(id, inbox, &mut turn, now);
-        if next == Next::Wait {
+        if next == ReaderAction::Wait {
             self.keep_received(id, inbox, turn);
         }
-        self.kept.clear();
+        self.request_copier.clear();
         self.metrics.time(Latency::StageDecode, now.instant.elapsed());
         next
     }
 
-    fn take_frames(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, turn: &mut Turn, now: Now) -> Next {
+    fn take_frames(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, turn: &mut ReadPass, now: Now) -> ReaderAction {
         loop {
             let phase = match self.may_read(id, inbox, turn, now) {
                 Ok(phase) => phase,
                 Err(next) => return next,
             };
             let is_first = phase == Phase::Handshake;
-            if is_first && let Some(next) = self.four_letter_word(id, inbox, now) {
+            if is_first && let Some(next) = self.four_letter_command(id, inbox, now) {
                 return next;
             }
             let len_max = self.settings.frame_len_max_bytes;
@@ -247,44 +247,50 @@ impl Frontend {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return self.receive_more(id, inbox, *turn, now),
                 Err(error) => {
-                    self.tell_of_length(id, phase, error, now);
-                    return Next::Close;
+                    self.log_invalid_length(id, phase, error, now);
+                    return ReaderAction::Close;
                 }
             };
             self.metrics.count(Counter::BytesReceived, frame.bytes().len() as u64 + 4);
             if let Some(next) = self.dispatch(id, frame, now) {
                 return next;
             }
-            turn.serve();
+            turn.on_frame_handled();
         }
     }
 
     /// Returns the connection's phase if its next frame may be handled, or otherwise what its reader must do.
-    fn may_read(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: &mut Turn, now: Now) -> Result<Phase, Next> {
-        let Some(conn) = self.conn(id) else { return Err(Next::Close) };
+    fn may_read(
+        &mut self,
+        id: ConnId,
+        inbox: &ReceiveBuffer,
+        turn: &mut ReadPass,
+        now: Now,
+    ) -> Result<Phase, ReaderAction> {
+        let Some(conn) = self.conn(id) else { return Err(ReaderAction::Close) };
         let phase = conn.phase;
         match phase {
-            Phase::Finished => return Err(Next::Finish),
+            Phase::Finished => return Err(ReaderAction::Finish),
             // The connection may have been closed while its task was waiting for something other than the socket.
-            _ if conn.link.is_closed() => return Err(Next::Close),
-            Phase::Closing | Phase::Establishing => return Err(Next::Wait),
-            _ if matches!(conn.login, Login::Away) => return Err(Next::Wait),
+            _ if conn.link.is_closed() => return Err(ReaderAction::Close),
+            Phase::Closing | Phase::Establishing => return Err(ReaderAction::Wait),
+            _ if matches!(conn.login, SaslState::Verifying) => return Err(ReaderAction::Wait),
             Phase::Handshake | Phase::Serving => {}
         }
         let has_outstanding = conn.queue.backlog().requests > 0;
         let (weight, received) = (conn.weight, conn.received_bytes);
         let cause = if conn.queue.len() >= QUEUE_MAX || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES {
-            Cause::Itself
+            PauseCause::OwnBacklog
         } else if (has_outstanding && self.is_over_limit()) || self.is_pipeline_full() {
-            Cause::Limit
+            PauseCause::Limit
         } else if weight > 0 && self.is_too_heavy(weight, received) {
-            Cause::Memory
+            PauseCause::Memory
         } else if phase == Phase::Serving && self.waits_for_log(inbox, turn) {
-            Cause::Log
+            PauseCause::Log
         } else {
             return Ok(phase);
         };
-        Err(self.hold(id, cause, *turn, now))
+        Err(self.pause(id, cause, *turn, now))
     }
 
     /// Returns whether this core exceeds its share of `globalOutstandingLimit`.
@@ -294,7 +300,7 @@ impl Frontend {
 
     /// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not
     /// know about yet.
-    fn is_held_up(&self) -> bool {
+    fn are_writes_paused(&self) -> bool {
         self.shared.log_is_behind()
             || self.to_replica.is_full()
             || self.waiting.get().held_bytes > self.settings.log_behind_bytes
@@ -303,16 +309,16 @@ impl Frontend {
     /// Ends a turn: sends replies to clients and messages to the replica.
     pub fn end_turn(&mut self) {
         self.flush_dirty(FLUSH_TURN_MAX);
-        self.note_reads();
+        self.record_reads();
         self.to_replica.dispatch();
-        self.keep_to_budget();
-        self.release_held_back();
+        self.enforce_memory_limit();
+        self.resume_paused();
     }
 
-    fn note_reads(&mut self) {
+    fn record_reads(&mut self) {
         let reads = std::mem::take(&mut self.reads);
         if reads > 0 {
-            self.metrics.note(Summary::ReadsIssued, reads);
+            self.metrics.record(Summary::ReadsIssued, reads);
             // ZooKeeper counts reads in these write-path queues too, on servers that have them.
             if matches!(self.mode, Mode::Standalone | Mode::Leader) {
                 self.metrics.count(Counter::PrepQueued, reads);
@@ -337,7 +343,7 @@ impl Frontend {
             self.flush(id);
         }
         if !self.dirty.is_empty() {
-            self.flush_work.ring();
+            self.flush_work.notify();
         }
         self.metrics.time(Latency::StageFlush, started.elapsed());
     }
@@ -353,13 +359,13 @@ impl Frontend {
             Ok(Flushed::All) if conn.weight == 0 => conn.notified_bytes = 0,
             Ok(Flushed::All) => {
                 conn.notified_bytes = 0;
-                self.weigh(id);
+                self.update_memory_usage(id);
             }
-            Ok(Flushed::Underway) => self.weigh(id),
+            Ok(Flushed::Underway) => self.update_memory_usage(id),
             Ok(Flushed::Remainder) => {
                 Rc::clone(&conn.link).flush_rest(Rc::clone(&conn.resume));
                 self.sending.push(id);
-                self.weigh(id);
+                self.update_memory_usage(id);
             }
             // The reader task will notice too, and clean up.
             Err(_broken) => conn.link.close(),
@@ -374,16 +380,16 @@ impl Frontend {
         }
     }
 
-    fn origin(&self, id: ConnId) -> Origin {
-        Origin { core: self.core, conn: id }
+    fn origin(&self, id: ConnId) -> ClientConn {
+        ClientConn { core: self.core, conn: id }
     }
 
     /// Allocates the id of the connection's next request to the replica.
-    fn ask(&mut self, id: ConnId) -> Option<Asked> {
+    fn next_request_id(&mut self, id: ConnId) -> Option<ReplyTo> {
         let origin = self.origin(id);
         let conn = self.conn(id)?;
         conn.tickets = conn.tickets.wrapping_add(1);
-        Some(Asked { origin, ticket: conn.tickets })
+        Some(ReplyTo { origin, ticket: conn.tickets })
     }
 
     fn conn(&mut self, id: ConnId) -> Option<&mut Conn> {

@@ -12,26 +12,26 @@ use std::sync::{Arc, Mutex};
 use std::{process, thread};
 
 use client::secure;
-use config::{Config, Effective, Membership, Stores, without_secrets};
+use config::{Config, EffectiveSetting, Membership, TlsStores, without_secrets};
 use output::cause::with_cause;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tls::verify::explain_to_client;
 use tuning::{Plan, Role};
 
-use crate::admin::secure::Secure;
-use crate::admin::{self, Office, Record, RestoreGate};
-use crate::backup_source::Copies;
+use crate::admin::secure::AdminTls;
+use crate::admin::{self, AdminState, PageHistory, RestoreGate};
+use crate::backup_source::BackupChannels;
 use crate::error::RunError;
 use crate::executor::shared::Shared;
-use crate::executor::{Common, live, wiring};
+use crate::executor::{ExecutorContext, run_executor, wiring};
 use crate::link::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls};
 use crate::process::reload::{Reloader, Reloads};
-use crate::process::signals::{Reason, Stop};
+use crate::process::signals::{Stop, StopReason};
 use crate::process::systemd;
 use crate::security::audit;
 use crate::security::certificates::Certificates;
 use crate::serve::four_letter::TRACE_MASK_DEFAULT;
-use crate::task::request_channel::Desk;
+use crate::task::request_channel::RequestChannel;
 use dump::ThreadDump;
 
 /// The exit code after a panic on any thread. It is the same as for a panic on the main thread.
@@ -53,12 +53,12 @@ pub enum Ended {
 /// The server failed to start, or had to stop.
 pub fn run(
     config: Config,
-    settings: Vec<Effective>,
+    settings: Vec<EffectiveSetting>,
     plan: &Plan,
     greeting: Option<String>,
     reloader: Option<Reloader>,
 ) -> Result<Ended, RunError> {
-    dump_no_core();
+    disable_core_dumps();
     let audit = config.local.audit.clone();
     if let Some(file) = audit.as_ref().and_then(|audit| audit.file.as_ref()) {
         audit::open(file).map_err(|source| RunError::Audit { file: file.clone(), source })?;
@@ -75,17 +75,17 @@ pub fn run(
     let link = config.membership.as_ref().map(link_settings).transpose()?;
     let has_peers = config.membership.is_some();
     let shared = Arc::new(Shared::new(serve_cores, TRACE_MASK_DEFAULT));
-    let (desk, views, copies) = (Desk::default(), Desk::default(), Copies::default());
+    let (desk, views, copies) = (RequestChannel::default(), RequestChannel::default(), BackupChannels::default());
     let file = config.local.file.as_deref().and_then(without_secrets);
     let operators_tls = match &config.local.operators.tls {
         Some(rules) => {
             let (client_port, certificates) = (certificates.clone(), certificates_of(&rules.stores, "operators")?);
-            Some(Secure { rules: rules.clone(), certificates, client_port })
+            Some(AdminTls { rules: rules.clone(), certificates, client_port })
         }
         None => None,
     };
     let restore_gate = RestoreGate::default();
-    admin::start(Office {
+    admin::start(AdminState {
         secure: operators_tls,
         config: config.clone(),
         file,
@@ -99,10 +99,10 @@ pub fn run(
         last_snapshot: Mutex::default(),
         last_restore: Mutex::default(),
         restore_gate: restore_gate.clone(),
-        record: Record::default(),
+        record: PageHistory::default(),
     });
-    systemd::tell_when_ready(desk.clone());
-    let common = Common {
+    systemd::notify_when_ready(desk.clone());
+    let common = ExecutorContext {
         config,
         layout: plan.to_string(),
         greeting,
@@ -118,23 +118,23 @@ pub fn run(
         has_peers,
     };
     let stop = common.stop.clone();
-    let ended = follow(plan, common, &dump);
+    let ended = run_plan(plan, common, &dump);
     restore_gate.on_stopped();
     audit.iter().for_each(audit::end);
     ended?;
-    Ok(if stop.reason() == Some(Reason::Restored) { Ended::Restored } else { Ended::Stopped })
+    Ok(if stop.reason() == Some(StopReason::Restored) { Ended::Restored } else { Ended::Stopped })
 }
 
 /// Disables core dumps, which would write private keys, passwords and user data to disk. The hard limit is unchanged,
 /// so an operator can enable them with `prlimit`.
-fn dump_no_core() {
+fn disable_core_dumps() {
     // Lowering one's own soft limit is always allowed.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), ..getrlimit(Resource::Core) });
 }
 
 /// Starts each executor of the plan on its own thread, and waits until all have ended. The main thread runs none, so it
 /// keeps the process's CPU affinity even if the executors are pinned.
-fn follow(plan: &Plan, common: Common, dump: &ThreadDump) -> Result<(), RunError> {
+fn run_plan(plan: &Plan, common: ExecutorContext, dump: &ThreadDump) -> Result<(), RunError> {
     let wirings = wiring::wire(plan);
     let mut threads = Vec::new();
     for (executor, wiring) in plan.executors.iter().zip(wirings) {
@@ -142,12 +142,12 @@ fn follow(plan: &Plan, common: Common, dump: &ThreadDump) -> Result<(), RunError
         let (dump, roles) = (dump.clone(), roles(executor));
         let thread = thread::Builder::new().name(thread_name(&roles)).spawn(move || {
             let _guard = EndProcessOnPanic;
-            let (stop, place) = (common.stop.clone(), dump.enrol(roles));
+            let (stop, place) = (common.stop.clone(), dump.register(roles));
             let ended = runtime::make(builder, polls)
                 .map_err(RunError::from)
-                .and_then(|executor| runtime::run(&executor, live(common, wiring, place)));
+                .and_then(|executor| runtime::run(&executor, run_executor(common, wiring, place)));
             if let Err(error) = &ended {
-                stop.set(Reason::Fatal(with_cause(error)));
+                stop.set(StopReason::Fatal(with_cause(error)));
             }
             ended
         });
@@ -156,7 +156,7 @@ fn follow(plan: &Plan, common: Common, dump: &ThreadDump) -> Result<(), RunError
     finish(threads.into_iter().map(|thread| thread.join().expect("a panic exits the process")).collect())
 }
 
-fn certificates_of(stores: &Stores, of: &'static str) -> Result<Certificates, RunError> {
+fn certificates_of(stores: &TlsStores, of: &'static str) -> Result<Certificates, RunError> {
     Certificates::start(stores.clone(), of).map_err(|error| RunError::Fatal(error.to_string()))
 }
 

@@ -88,7 +88,7 @@ fn is_allowed(name: &GeneralName<'_>, permitted: &[GeneralSubtree<'_>], excluded
 fn may_match_within(pattern: &str, base: &str) -> bool {
     let mut labels = pattern.trim_end_matches('.').rsplit('.');
     let mut wanted = base.trim_start_matches('.').rsplit('.');
-    wanted.all(|label| labels.next().is_some_and(|own| name::fits(own, label)))
+    wanted.all(|label| labels.next().is_some_and(|own| name::matches_host(own, label)))
         && (!base.starts_with('.') || labels.next().is_some())
 }
 

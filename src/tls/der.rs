@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn elements_round_trip() {
         for len in [0, 1, 127, 128, 255, 256, 40_000, 70_000] {
             let contents = vec![7; len];
             let mut der = element(4, &[&contents[..len / 2], &contents[len / 2..]]);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_claimed_is_seen() {
+    fn wrong_lengths_and_deep_nesting_are_detected() {
         let nested = |levels: usize| (0..levels).fold(vec![5, 0], |inner, _| element(0x30, &[&inner]));
         assert!(is_whole(&nested(DEPTH_MAX)) && !is_whole(&nested(DEPTH_MAX + 1)));
         assert!(is_whole(&[0x30, 4, 4, 2, 4, 9]), "the contents of an octet string are not inspected");

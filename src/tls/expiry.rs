@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use crate::settings::Contents;
+use crate::settings::StoreContents;
 use crate::{chain, name};
 
 /// The value of [`Certificate::store`] for a key store.
@@ -30,7 +30,7 @@ pub struct Certificate {
 static NOT_AFTER: Mutex<BTreeMap<Certificate, i64>> = Mutex::new(BTreeMap::new());
 
 /// Replaces the certificates that `port` uses.
-pub fn record(port: &'static str, contents: &Contents) {
+pub fn record(port: &'static str, contents: &StoreContents) {
     let entry = |store, certificate: &CertificateDer<'_>| {
         let parsed = chain::parse(certificate)?;
         let (subject, serial) = (name::text(parsed.subject()), parsed.serial.to_str_radix(16));

@@ -40,12 +40,12 @@ pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let is_of_host = |name: &&GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
     let mut names = listed.iter().filter(is_of_host).peekable();
     if names.peek().is_none() {
-        return common_name(parsed.subject()).is_some_and(|subject| fits(subject, host));
+        return common_name(parsed.subject()).is_some_and(|subject| matches_host(subject, host));
     }
     let octets = host.parse().ok().map(octets);
     names.any(|name| match (name, &octets) {
         (GeneralName::IPAddress(known), Some(octets)) => **known == **octets,
-        (GeneralName::DNSName(name), None) => fits(name, host),
+        (GeneralName::DNSName(name), None) => matches_host(name, host),
         _ => false,
     })
 }
@@ -65,7 +65,7 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
 
 /// Whether a name in a certificate matches a host. As in ZooKeeper, one `*` matches any text without a dot. It never matches in
 /// an IP address.
-pub(super) fn fits(name: &str, host: &str) -> bool {
+pub(super) fn matches_host(name: &str, host: &str) -> bool {
     let (name, host) = (name.to_ascii_lowercase(), host.to_ascii_lowercase());
     let Some((before, after)) = name.split_once('*') else { return name == host };
     let middle = host.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_fit_names() {
+    fn host_names_match_wildcards_as_in_zookeeper() {
         for (name, host) in [
             ("zk1.example.com", "ZK1.example.com"),
             ("*.example.com", "zk1.example.com"),
@@ -148,7 +148,7 @@ mod tests {
             ("*.zk-hs", "m1.zk-hs"),
             ("zk*", "zk"),
         ] {
-            assert!(fits(name, host), "{name} {host}");
+            assert!(matches_host(name, host), "{name} {host}");
         }
         for (name, host) in [
             ("*.example.com", "a.b.example.com"),
@@ -156,7 +156,7 @@ mod tests {
             ("*.0.0.1", "10.0.0.1"),
             ("zk2*.example.com", "zk1.example.com"),
         ] {
-            assert!(!fits(name, host), "{name} {host}");
+            assert!(!matches_host(name, host), "{name} {host}");
         }
     }
 

@@ -25,7 +25,7 @@ use crate::der::{element, is_whole, split};
 use crate::{pem, signature};
 
 /// The allowed clock skew, in seconds.
-const CLOCKS_APART_MAX: i64 = 15 * 60;
+const CLOCK_SKEW_MAX: i64 = 15 * 60;
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 2;
 const OCTETS: u8 = 4;
@@ -34,7 +34,7 @@ const BY_SHA1: [u8; 11] = [SEQUENCE, 9, 6, 5, 0x2b, 0x0e, 3, 2, 0x1a, 5, 0];
 
 /// A certificate to check for revocation, and the sources that can answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Question {
+pub struct RevocationQuery {
     serial: Vec<u8>,
     is_authority: bool,
     /// The certificate's issuer, which must sign or authorize the answer.
@@ -50,20 +50,20 @@ pub struct Question {
 ///
 /// # Errors
 /// If the chain is not valid now.
-pub fn questions(
+pub fn queries(
     chain: &[CertificateDer<'_>],
     trusted: &[CertificateDer<'static>],
-) -> Result<Vec<Question>, &'static str> {
-    questions_for(chain, trusted, Purpose::Client, UnixTime::now()).map_err(|_| "its chain is not valid")
+) -> Result<Vec<RevocationQuery>, &'static str> {
+    queries_for(chain, trusted, Purpose::Client, UnixTime::now()).map_err(|_| "its chain is not valid")
 }
 
 /// Returns one query for each certificate on the validated path. Other certificates that the peer has sent are ignored.
-pub fn questions_for(
+pub fn queries_for(
     chain: &[CertificateDer<'_>],
     trusted: &[CertificateDer<'static>],
     purpose: Purpose,
     now: UnixTime,
-) -> Result<Vec<Question>, ChainError> {
+) -> Result<Vec<RevocationQuery>, ChainError> {
     let Some((own, intermediates)) = chain.split_first().filter(|(own, _)| !trusted.contains(own)) else {
         return Ok(Vec::new());
     };
@@ -72,7 +72,7 @@ pub fn questions_for(
     let question = |(Link { parsed, .. }, issuer): (&Link<'_>, &Link<'_>)| {
         let (lists, responders) = sources(parsed);
         let (serial, is_authority) = (parsed.raw_serial().to_vec(), parsed.is_ca());
-        Question { serial, is_authority, issuer: issuer.der.to_vec().into(), lists, responders }
+        RevocationQuery { serial, is_authority, issuer: issuer.der.to_vec().into(), lists, responders }
     };
     Ok(path.iter().zip(&path[1..]).map(question).collect())
 }
@@ -143,7 +143,7 @@ impl Signed<'_> {
 
 /// A verified certificate revocation list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct List {
+pub struct RevocationList {
     serials: BTreeSet<Vec<u8>>,
     /// `Some(true)` if the list covers only CA certificates, and `Some(false)` if it covers only end-entity
     /// certificates.
@@ -151,12 +151,17 @@ pub struct List {
     until: i64,
 }
 
-impl List {
+impl RevocationList {
     /// Parses and verifies a DER or PEM list that was fetched from `address`. `now` is in seconds since the Unix epoch.
     ///
     /// # Errors
     /// If the list is invalid, unsupported or outside its validity period.
-    pub fn read(bytes: &[u8], address: &str, issuer: &CertificateDer<'_>, now: i64) -> Result<List, &'static str> {
+    pub fn read(
+        bytes: &[u8],
+        address: &str,
+        issuer: &CertificateDer<'_>,
+        now: i64,
+    ) -> Result<RevocationList, &'static str> {
         // DER starts with a sequence of a long length, and is not searched for PEM sections.
         let is_der = matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]);
         let sections = if is_der { Vec::new() } else { pem::sections(bytes).unwrap_or_default() };
@@ -173,7 +178,7 @@ impl List {
         }
         // Without an expiry time, an attacker could replay an old list forever.
         let until = list.next_update().ok_or("the CRL has no nextUpdate time")?.timestamp();
-        if list.last_update().timestamp() > now + CLOCKS_APART_MAX || until < now - CLOCKS_APART_MAX {
+        if list.last_update().timestamp() > now + CLOCK_SKEW_MAX || until < now - CLOCK_SKEW_MAX {
             return Err("the CRL has expired or is not valid yet");
         }
         let mut kind = None;
@@ -192,7 +197,7 @@ impl List {
             }
         }
         let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()).collect();
-        Ok(List { serials, kind, until })
+        Ok(RevocationList { serials, kind, until })
     }
 
     /// Returns whether the list has not expired yet.
@@ -201,7 +206,7 @@ impl List {
     }
 
     /// Returns whether the certificate is revoked, or `None` if the list does not cover this kind of certificate.
-    pub fn has(&self, question: &Question) -> Option<bool> {
+    pub fn has(&self, question: &RevocationQuery) -> Option<bool> {
         let is_meant = self.kind.is_none_or(|for_authorities| for_authorities == question.is_authority);
         is_meant.then(|| self.serials.contains(&question.serial))
     }
@@ -215,7 +220,7 @@ fn is_complete(point: &IssuingDistributionPoint<'_>, address: &str) -> bool {
 }
 
 /// Returns the hashes of the issuer's name and key, by which OCSP identifies the issuer.
-fn names(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
+fn issuer_hashes(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
     let (_, issuer) = X509Certificate::from_der(issuer).ok()?;
     Some(
         [issuer.subject().as_raw(), &issuer.public_key().subject_public_key.data].map(|part| Sha1::digest(part).into()),
@@ -223,8 +228,8 @@ fn names(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
 }
 
 /// Encodes the OCSP request for a certificate.
-pub fn request(question: &Question) -> Vec<u8> {
-    let [name, key] = names(&question.issuer).unwrap_or_default();
+pub fn request(question: &RevocationQuery) -> Vec<u8> {
+    let [name, key] = issuer_hashes(&question.issuer).unwrap_or_default();
     let parts = [element(OCTETS, &[&name]), element(OCTETS, &[&key]), element(INTEGER, &[&question.serial])];
     let id = element(SEQUENCE, &[&BY_SHA1, &parts.concat()]);
     // Wrap the id in Request, requestList, TBSRequest and OCSPRequest.
@@ -242,7 +247,7 @@ fn decode<T: for<'a> Decode<'a>>(bytes: &[u8]) -> Result<T, &'static str> {
 ///
 /// # Errors
 /// If the response is invalid, outdated or has no status for this certificate.
-pub fn is_revoked(answer: &[u8], question: &Question, now: i64) -> Result<bool, &'static str> {
+pub fn is_revoked(answer: &[u8], question: &RevocationQuery, now: i64) -> Result<bool, &'static str> {
     let answer: OcspResponse = decode(answer)?;
     let body = match (answer.response_status, answer.response_bytes) {
         (OcspResponseStatus::Successful, Some(body)) => body.response,
@@ -252,7 +257,7 @@ pub fn is_revoked(answer: &[u8], question: &Question, now: i64) -> Result<bool, 
     if !is_signed(&basic, body.as_bytes(), &question.issuer, now) {
         return Err("the OCSP response is not signed by the certificate's issuer or an authorized responder");
     }
-    let [name, key] = names(&question.issuer).ok_or("the issuer's certificate cannot be parsed")?;
+    let [name, key] = issuer_hashes(&question.issuer).ok_or("the issuer's certificate cannot be parsed")?;
     let is_meant = |one: &&SingleResponse| {
         let id = &one.cert_id;
         id.serial_number.as_bytes() == question.serial
@@ -264,7 +269,7 @@ pub fn is_revoked(answer: &[u8], question: &Question, now: i64) -> Result<bool, 
     let seconds = |time: &x509_ocsp::OcspGeneralizedTime| time.0.to_unix_duration().as_secs() as i64;
     // Without nextUpdate, the responder always has current data, so the response must have just been produced.
     let until = seconds(own.next_update.as_ref().unwrap_or(&basic.tbs_response_data.produced_at));
-    if seconds(&own.this_update) > now + CLOCKS_APART_MAX || until < now - CLOCKS_APART_MAX {
+    if seconds(&own.this_update) > now + CLOCK_SKEW_MAX || until < now - CLOCK_SKEW_MAX {
         return Err("the OCSP response has expired or is not valid yet");
     }
     match own.cert_status {
@@ -298,10 +303,11 @@ fn is_signed(basic: &BasicOcspResponse, whole: &[u8], issuer: &CertificateDer<'_
 /// Fuzz target: parses arbitrary bytes as a certificate, a CRL and an OCSP response.
 pub fn fuzz_revocation(bytes: &[u8]) {
     let anything = CertificateDer::from(bytes.to_vec());
-    let _ = questions(std::slice::from_ref(&anything), &[]);
+    let _ = queries(std::slice::from_ref(&anything), &[]);
     let (lists, responders) = (Vec::new(), Vec::new());
-    let question = Question { serial: Vec::new(), is_authority: false, issuer: anything.clone(), lists, responders };
-    assert!(List::read(bytes, "", &anything, 0).is_err(), "a CRL cannot be its own issuer");
+    let question =
+        RevocationQuery { serial: Vec::new(), is_authority: false, issuer: anything.clone(), lists, responders };
+    assert!(RevocationList::read(bytes, "", &anything, 0).is_err(), "a CRL cannot be its own issuer");
     assert!(is_revoked(bytes, &question, 0).is_err(), "an OCSP response cannot be its own issuer");
 }
 
@@ -327,32 +333,32 @@ mod tests {
         CertificateDer::from_pem_slice(pem).unwrap()
     }
 
-    fn question(pem: &[u8]) -> Question {
+    fn question(pem: &[u8]) -> RevocationQuery {
         let then = UnixTime::since_unix_epoch(std::time::Duration::from_secs(THEN as u64));
-        let found = questions_for(&[certificate(pem)], &[certificate(file!("ca.pem"))], Purpose::Client, then);
+        let found = queries_for(&[certificate(pem)], &[certificate(file!("ca.pem"))], Purpose::Client, then);
         let [question] = &found.unwrap()[..] else { panic!() };
         question.clone()
     }
 
     #[test]
-    fn a_chain_says_whom_to_ask() {
+    fn a_chain_yields_its_revocation_sources() {
         let (authority, own) = (certificate(file!("ca.pem")), certificate(file!("carol.crt")));
         let asked = question(file!("carol.crt"));
         assert_eq!(asked.lists, ["http://lists.example/all".into()], "LDAP URLs are skipped");
         assert_eq!(asked.responders, ["http://responder.example/".into()]);
         assert_eq!(request(&asked), file!("carol.request"));
-        assert_eq!(questions(std::slice::from_ref(&authority), std::slice::from_ref(&authority)), Ok(Vec::new()));
+        assert_eq!(queries(std::slice::from_ref(&authority), std::slice::from_ref(&authority)), Ok(Vec::new()));
         assert!(
-            questions(&[own], &[certificate(file!("other.pem"))]).is_err(),
+            queries(&[own], &[certificate(file!("other.pem"))]).is_err(),
             "a different CA with the same name is rejected"
         );
     }
 
     #[test]
-    fn lists_count_when_they_are_whole_and_signed() {
+    fn a_crl_must_be_complete_signed_and_current() {
         let [authority, other] = [file!("ca.pem"), file!("other.pem")].map(certificate);
         let has = |list: &[u8], address: &str, issuer, now| {
-            let list = List::read(list, address, issuer, now)?;
+            let list = RevocationList::read(list, address, issuer, now)?;
             Ok([file!("carol.crt"), file!("dave.crt")].map(|one| list.has(&question(one))))
         };
         let one_of_two = Ok([Some(false), Some(true)]);
@@ -379,12 +385,15 @@ mod tests {
         assert!(has(&changed, "anywhere", &authority, THEN).is_err());
         let pem = file!("ca.pem");
         assert!(has(pem, "anywhere", &authority, THEN).is_err(), "a certificate is not a CRL");
-        let for_authorities = Question { is_authority: true, ..question(file!("dave.crt")) };
-        assert_eq!(List::read(file!("part.crl"), PART, &authority, THEN).unwrap().has(&for_authorities), None);
+        let for_authorities = RevocationQuery { is_authority: true, ..question(file!("dave.crt")) };
+        assert_eq!(
+            RevocationList::read(file!("part.crl"), PART, &authority, THEN).unwrap().has(&for_authorities),
+            None
+        );
     }
 
     #[test]
-    fn answers_count_when_somebody_signs_who_may() {
+    fn an_ocsp_response_must_have_an_authorized_signature() {
         let [carol, dave] = [file!("carol.crt"), file!("dave.crt")].map(question);
         assert_eq!(is_revoked(file!("good.ocsp"), &carol, THEN), Ok(false));
         assert_eq!(is_revoked(file!("revoked.ocsp"), &dave, THEN), Ok(true));

@@ -15,7 +15,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::p521::P521;
 use crate::store::Store;
-use crate::verify::{Clients, Servers};
+use crate::verify::{ClientVerifier, ServerVerifier};
 
 /// A private key and its certificate chain.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Identity {
 
 /// The contents of a port's key store and trust store.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Contents {
+pub struct StoreContents {
     /// The identities in the key store.
     pub identities: Vec<Identity>,
     /// The certificates in the trust store.
@@ -47,7 +47,7 @@ pub enum ClientAuth {
 
 /// The TLS versions, ciphers and client authentication that a port allows.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rules {
+pub struct TlsRules {
     /// Whether TLS 1.2 and TLS 1.3 are allowed, in that order.
     pub versions: [bool; 2],
     /// The names of the allowed ciphers. Empty allows all.
@@ -142,15 +142,15 @@ fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<
 
 /// Chooses a key that the peer supports. Keys other than RSA are preferred, because they are shorter and faster.
 #[derive(Debug)]
-struct Keys(Vec<Arc<CertifiedKey>>);
+struct KeyResolver(Vec<Arc<CertifiedKey>>);
 
-impl ResolvesServerCert for Keys {
+impl ResolvesServerCert for KeyResolver {
     fn resolve(&self, client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.choose(client.signature_schemes())
     }
 }
 
-impl ResolvesClientCert for Keys {
+impl ResolvesClientCert for KeyResolver {
     fn resolve(&self, _authorities: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.choose(schemes)
     }
@@ -160,8 +160,8 @@ impl ResolvesClientCert for Keys {
     }
 }
 
-impl Keys {
-    fn new(identities: &[Identity]) -> Result<Keys, SettingsError> {
+impl KeyResolver {
+    fn new(identities: &[Identity]) -> Result<KeyResolver, SettingsError> {
         let mut keys = Vec::new();
         for Identity { key, chain } in identities {
             let key =
@@ -169,7 +169,7 @@ impl Keys {
             keys.push(Arc::new(CertifiedKey::new(chain.clone(), key)));
         }
         keys.sort_by_key(|pair| pair.key.algorithm() == SignatureAlgorithm::RSA);
-        Ok(Keys(keys))
+        Ok(KeyResolver(keys))
     }
 
     fn choose(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
@@ -196,7 +196,7 @@ pub fn is_slow(hello: &[u8]) -> bool {
     })
 }
 
-impl Rules {
+impl TlsRules {
     fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let all = [&version::TLS12, &version::TLS13];
         all.into_iter().zip(self.versions).filter_map(|(version, is_allowed)| is_allowed.then_some(version)).collect()
@@ -242,9 +242,9 @@ fn cipher_name(suite: &rustls::SupportedCipherSuite) -> &'static str {
 ///
 /// # Errors
 /// If there is no usable key or cipher.
-pub fn server(contents: &Contents, rules: &Rules, is_slow: bool) -> Result<ServerConfig, SettingsError> {
+pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Result<ServerConfig, SettingsError> {
     let provider = rules.provider(&[if is_slow { SLOW } else { FAST }])?;
-    let keys = Keys::new(&contents.identities)?;
+    let keys = KeyResolver::new(&contents.identities)?;
     if keys.0.is_empty() {
         return Err(SettingsError::NoKey);
     }
@@ -253,7 +253,7 @@ pub fn server(contents: &Contents, rules: &Rules, is_slow: bool) -> Result<Serve
         .map_err(|_| SettingsError::Ciphers(Vec::new()))?;
     let builder = match rules.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
-        auth => builder.with_client_cert_verifier(Arc::new(Clients::new(
+        auth => builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
             &contents.trusted,
             &provider,
             auth == ClientAuth::Need,
@@ -274,15 +274,15 @@ pub fn server(contents: &Contents, rules: &Rules, is_slow: bool) -> Result<Serve
 ///
 /// # Errors
 /// The same as [`server`], except that a key is optional.
-pub fn client(contents: &Contents, rules: &Rules, checks_names: bool) -> Result<ClientConfig, SettingsError> {
+pub fn client(contents: &StoreContents, rules: &TlsRules, checks_names: bool) -> Result<ClientConfig, SettingsError> {
     let provider = rules.provider(&[FAST, SLOW])?;
-    let servers = Servers::new(&contents.trusted, &provider, checks_names);
+    let servers = ServerVerifier::new(&contents.trusted, &provider, checks_names);
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&rules.versions())
         .map_err(|_| SettingsError::Ciphers(Vec::new()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(servers))
-        .with_client_cert_resolver(Arc::new(Keys::new(&contents.identities)?));
+        .with_client_cert_resolver(Arc::new(KeyResolver::new(&contents.identities)?));
     // SNI is not needed, because each server has one certificate, and it cannot carry an IP address.
     config.enable_sni = false;
     Ok(config)

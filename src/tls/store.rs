@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_trusted_is_told_from_who_is_there() {
+    fn trusted_certificates_are_distinguished_from_unmarked_ones() {
         let (_, authority) = file!("ca.pem");
         let expected = open(authority, "").unwrap().trusted;
         for (name, file) in [file!("both.jks"), file!("marked.p12")] {
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_store_is_refused() {
+    fn invalid_and_unsupported_stores_are_rejected() {
         assert_eq!(open(b"hello", "").map(|_| ()), Err(StoreError::Unknown));
         assert_eq!(open(b"", "").map(|_| ()), Err(StoreError::Unknown));
         assert_eq!(open(&[0xce; 100], "").map(|_| ()), Err(StoreError::Foreign("JCEKS")));

@@ -82,40 +82,40 @@ impl Trust {
 
 /// Verifies the certificates of peers that connect to us.
 #[derive(Debug)]
-pub struct Clients {
+pub struct ClientVerifier {
     trust: Trust,
     authorities: Vec<DistinguishedName>,
     is_needed: bool,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// Creates a verifier. Without `is_needed` a certificate is optional, but an invalid one is still refused.
-    pub fn new(trusted: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>, is_needed: bool) -> Clients {
+    pub fn new(trusted: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>, is_needed: bool) -> ClientVerifier {
         let trust = Trust::new(trusted, provider);
         let authorities = trusted.iter().filter_map(|certificate| {
             let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
             Some(DistinguishedName::in_sequence(der::split(parsed.subject().as_raw())?.0))
         });
-        Clients { trust, authorities: authorities.collect(), is_needed }
+        ClientVerifier { trust, authorities: authorities.collect(), is_needed }
     }
 }
 
 /// Verifies the certificates of peers to which we connect.
 #[derive(Debug)]
-pub struct Servers {
+pub struct ServerVerifier {
     trust: Trust,
     /// Whether a certificate has to name the host that was dialled.
     checks_names: bool,
 }
 
-impl Servers {
+impl ServerVerifier {
     /// Creates a verifier. With `checks_names` a certificate must name the host that was dialled.
-    pub fn new(trusted: &[CertificateDer<'static>], provider: &CryptoProvider, checks_names: bool) -> Servers {
-        Servers { trust: Trust::new(trusted, provider), checks_names }
+    pub fn new(trusted: &[CertificateDer<'static>], provider: &CryptoProvider, checks_names: bool) -> ServerVerifier {
+        ServerVerifier { trust: Trust::new(trusted, provider), checks_names }
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -154,7 +154,7 @@ impl ServerCertVerifier for Servers {
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_needed
     }

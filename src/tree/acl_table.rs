@@ -145,7 +145,7 @@ impl AclTable {
     }
 
     /// Frees the entries that became unused since [`AclTable::hold`].
-    pub(crate) fn unhold(&mut self) {
+    pub(crate) fn release_hold(&mut self) {
         self.held = false;
         for id in core::mem::take(&mut self.idle) {
             let entry = &self.entries[id as usize];
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_lists_share_a_number_until_the_last_goes() {
+    fn equal_lists_share_an_id_until_the_last_release() {
         let mut table = AclTable::new(1);
         assert_eq!(table.intern(&AclList::open()), OPEN);
         let first = table.intern(&AclList::anyone(1));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_keeps_numbers_alive_and_unreused() {
+    fn ids_are_not_freed_or_reused_during_a_snapshot() {
         let mut table = AclTable::new(1);
         let read = table.intern(&AclList::anyone(1));
         table.hold();
@@ -204,7 +204,7 @@ mod tests {
         assert!(table.get(read).is_some());
         assert_ne!(table.intern(&AclList::anyone(2)), read);
         assert_eq!(table.intern(&AclList::anyone(1)), read, "an unused list keeps its id during a snapshot");
-        table.unhold();
+        table.release_hold();
         assert!(table.get(read).is_some());
         table.release(read);
         assert!(table.get(read).is_none());

@@ -20,7 +20,7 @@ use crate::effects::{ChangeKind, Effects};
 use crate::node_hashes::NodeHashes;
 use crate::node_ref::NodeRef;
 use crate::path;
-use crate::place::Place;
+use crate::place::PathCursor;
 use crate::prep::is_special;
 use crate::request::CreateKind;
 use crate::stat::Stat;
@@ -126,7 +126,8 @@ impl Tree {
         let header = Header { session: SessionId::NONE, zxid: version.to_wire(), time };
         let data = Some(Bytes::copy_from_slice(text.as_bytes()));
         let set = SetDataTxn { path: CONFIG.into(), data, version: CONFIG_VERSION };
-        self.set_data(header, &set, None, &mut Effects::deaf()).expect("the node is built in and cannot be deleted");
+        self.set_data(header, &set, None, &mut Effects::without_changes())
+            .expect("the node is built in and cannot be deleted");
     }
 
     fn apply_multi<'t>(&mut self, header: Header, ops: &'t [TxnOp], effects: &mut Effects) -> OpResult<'t> {
@@ -184,16 +185,16 @@ impl Tree {
             // deleted and recreated during the snapshot, the parent may have been copied before this create, so update
             // it too. ZooKeeper does that only for type 1.
             self.replace_acl(existing, &txn.acl);
-            self.raise_parent(header, parent, txn.parent_cversion);
+            self.advance_parent(header, parent, txn.parent_cversion);
             return OpResult::Error(Code::NodeExists.to_i32());
         }
-        self.raise_parent(header, parent, txn.parent_cversion);
+        self.advance_parent(header, parent, txn.parent_cversion);
         let acl = self.acls.intern(&txn.acl);
         let id = self.attach(parent, NewNode { path: &txn.path, hashes, data, shared, acl, stat });
         // As in ZooKeeper, read the stat before a quota stats node receives its first count.
         let stat = NodeRef { tree: self, id }.stat();
         self.quota_created(&txn.path, data.map_or(0, <[u8]>::len));
-        if !effects.is_deaf() {
+        if !effects.skips_changes() {
             let (acl, parent_acl) = (self.acls.list(acl), self.acls.list(self.slab[parent].acl));
             effects.push(ChangeKind::Created, &txn.path, acl, Some(parent_acl));
         }
@@ -211,12 +212,12 @@ impl Tree {
     }
 
     /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion.
-    fn raise_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32) {
+    fn advance_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32) {
         let current = self.slab[parent].cversion();
         let cversion = if recorded_cversion == -1 { current.wrapping_add(1) } else { recorded_cversion };
         if cversion > current {
             self.change(parent, |tree| {
-                let inner = tree.slab[parent].inner_mut();
+                let inner = tree.slab[parent].extra_mut();
                 inner.cversion = cversion;
                 inner.pzxid = header.zxid;
             });
@@ -230,13 +231,13 @@ impl Tree {
         };
         // Update the parent's pzxid even if the node no longer exists.
         if header.zxid > self.slab[parent].pzxid() {
-            self.change(parent, |tree| tree.slab[parent].inner_mut().pzxid = header.zxid);
+            self.change(parent, |tree| tree.slab[parent].extra_mut().pzxid = header.zxid);
         }
         let Some(id) = self.find(node_path) else {
             return no_node(());
         };
-        self.detach_below(id);
-        let acl = (!effects.is_deaf()).then(|| self.acls.list(self.slab[id].acl).clone());
+        self.detach_descendants(id);
+        let acl = (!effects.skips_changes()).then(|| self.acls.list(self.slab[id].acl).clone());
         let node = self.detach(id, node_path);
         self.quota_deleted(node_path, node.data_len());
         if let Some(acl) = acl {
@@ -249,13 +250,13 @@ impl Tree {
     ///
     /// Prep never deletes a node with children, but a fuzzy ZooKeeper snapshot may contain children that are created
     /// later in the log. Their own records recreate them during replay.
-    fn detach_below(&mut self, id: NodeId) {
-        let (mut at, mut place) = (id, Place::default());
+    fn detach_descendants(&mut self, id: NodeId) {
+        let (mut at, mut place) = (id, PathCursor::default());
         while self.slab[id].first_child() != NONE {
             while self.slab[at].first_child() != NONE {
                 at = self.slab[at].first_child();
             }
-            let (parent, node_path) = (self.slab[at].parent, place.go(&self.slab, at).to_owned());
+            let (parent, node_path) = (self.slab[at].parent, place.move_to(&self.slab, at).to_owned());
             self.before_change(parent);
             place.leave(&self.slab, at);
             let node = self.detach(at, &node_path);
@@ -284,7 +285,7 @@ impl Tree {
         });
         let stat = NodeRef { tree: self, id }.stat();
         self.quota_used(&txn.path, data.map_or(0, |data| data.len() as i64) - before, 0);
-        if !effects.is_deaf() {
+        if !effects.skips_changes() {
             effects.push(ChangeKind::DataChanged, &txn.path, self.acls.list(self.slab[id].acl), None);
         }
         Ok(stat)
@@ -295,7 +296,7 @@ impl Tree {
             return no_node(());
         };
         self.replace_acl(id, acl);
-        self.change(id, |tree| tree.slab[id].inner_mut().aversion = version);
+        self.change(id, |tree| tree.slab[id].extra_mut().aversion = version);
         OpResult::AclSet(NodeRef { tree: self, id }.stat())
     }
 

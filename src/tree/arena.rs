@@ -65,13 +65,13 @@ const SHARD_BITS: u32 = 8;
 
 /// A sharded hash table of slot indexes.
 #[derive(Debug)]
-pub(crate) struct Shards {
+pub(crate) struct ShardedTable {
     tables: Box<[HashTable<u32>]>,
 }
 
-impl Shards {
-    pub(crate) fn new() -> Shards {
-        Shards { tables: (0..1 << SHARD_BITS).map(|_| HashTable::new()).collect() }
+impl ShardedTable {
+    pub(crate) fn new() -> ShardedTable {
+        ShardedTable { tables: (0..1 << SHARD_BITS).map(|_| HashTable::new()).collect() }
     }
 
     pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Option<u32> {

@@ -34,7 +34,7 @@ impl Tree {
     fn check_node(&self, id: NodeId) {
         let (node, path) = (&self.slab[id], self.path_of(id));
         assert_eq!(self.find(&path), Some(id), "{path} is in the index");
-        assert_eq!(node.is_outside_digest(), digest::is_outside(&path), "{path}");
+        assert_eq!(node.is_outside_digest(), digest::is_excluded(&path), "{path}");
         assert!(self.acls.get(node.acl).is_some(), "{path} has an ACL");
         if self.options.digest && !node.is_outside_digest() {
             let data = node.data();

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_zookeepers_numbers() {
+    fn codes_match_zookeeper() {
         assert_eq!(Code::Ok.to_i32(), 0);
         assert_eq!(Code::MarshallingError.to_i32(), -5);
         assert_eq!(Code::NoNode.to_i32(), -101);

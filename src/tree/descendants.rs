@@ -14,14 +14,14 @@ use crate::znode::{NodeId, ROOT, Slab};
 
 /// Descendant count changes that have not yet been propagated to the root.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Uncounted {
-    line: Vec<(NodeId, i32)>,
+pub(crate) struct PendingCounts {
+    chain: Vec<(NodeId, i32)>,
 }
 
-impl Uncounted {
+impl PendingCounts {
     /// Records `change` more descendants of `parent`. A leaf that is being deleted must still be in the slab.
     pub(crate) fn count(&mut self, slab: &mut Slab, parent: NodeId, change: i32) {
-        while let Some((at, uncounted)) = self.line.last_mut() {
+        while let Some((at, uncounted)) = self.chain.last_mut() {
             if *at == parent {
                 *uncounted += change;
                 return;
@@ -29,40 +29,40 @@ impl Uncounted {
             if parent != ROOT && slab[parent].parent == *at {
                 break;
             }
-            self.climb(slab);
+            self.flush_deepest(slab);
         }
-        self.line.push((parent, change));
+        self.chain.push((parent, change));
     }
 
     /// Adds the deepest entry to its node's count, and merges it into the parent's entry.
-    fn climb(&mut self, slab: &mut Slab) {
-        let Some((id, change)) = self.line.pop() else { return };
-        let inner = slab[id].inner_mut();
+    fn flush_deepest(&mut self, slab: &mut Slab) {
+        let Some((id, change)) = self.chain.pop() else { return };
+        let inner = slab[id].extra_mut();
         inner.descendants =
             inner.descendants.checked_add_signed(change).expect("a descendant count never goes negative");
         if id == ROOT {
             return;
         }
         let parent = slab[id].parent;
-        match self.line.last_mut() {
+        match self.chain.last_mut() {
             Some((at, uncounted)) => {
                 assert_eq!(*at, parent, "pending entries form one chain");
                 *uncounted += change;
             }
-            None => self.line.push((parent, change)),
+            None => self.chain.push((parent, change)),
         }
     }
 
     /// Returns the amount not yet added to the count of `id`.
-    pub(crate) fn of(&self, slab: &Slab, id: NodeId) -> i32 {
+    pub(crate) fn pending_for(&self, slab: &Slab, id: NodeId) -> i32 {
         let sum = |entries: &[(NodeId, i32)]| entries.iter().map(|(_, change)| change).sum();
-        if let Some(place) = self.line.iter().position(|(at, _)| *at == id) {
-            return sum(&self.line[place..]);
+        if let Some(place) = self.chain.iter().position(|(at, _)| *at == id) {
+            return sum(&self.chain[place..]);
         }
-        let Some(&(mut at, _)) = self.line.first() else { return 0 };
+        let Some(&(mut at, _)) = self.chain.first() else { return 0 };
         while at != ROOT && at != id {
             at = slab[at].parent;
         }
-        if at == id { sum(&self.line) } else { 0 }
+        if at == id { sum(&self.chain) } else { 0 }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn node(content_crc: u32, stat: &StatPersisted) -> u64 {
 }
 
 /// Returns whether the node at `node_path` is excluded from the digest.
-pub(crate) fn is_outside(node_path: &str) -> bool {
+pub(crate) fn is_excluded(node_path: &str) -> bool {
     node_path.starts_with("/zookeeper/")
 }
 

@@ -27,7 +27,7 @@ pub enum ChangeKind {
 
 /// One changed node.
 #[derive(Clone, Copy, Debug)]
-pub struct Change<'e> {
+pub struct NodeChange<'e> {
     /// What happened.
     pub kind: ChangeKind,
     /// The node's path.
@@ -38,7 +38,7 @@ pub struct Change<'e> {
     pub parent_acl: &'e AclList,
 }
 
-impl<'e> Change<'e> {
+impl<'e> NodeChange<'e> {
     /// Returns the parent's path.
     pub fn parent_path(&self) -> &'e str {
         path::split(self.path).0
@@ -71,7 +71,7 @@ pub struct Effects {
     paths: String,
     closed_session: Option<SessionId>,
     digest_mismatch: Option<DigestMismatch>,
-    is_deaf: bool,
+    skips_changes: bool,
 }
 
 impl Effects {
@@ -81,13 +81,13 @@ impl Effects {
     }
 
     /// Creates an empty set of effects that skips node changes. Used for replay, where there are no watches.
-    pub fn deaf() -> Effects {
-        Effects { is_deaf: true, ..Effects::default() }
+    pub fn without_changes() -> Effects {
+        Effects { skips_changes: true, ..Effects::default() }
     }
 
     /// Sets whether node changes are skipped. They are not needed while no watch is registered.
-    pub fn set_deaf(&mut self, is_deaf: bool) {
-        self.is_deaf = is_deaf;
+    pub fn set_skips_changes(&mut self, is_deaf: bool) {
+        self.skips_changes = is_deaf;
     }
 
     /// Clears the effects for the next transaction, keeping the buffers.
@@ -99,13 +99,13 @@ impl Effects {
     }
 
     /// Returns the changes in firing order.
-    pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+    pub fn changes(&self) -> impl Iterator<Item = NodeChange<'_>> {
         let mut start = 0;
         self.records.iter().map(move |record| {
             let path = &self.paths[start..record.path_end];
             start = record.path_end;
             let parent_acl = record.parent_acl.as_ref().unwrap_or(&record.acl);
-            Change { kind: record.kind, path, acl: &record.acl, parent_acl }
+            NodeChange { kind: record.kind, path, acl: &record.acl, parent_acl }
         })
     }
 
@@ -119,12 +119,12 @@ impl Effects {
         self.digest_mismatch
     }
 
-    pub(crate) fn is_deaf(&self) -> bool {
-        self.is_deaf
+    pub(crate) fn skips_changes(&self) -> bool {
+        self.skips_changes
     }
 
     pub(crate) fn push(&mut self, kind: ChangeKind, path: &str, acl: &AclList, parent_acl: Option<&AclList>) {
-        if self.is_deaf {
+        if self.skips_changes {
             return;
         }
         self.paths.push_str(path);

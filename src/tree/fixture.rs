@@ -33,12 +33,12 @@ pub(crate) struct Server {
     pub(crate) settings: PrepSettings,
     pub(crate) watches: Watches,
     /// Watcher, event and path of every notification so far.
-    pub(crate) told: Vec<(u32, EventKind, String)>,
+    pub(crate) notifications: Vec<(u32, EventKind, String)>,
     pub(crate) zxid: Zxid,
     pub(crate) time: i64,
     pub(crate) session: SessionId,
-    pub(crate) standing: SessionState,
-    pub(crate) who: Vec<Identity>,
+    pub(crate) session_state: SessionState,
+    pub(crate) identities: Vec<Identity>,
     effects: Effects,
     /// Node hashes of the transactions that are prepared but not yet applied.
     hashes: BTreeMap<Zxid, Option<NodeHashes>>,
@@ -55,12 +55,12 @@ impl Server {
             prep: Prep::new(),
             settings: PrepSettings::default(),
             watches: Watches::new(9),
-            told: Vec::new(),
+            notifications: Vec::new(),
             zxid: Zxid::ZERO,
             time: 1_000_000,
             session: ME,
-            standing: SessionState::Open,
-            who: Vec::from([Identity::new("ip", "127.0.0.1")]),
+            session_state: SessionState::Open,
+            identities: Vec::from([Identity::new("ip", "127.0.0.1")]),
             effects: Effects::new(),
             hashes: BTreeMap::new(),
         }
@@ -72,11 +72,11 @@ impl Server {
         self.time += 1;
         let cx = PrepContext {
             session: self.session,
-            standing: self.standing,
+            standing: self.session_state,
             cxid: Xid::new(1),
             zxid: self.zxid,
             time: self.time,
-            identities: &self.who,
+            identities: &self.identities,
             frame: None,
             settings: &self.settings,
         };
@@ -92,7 +92,7 @@ impl Server {
         let result = self.tree.apply_hashed(txn, hashes, &mut self.effects);
         assert_eq!(self.effects.digest_mismatch(), None, "prep predicted a different digest for {txn:?}");
         for change in self.effects.changes() {
-            let told = &mut self.told;
+            let told = &mut self.notifications;
             self.watches.fire(&change, |note| told.push((note.watcher.0, note.kind, note.path.into())));
         }
         self.effects.clear();

@@ -18,7 +18,7 @@ use ids::{SessionId, Xid, Zxid};
 use crate::acl::AclList;
 use crate::effects::Effects;
 use crate::fixture::Server;
-use crate::loader::{Source, TreeLoader};
+use crate::loader::{SnapshotSource, TreeLoader};
 use crate::model::{Op, Step, child_path, plain_of, prepare, steps};
 use crate::request::CreateKind;
 use crate::tree::Tree;
@@ -33,7 +33,7 @@ struct Live {
 impl Live {
     fn advance(&mut self, count: usize) {
         for part in self.parts.by_ref().take(count) {
-            self.tree.apply(&part, &mut Effects::deaf());
+            self.tree.apply(&part, &mut Effects::without_changes());
         }
     }
 }
@@ -70,7 +70,7 @@ impl Keys {
 /// Copies `live` while it advances. `pace` gives the number of parts applied between two reads.
 fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid) -> Tree {
     let mut pause = |live: &mut Live| live.advance(pace.next().unwrap_or(0));
-    let mut loader = TreeLoader::of(Source::Leader, 5, live.tree.options(), 0);
+    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, live.tree.options(), 0);
     pause(live);
     live.tree.sessions().for_each(|(id, timeout_ms)| loader.session(id, timeout_ms));
     pause(live);
@@ -93,7 +93,7 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
 
 fn apply_all(tree: &mut Tree, txns: &[Txn]) {
     for txn in txns {
-        tree.apply(txn, &mut Effects::deaf());
+        tree.apply(txn, &mut Effects::without_changes());
         tree.check();
     }
 }
@@ -143,7 +143,7 @@ fn quota() -> Vec<Step> {
 }
 
 /// Generates operations that a correct leader never sends, including paths that clients cannot create.
-fn strange_ops() -> impl Strategy<Value = TxnOp> {
+fn malformed_ops() -> impl Strategy<Value = TxnOp> {
     const PATHS: [&str; 16] = [
         "",
         "/",
@@ -227,8 +227,8 @@ proptest! {
 
     /// Also checks that the resulting tree loads, so a server that applied such transactions can restart.
     #[test]
-    fn strange_transactions_do_no_harm(
-        ops in vec((prop_oneof![Just(i64::MIN), Just(-1), 0..3i64], any::<i64>(), strange_ops()), 1..60),
+    fn malformed_transactions_keep_the_tree_consistent(
+        ops in vec((prop_oneof![Just(i64::MIN), Just(-1), 0..3i64], any::<i64>(), malformed_ops()), 1..60),
     ) {
         let mut tree = Server::new().tree;
         for (session, zxid, op) in ops {
@@ -262,7 +262,7 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
 /// A session closed without a path list, and another session recreated its node after the parent was copied. On replay,
 /// the close deletes nothing and the create finds the node. ZooKeeper updates the parent only for type 1.
 #[test]
-fn a_create_over_a_node_raises_its_parent_whatever_its_type() {
+fn any_create_of_an_existing_node_advances_its_parent() {
     for kind in [CreateKind::Create, CreateKind::Create2, CreateKind::Container] {
         let mut tree = Server::new().tree;
         apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1)), txn(9, create("/a", kind, 4))]);
@@ -280,16 +280,16 @@ fn a_create_over_a_node_raises_its_parent_whatever_its_type() {
 /// Regression: children from later transactions were removed with their parent, but not subtracted from the quota
 /// usage.
 #[test]
-fn a_delete_takes_early_children_from_the_quota() {
+fn a_replayed_delete_subtracts_children_from_the_quota() {
     let mut server = Server::new();
     for path in ["/q", "/q/a", "/q/a/b", "/zookeeper/quota/q", "/zookeeper/quota/q/zookeeper_limits"] {
         server.ok(&crate::fixture::create(path));
     }
     server.ok(&crate::fixture::create("/zookeeper/quota/q/zookeeper_stats"));
     assert_eq!(server.text("/zookeeper/quota/q/zookeeper_stats"), "count=3,bytes=3");
-    server.tree.apply(&txn(50, TxnOp::Delete { path: "/q/a".into() }), &mut Effects::deaf());
+    server.tree.apply(&txn(50, TxnOp::Delete { path: "/q/a".into() }), &mut Effects::without_changes());
     assert_eq!(server.text("/zookeeper/quota/q/zookeeper_stats"), "count=1,bytes=1");
-    server.tree.apply(&txn(51, TxnOp::Delete { path: "/zookeeper/quota/q".into() }), &mut Effects::deaf());
+    server.tree.apply(&txn(51, TxnOp::Delete { path: "/zookeeper/quota/q".into() }), &mut Effects::without_changes());
     server.tree.check();
     assert!(server.tree.quota_check("/q/x", 1, 1).is_ok());
     assert_eq!(server.tree.quotas.deepest("/q/x"), None, "the limits node was deleted with its parent");
@@ -297,9 +297,9 @@ fn a_delete_takes_early_children_from_the_quota() {
 
 /// ZooKeeper writes ACL lists before nodes, so a list added in between is missing from the snapshot.
 #[test]
-fn a_leaders_node_without_its_acl_is_nobodys_until_the_replay() {
+fn a_node_with_a_missing_acl_is_inaccessible_until_replay() {
     let options = Server::new().tree.options();
-    let mut loader = TreeLoader::of(Source::Leader, 5, options, 0);
+    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, options, 0);
     loader.node("", None, 1, Default::default()).unwrap();
     loader.node("/a", None, 77, Default::default()).unwrap();
     let mut tree = loader.finish(Zxid::from_u64(4));

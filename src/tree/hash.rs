@@ -30,12 +30,12 @@ pub(crate) fn bytes(seed: u64, input: &[u8]) -> u64 {
     let mut state = seed ^ ODD;
     let mut blocks = input.chunks_exact(BLOCK);
     for block in &mut blocks {
-        state = take(seed, state, block);
+        state = mix_block(seed, state, block);
     }
     finish(seed, state, blocks.remainder(), input.len())
 }
 
-fn take(seed: u64, state: u64, block: &[u8]) -> u64 {
+fn mix_block(seed: u64, state: u64, block: &[u8]) -> u64 {
     let (low, high) = block.split_at(8);
     fold(word(low) ^ state, word(high) ^ seed ^ ODD_TOO)
 }
@@ -49,15 +49,15 @@ fn finish(seed: u64, state: u64, rest: &[u8], len: usize) -> u64 {
 
 /// Computes [`bytes`] for any prefix of a path. A long path is scanned once instead of once per prefix.
 #[derive(Debug)]
-pub(crate) struct Beginnings<'i> {
+pub(crate) struct PrefixHashes<'i> {
     seed: u64,
     input: &'i [u8],
     /// The hash state before each block. Empty for short inputs.
     states: Vec<u64>,
 }
 
-impl<'i> Beginnings<'i> {
-    pub(crate) fn new(seed: u64, input: &'i [u8]) -> Beginnings<'i> {
+impl<'i> PrefixHashes<'i> {
+    pub(crate) fn new(seed: u64, input: &'i [u8]) -> PrefixHashes<'i> {
         let mut states = Vec::new();
         if input.len() >= DEEP_PATH_LEN {
             #[cfg(test)]
@@ -65,10 +65,10 @@ impl<'i> Beginnings<'i> {
             states.reserve_exact(input.len() / BLOCK + 1);
             states.push(seed ^ ODD);
             for (at, block) in input.chunks_exact(BLOCK).enumerate() {
-                states.push(take(seed, states[at], block));
+                states.push(mix_block(seed, states[at], block));
             }
         }
-        Beginnings { seed, input, states }
+        PrefixHashes { seed, input, states }
     }
 
     /// Returns the hash of the first `len` bytes.
@@ -150,10 +150,10 @@ mod tests {
     }
 
     #[test]
-    fn beginnings_have_the_hashes_of_what_they_are() {
+    fn prefix_hashes_equal_direct_hashes() {
         for len in [0, 15, DEEP_PATH_LEN, DEEP_PATH_LEN + 7] {
             let input: Vec<u8> = (0..len).map(|at| at as u8).collect();
-            let beginnings = Beginnings::new(42, &input);
+            let beginnings = PrefixHashes::new(42, &input);
             assert!((0..=len).all(|end| beginnings.hash(end) == bytes(42, &input[..end])), "{len}");
         }
     }

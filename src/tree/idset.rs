@@ -18,7 +18,7 @@ pub(crate) struct IdSet {
 impl IdSet {
     /// Adds `id`. Returns false if it was already present.
     pub(crate) fn insert(&mut self, id: u32) -> bool {
-        let (chunk, word, bit) = place(id);
+        let (chunk, word, bit) = bit_position(id);
         if chunk >= self.chunks.len() {
             self.chunks.resize_with(chunk + 1, || None);
         }
@@ -31,7 +31,7 @@ impl IdSet {
 
     /// Removes `id`. Returns false if it was absent.
     pub(crate) fn remove(&mut self, id: u32) -> bool {
-        let (chunk, word, bit) = place(id);
+        let (chunk, word, bit) = bit_position(id);
         let Some(Some(words)) = self.chunks.get_mut(chunk) else {
             return false;
         };
@@ -43,7 +43,7 @@ impl IdSet {
 
     /// Returns whether the set contains `id`.
     pub(crate) fn contains(&self, id: u32) -> bool {
-        let (chunk, word, bit) = place(id);
+        let (chunk, word, bit) = bit_position(id);
         matches!(self.chunks.get(chunk), Some(Some(words)) if words[word] & bit != 0)
     }
 
@@ -54,7 +54,7 @@ impl IdSet {
 
     /// Returns the smallest id that is at least `from`.
     pub(crate) fn next_from(&self, from: u32) -> Option<u32> {
-        let (first_chunk, first_word, first_bit) = place(from);
+        let (first_chunk, first_word, first_bit) = bit_position(from);
         for chunk in first_chunk..self.chunks.len() {
             let Some(words) = &self.chunks[chunk] else {
                 continue;
@@ -73,7 +73,7 @@ impl IdSet {
     }
 }
 
-fn place(id: u32) -> (usize, usize, u64) {
+fn bit_position(id: u32) -> (usize, usize, u64) {
     let id = id as usize;
     (id / CHUNK_BITS, id % CHUNK_BITS / 64, 1 << (id % 64))
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_in_comes_out_in_order() {
+    fn ids_are_returned_in_order() {
         let mut set = IdSet::default();
         for id in [70_000, 3, 64, 0, 4096, 3] {
             set.insert(id);

@@ -16,7 +16,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::place::Place;
+use crate::place::PathCursor;
 use crate::znode::{NONE, NodeId, ROOT, Slab};
 
 /// The number of hash bits that select the shard, in a small tree and in a large one.
@@ -72,7 +72,7 @@ impl Index {
 
     /// Finds the node at `path`, which has `hash` and is not the root. For a long path, the comparison stops at the
     /// node of `place`.
-    pub(crate) fn find(&self, slab: &Slab, hash: u32, path: &str, place: Option<&Place>) -> Option<NodeId> {
+    pub(crate) fn find(&self, slab: &Slab, hash: u32, path: &str, place: Option<&PathCursor>) -> Option<NodeId> {
         let shard = &self.shards[self.shard_of(hash)];
         match place {
             None => shard.find(hash, self.shard_bits, |id| is_at(slab, id, path, |_, _| None)),
@@ -232,7 +232,7 @@ mod tests {
 
     /// Uses few distinct hashes to force collisions, including the highest value, so that the last slot overflows.
     #[test]
-    fn a_shard_holds_what_was_put_in_and_not_taken_out() {
+    fn a_shard_matches_the_model_after_inserts_and_removes() {
         let mut shard = Shard::default();
         let mut model: Vec<Slot> = Vec::new();
         for step in 0..20_000_u32 {

@@ -10,12 +10,12 @@ use crate::request::Request;
 use crate::tree::Tree;
 
 /// The number of UTF-16 units that ZooKeeper strips from the start of a quota path, without checking them.
-const CUT_OFF: usize = ROOT.len();
+const STRIPPED_PREFIX_LEN: usize = ROOT.len();
 
 /// Returns the path of the first operation in `request` that would crash a Java member.
-pub fn stops_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
+pub fn crashes_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
     let (path, is_fatal) = match *request {
-        Request::Multi(ref ops) => return ops.iter().find_map(|op| stops_java(tree, op)),
+        Request::Multi(ref ops) => return ops.iter().find_map(|op| crashes_java(tree, op)),
         // The sequential suffix makes the name harmless.
         Request::Create(ref create) if matches!(create.flags, 2 | 3 | 6) => return None,
         Request::Create(ref create) => (create.path?, is_fatal_to_create(tree, create.path?)),
@@ -34,7 +34,7 @@ pub fn stops_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
 fn is_fatal_to_delete(path: &str) -> bool {
     let Some((parent, LIMITS)) = path.rsplit_once('/') else { return false };
     let is_blank = |unit: u16| unit <= u16::from(b' ') || unit == u16::from(b'/');
-    parent.starts_with("/zookeeper") && parent.encode_utf16().skip(CUT_OFF).all(is_blank)
+    parent.starts_with("/zookeeper") && parent.encode_utf16().skip(STRIPPED_PREFIX_LEN).all(is_blank)
 }
 
 /// Returns whether creating `path` can crash ZooKeeper.
@@ -71,9 +71,9 @@ mod tests {
 
     /// Each case was observed against ZooKeeper, where it either crashed the server or passed.
     #[test]
-    fn names_decide_as_they_do_in_zookeeper() {
+    fn fatal_names_match_zookeeper() {
         let tree = Server::new().tree;
-        let is_fatal = |request: Request<'_>| stops_java(&tree, &request).is_some();
+        let is_fatal = |request: Request<'_>| crashes_java(&tree, &request).is_some();
         for fatal in [
             "/zookeeper/quota/zookeeper_limits",
             "/zookeeper/zookeeper_limits",
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stops_java_is_refused_beside_it_only() {
+    fn fatal_writes_are_rejected_only_with_java_members() {
         let mut server = Server::new();
         let (parent, limits) = ("/zookeeper/quota/a", "/zookeeper/quota/a/zookeeper_limits");
         let statistics = "/zookeeper/quota/a/zookeeper_stats";

@@ -51,7 +51,7 @@ impl core::error::Error for LoadError {}
 
 /// Which kind of server took the snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Source {
+pub enum SnapshotSource {
     /// Ringkeeper: an exact snapshot of the tree at one zxid.
     Own,
     /// A ZooKeeper leader: a fuzzy snapshot that contains parts of later transactions, which are then replayed. ACL
@@ -63,7 +63,7 @@ pub enum Source {
 #[derive(Debug)]
 pub struct TreeLoader {
     tree: Tree,
-    source: Source,
+    source: SnapshotSource,
     /// Maps the snapshot's ACL keys to ids in the tree's ACL table.
     acl_numbers: NumberMap<i64, u32>,
     /// Caches the last parent, because siblings are usually consecutive.
@@ -77,11 +77,11 @@ const OPEN_KEY: i64 = -1;
 impl TreeLoader {
     /// Creates a loader for a Ringkeeper snapshot. `nodes` is the expected node count, or 0 if unknown.
     pub fn new(seed: u64, options: TreeOptions, nodes: usize) -> TreeLoader {
-        TreeLoader::of(Source::Own, seed, options, nodes)
+        TreeLoader::with_source(SnapshotSource::Own, seed, options, nodes)
     }
 
     /// Creates a loader for a snapshot from `source`.
-    pub fn of(source: Source, seed: u64, options: TreeOptions, nodes: usize) -> TreeLoader {
+    pub fn with_source(source: SnapshotSource, seed: u64, options: TreeOptions, nodes: usize) -> TreeLoader {
         let mut tree = Tree::new(seed, options);
         // The count is untrusted, so cap the reservation. The index grows further if needed.
         tree.index.reserve(nodes.min(1 << 26));
@@ -163,7 +163,7 @@ impl TreeLoader {
     fn acl_number(&mut self, key: i64) -> Result<u32, LoadError> {
         match self.acl_numbers.get(&key) {
             Some(number) => Ok(*number),
-            None if self.source == Source::Own => Err(LoadError::NoAcl(key)),
+            None if self.source == SnapshotSource::Own => Err(LoadError::NoAcl(key)),
             None => {
                 let number = self.tree.acls.intern(&AclList::missing());
                 self.acl_numbers.insert(key, number);

@@ -128,21 +128,22 @@ pub(crate) fn steps(len: usize) -> impl Strategy<Value = Vec<Step>> {
 
 /// A node of the naive model.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Plain {
+pub(crate) struct ModelNode {
     pub(crate) data: Option<Vec<u8>>,
     is_locked: bool,
     stat: StatPersisted,
 }
 
-pub(crate) type PlainTree = BTreeMap<String, Plain>;
+pub(crate) type ModelTree = BTreeMap<String, ModelNode>;
 
-pub(crate) fn plain_of(tree: &Tree) -> PlainTree {
-    let mut nodes = PlainTree::new();
+pub(crate) fn plain_of(tree: &Tree) -> ModelTree {
+    let mut nodes = ModelTree::new();
     let mut stack = Vec::from([tree.get("/").unwrap()]);
     while let Some(node) = stack.pop() {
         let path = node.path();
         let data = node.data().map(|data| data.as_slice().to_vec());
-        nodes.insert(path.clone(), Plain { data, is_locked: node.acl()[0].perms == 1, stat: node.stat_persisted() });
+        nodes
+            .insert(path.clone(), ModelNode { data, is_locked: node.acl()[0].perms == 1, stat: node.stat_persisted() });
         for name in node.children() {
             stack.push(tree.get(&child_path(&path, name)).unwrap());
         }
@@ -156,7 +157,7 @@ pub(crate) fn child_path(parent: &str, name: &str) -> String {
 
 /// ZooKeeper's rules, implemented on a map of paths.
 struct Model<'a> {
-    nodes: &'a mut PlainTree,
+    nodes: &'a mut ModelTree,
     session: i64,
     zxid: i64,
     time: i64,
@@ -213,7 +214,7 @@ impl Model<'_> {
             Op::CloseSession => {
                 let session = self.session;
                 let own =
-                    |(path, node): (&String, &Plain)| (node.stat.ephemeral_owner == session).then(|| path.clone());
+                    |(path, node): (&String, &ModelNode)| (node.stat.ephemeral_owner == session).then(|| path.clone());
                 for path in self.nodes.iter().filter_map(own).collect::<Vec<_>>() {
                     self.nodes.remove(&path);
                     self.raise(crate::path::split(&path).0);
@@ -224,7 +225,7 @@ impl Model<'_> {
         }
     }
 
-    fn checked(&mut self, path: &str, writes: bool) -> Result<&mut Plain, Code> {
+    fn checked(&mut self, path: &str, writes: bool) -> Result<&mut ModelNode, Code> {
         crate::path::validate(path).map_err(|_| Code::BadArguments)?;
         let node = self.nodes.get_mut(path).ok_or(Code::NoNode)?;
         if writes && node.is_locked { Err(Code::NoAuth) } else { Ok(node) }
@@ -268,7 +269,7 @@ impl Model<'_> {
         let (zxid, time) = (self.zxid, self.time);
         let times = StatPersisted { czxid: zxid, mzxid: zxid, ctime: time, mtime: time, ..StatPersisted::default() };
         let stat = StatPersisted { pzxid: zxid, ephemeral_owner, ..times };
-        self.nodes.insert(path, Plain { data: data.clone(), is_locked, stat });
+        self.nodes.insert(path, ModelNode { data: data.clone(), is_locked, stat });
         self.nodes.get_mut(parent_path).unwrap().stat.cversion += 1;
         self.raise(parent_path);
         Ok(())
@@ -356,20 +357,20 @@ pub(crate) fn prepare(server: &mut Server, step: &Step) -> Txn {
 }
 
 /// A snapshot in progress whose items are fed to a loader.
-struct Copying {
+struct SnapshotCopy {
     loader: TreeLoader,
-    expected: PlainTree,
+    expected: ModelTree,
     sessions: usize,
     zxid: ids::Zxid,
 }
 
-impl Copying {
-    fn begin(server: &mut Server) -> Copying {
+impl SnapshotCopy {
+    fn begin(server: &mut Server) -> SnapshotCopy {
         let expected = plain_of(&server.tree);
         let head = server.tree.begin_snapshot();
         assert_eq!((head.nodes, head.digest), (expected.len(), server.tree.digest()));
         let loader = TreeLoader::new(11, server.tree.options(), head.nodes);
-        Copying { loader, expected, sessions: head.sessions, zxid: head.zxid }
+        SnapshotCopy { loader, expected, sessions: head.sessions, zxid: head.zxid }
     }
 
     /// Advances the snapshot. Returns true when it is done.
@@ -398,7 +399,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_tree_is_what_the_rules_say(steps in steps(60)) {
+    fn the_tree_matches_the_model(steps in steps(60)) {
         let mut server = Server::new();
         let mut nodes = plain_of(&server.tree);
         for step in &steps {
@@ -461,7 +462,7 @@ proptest! {
             let txn = prepare(&mut server, step);
             server.apply(txn);
         }
-        let mut copying = Copying::begin(&mut server);
+        let mut copying = SnapshotCopy::begin(&mut server);
         let mut is_done = false;
         for (step, budget) in during.iter().zip(budgets) {
             let txn = prepare(&mut server, step);
@@ -508,7 +509,7 @@ proptest! {
 }
 
 #[test]
-fn loading_refuses_what_makes_no_tree() {
+fn loading_rejects_inconsistent_items() {
     use crate::loader::LoadError;
     let load = || TreeLoader::new(1, crate::tree::TreeOptions::default(), usize::MAX >> 40);
     let stat = StatPersisted::default();
@@ -531,7 +532,7 @@ fn loading_refuses_what_makes_no_tree() {
 }
 
 #[test]
-fn a_sweep_finds_what_is_due() {
+fn a_sweep_finds_expired_nodes() {
     use crate::fixture::{create, create_as, delete};
     let mut server = Server::new();
     for path in ["/used", "/busy", "/new"] {
@@ -544,7 +545,7 @@ fn a_sweep_finds_what_is_due() {
     server.ok(&create_as(CreateKind::Ttl, "/t/parent", 5, 1000));
     let sweep = |now_ms: i64, never_used_ms: i64| {
         let mut due = Vec::new();
-        let mut sweep = crate::reaper::Sweep::new(now_ms, never_used_ms);
+        let mut sweep = crate::reaper::ReaperSweep::new(now_ms, never_used_ms);
         while sweep.step(&server.tree, 1, &mut due) {}
         due.sort();
         due
@@ -563,7 +564,7 @@ fn quotas_are_found_and_counted_after_a_load() {
     for path in ["/zookeeper/quota/a", "/zookeeper/quota/a/zookeeper_limits", "/zookeeper/quota/a/zookeeper_stats"] {
         server.ok(&create_data(path, Some(b"count=-1,bytes=-1")));
     }
-    let mut copying = Copying::begin(&mut server);
+    let mut copying = SnapshotCopy::begin(&mut server);
     while !copying.step(&mut server, 100) {}
     server.tree = copying.loader.finish(copying.zxid);
     server.prep = crate::prep::Prep::new();

@@ -34,7 +34,7 @@ impl NodeHasher {
     /// Hashes a node with this path, data and stat.
     pub fn node(self, node_path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> NodeHashes {
         let path_hash = hash::bytes(self.seed, node_path.as_bytes());
-        if !self.options.digest || digest::is_outside(node_path) {
+        if !self.options.digest || digest::is_excluded(node_path) {
             return NodeHashes { path_hash, content_crc: 0, digest: 0 };
         }
         let content_crc = digest::content_crc(node_path, data);
@@ -54,7 +54,7 @@ impl NodeHasher {
 }
 
 /// The number of nodes prefetched at once: as many as fit in the L1 cache along with the rest of their requests' data.
-const ROW: usize = 32;
+const PREFETCH_BATCH_LEN: usize = 32;
 
 impl Tree {
     /// Loads the nodes at `paths` into the CPU cache for the requests that follow.
@@ -63,7 +63,7 @@ impl Tree {
     /// that the misses overlap. Invalid paths are harmless.
     pub fn prefetch<'p>(&self, mut paths: impl Iterator<Item = &'p [u8]>) {
         let mut read = 0;
-        let mut row: [&[u8]; ROW] = [&[]; ROW];
+        let mut row: [&[u8]; PREFETCH_BATCH_LEN] = [&[]; PREFETCH_BATCH_LEN];
         loop {
             let count = row.iter_mut().zip(&mut paths).map(|(place, path)| *place = path).count();
             if count < 2 {
@@ -71,12 +71,12 @@ impl Tree {
             }
             let row = &row[..count];
             read ^= row.iter().fold(0, |read, path| read ^ path.first().copied().unwrap_or_default());
-            let mut hashes = [0; ROW];
+            let mut hashes = [0; PREFETCH_BATCH_LEN];
             for (place, path) in hashes.iter_mut().zip(row) {
                 *place = short_hash(hash::bytes(self.seed, path));
                 read ^= self.index.peek(*place) as u8;
             }
-            let mut ids = [ROOT; ROW];
+            let mut ids = [ROOT; PREFETCH_BATCH_LEN];
             for (place, &hash) in ids.iter_mut().zip(&hashes[..count]) {
                 *place = self.index.guess(hash).unwrap_or(ROOT);
                 read ^= self.slab[*place].peek();

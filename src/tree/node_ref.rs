@@ -36,7 +36,7 @@ impl<'t> NodeRef<'t> {
     /// Returns the stat as clients see it.
     pub fn stat(&self) -> Stat {
         let node = self.node();
-        let shown_owner = self.tree.options.owners.shown(node.owner);
+        let shown_owner = self.tree.options.owners.visible_owner(node.owner);
         node.stat().to_stat(shown_owner, node.data_len(), node.child_count())
     }
 

@@ -21,7 +21,7 @@ use crate::tree::Tree;
 
 /// A node's state after all prepared transactions.
 #[derive(Clone, Debug)]
-pub(crate) struct State {
+pub(crate) struct NodeState {
     pub(crate) stat: StatPersisted,
     /// The suffix of the next sequential child. It equals the stat's cversion, except that cversion saturates while
     /// this wraps to `i32::MIN` until everything is applied, as in ZooKeeper. Pipelined sequential creates therefore
@@ -42,7 +42,7 @@ pub(crate) enum PendingAcl {
     List(AclList),
 }
 
-impl State {
+impl NodeState {
     pub(crate) fn acl<'a>(&'a self, tree: &'a Tree) -> &'a AclList {
         match &self.acl {
             PendingAcl::Table(number) => tree.acls.list(*number),
@@ -58,7 +58,7 @@ struct Entry {
     /// The last transaction that touched the node, or `Zxid::ZERO` in a free slot.
     zxid: Zxid,
     /// `None` if the node will be deleted.
-    state: Option<State>,
+    state: Option<NodeState>,
 }
 
 /// An entry's state before a multi changed it.
@@ -66,7 +66,7 @@ struct Entry {
 struct Undo {
     slot: u32,
     /// `None` if the entry did not exist.
-    before: Option<(Zxid, Option<State>)>,
+    before: Option<(Zxid, Option<NodeState>)>,
 }
 
 /// The prepared but unapplied state of nodes, by path.
@@ -92,12 +92,12 @@ impl Overlay {
 
     /// Returns the future state of the node at `path`, or `None` if it will not exist. `hash` is the tree's hash of the
     /// path.
-    pub(crate) fn state(&self, tree: &Tree, path: &str, hash: u64) -> Option<State> {
+    pub(crate) fn state(&self, tree: &Tree, path: &str, hash: u64) -> Option<NodeState> {
         if let Some(slot) = self.find(path, hash) {
             return self.entries[slot as usize].state.clone();
         }
         let node = &tree.slab[tree.find_hashed(path, hash)?];
-        Some(State {
+        Some(NodeState {
             stat: node.stat(),
             next_child: node.cversion(),
             child_count: node.child_count(),
@@ -127,7 +127,7 @@ impl Overlay {
     }
 
     /// Records that the node has `state` as of `zxid`.
-    pub(crate) fn put(&mut self, path: &str, hash: u64, zxid: Zxid, state: Option<State>) {
+    pub(crate) fn put(&mut self, path: &str, hash: u64, zxid: Zxid, state: Option<NodeState>) {
         let found = self.find(path, hash);
         let slot = found.unwrap_or_else(|| self.add(path, hash));
         self.owned += usize::from(is_owned(state.as_ref()));
@@ -229,6 +229,6 @@ impl Overlay {
 /// Path buffers larger than this are not reused.
 const KEPT_PATH_BYTES: usize = 256;
 
-fn is_owned(state: Option<&State>) -> bool {
+fn is_owned(state: Option<&NodeState>) -> bool {
     state.is_some_and(|state| state.stat.ephemeral_owner != 0)
 }

@@ -59,7 +59,7 @@ impl OwnerRules {
     }
 
     /// Returns the owner as clients see it: a session id or 0.
-    pub fn shown(self, stored: i64) -> i64 {
+    pub fn visible_owner(self, stored: i64) -> i64 {
         match self.classify(stored) {
             Owner::Session(session) => session,
             Owner::None | Owner::Container | Owner::Ttl(_) => 0,
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owners_are_told_apart() {
+    fn owners_are_classified() {
         let off = OwnerRules::default();
         let on = OwnerRules { extended_types: true, emulate_353: false };
         let old = OwnerRules { extended_types: true, emulate_353: true };
@@ -82,7 +82,7 @@ mod tests {
         let ttl = on.ttl_owner(5000);
         assert_eq!(ttl as u64, 0xff00_0000_0000_1388);
         assert_eq!(on.classify(ttl), Owner::Ttl(5000));
-        assert_eq!(on.shown(ttl), 0);
+        assert_eq!(on.visible_owner(ttl), 0);
         assert_eq!(off.classify(ttl), Owner::Session(ttl), "without extended types it is a plain owner");
         assert_eq!(old.classify(i64::MIN | 7), Owner::Ttl(7));
         assert_eq!(old.classify(old.ttl_owner(7)), Owner::Ttl(7));

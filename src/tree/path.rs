@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_paths_fall() {
+    fn invalid_paths_are_rejected() {
         for path in
             ["", "a", "a/b", "//", "/a/", "/a//b", "/.", "/..", "/a/./b", "/a/..", "/a\u{0}", "/\u{1f}", "/\u{7f}"]
         {
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_are_what_stands_before_the_last_slash() {
+    fn the_parent_path_ends_at_the_last_slash() {
         assert_eq!(split("/a"), ("/", "a"));
         assert_eq!(split("/a/b"), ("/a", "b"));
         assert_eq!(parent_of_unchecked("/a/"), Ok("/a"));

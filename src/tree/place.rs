@@ -16,21 +16,21 @@ pub(crate) const DEEP_PATH_LEN: usize = 256;
 
 /// A node and its path.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct PathCursor {
     id: NodeId,
     path: String,
 }
 
-impl Default for Place {
-    fn default() -> Place {
-        Place { id: NONE, path: String::new() }
+impl Default for PathCursor {
+    fn default() -> PathCursor {
+        PathCursor { id: NONE, path: String::new() }
     }
 }
 
-impl Place {
+impl PathCursor {
     /// Moves to `id` and returns its path. This takes one step from the parent or a sibling, and otherwise walks to the
     /// root.
-    pub(crate) fn go(&mut self, slab: &Slab, id: NodeId) -> &str {
+    pub(crate) fn move_to(&mut self, slab: &Slab, id: NodeId) -> &str {
         if self.id == id {
             return &self.path;
         }

@@ -19,12 +19,12 @@ use ids::{SessionId, Xid, Zxid};
 use crate::acl::Identity;
 use crate::code::Code;
 use crate::digest;
-use crate::java::stops_java;
+use crate::java::crashes_java;
 use crate::node_hashes::NodeHashes;
-use crate::overlay::{Overlay, State};
+use crate::overlay::{NodeState, Overlay};
 use crate::path;
 use crate::prep_create::effective_kind_in_multi;
-use crate::prep_node::Prepared;
+use crate::prep_node::PreparedNode;
 use crate::request::{CreateKind, Request};
 use crate::scheme::Schemes;
 use crate::session::SessionState;
@@ -154,7 +154,7 @@ impl Prep {
             Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession { timeout_ms: *timeout_ms }),
             Request::CloseSession => Ok(self.close_session(tree, cx)),
             Request::DeleteContainer { path } => {
-                spare_java(tree, cx, request)?;
+                check_safe_for_java(tree, cx, request)?;
                 self.delete_container(tree, cx, path)
             }
             Request::Reconfig { text: Some(text) } => self.reconfig(tree, cx, text),
@@ -163,7 +163,7 @@ impl Prep {
             // Outside a multi, check is an unknown opcode. The server closes the connection before this point.
             Request::Check { .. } => Err(Code::Unimplemented),
             Request::Create(_) | Request::Delete { .. } | Request::SetData { .. } | Request::SetAcl { .. } => {
-                spare_java(tree, cx, request)?;
+                check_safe_for_java(tree, cx, request)?;
                 self.simple(tree, cx, request)
             }
         }
@@ -210,7 +210,7 @@ impl Prep {
         if !is_multi_op(request) {
             return Err(Code::MarshallingError);
         }
-        spare_java(tree, cx, request)?;
+        check_safe_for_java(tree, cx, request)?;
         match request {
             Request::Create(create) => {
                 let mut effective = create.clone();
@@ -239,7 +239,7 @@ impl Prep {
         });
         for path in &paths {
             let (parent_path, _) = path::split(path);
-            if let (Some(parent), Some(node)) = (self.look(tree, parent_path), self.look(tree, path)) {
+            if let (Some(parent), Some(node)) = (self.lookup(tree, parent_path), self.lookup(tree, path)) {
                 self.record_delete(tree, cx, parent, node);
             }
         }
@@ -248,21 +248,27 @@ impl Prep {
 
     /// Updates the pending digest for a node changing from `old` to `new`, and returns the node's new digest. `old` is
     /// `None` for a create, and `new` for a delete.
-    pub(crate) fn shift_digest(&mut self, tree: &Tree, path: &str, old: Option<&State>, new: Option<&State>) -> u64 {
-        if !tree.options().digest || digest::is_outside(path) {
+    pub(crate) fn update_digest(
+        &mut self,
+        tree: &Tree,
+        path: &str,
+        old: Option<&NodeState>,
+        new: Option<&NodeState>,
+    ) -> u64 {
+        if !tree.options().digest || digest::is_excluded(path) {
             return 0;
         }
-        let of = |state: Option<&State>| state.map_or(0, |state| digest::node(state.content_crc, &state.stat));
+        let of = |state: Option<&NodeState>| state.map_or(0, |state| digest::node(state.content_crc, &state.stat));
         let new = of(new);
         self.digest = self.digest.wrapping_sub(of(old)).wrapping_add(new);
         new
     }
 
     /// Looks up a node's state after all prepared transactions.
-    pub(crate) fn look<'p>(&self, tree: &Tree, path: &'p str) -> Option<Prepared<'p>> {
+    pub(crate) fn lookup<'p>(&self, tree: &Tree, path: &'p str) -> Option<PreparedNode<'p>> {
         let hash = tree.hash_of(path);
         let state = self.overlay.state(tree, path, hash)?;
-        Some(Prepared { path, hash, state })
+        Some(PreparedNode { path, hash, state })
     }
 }
 
@@ -275,8 +281,8 @@ fn is_multi_op(request: &Request<'_>) -> bool {
     }
 }
 
-fn spare_java(tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<(), Code> {
-    let is_fatal = cx.settings.spares_java && stops_java(tree, request).is_some();
+fn check_safe_for_java(tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<(), Code> {
+    let is_fatal = cx.settings.spares_java && crashes_java(tree, request).is_some();
     if is_fatal { Err(Code::BadArguments) } else { Ok(()) }
 }
 

@@ -13,30 +13,30 @@ use crate::acl::{AclList, perms};
 use crate::code::Code;
 use crate::digest;
 use crate::node_hashes::NodeHashes;
-use crate::overlay::{PendingAcl, State};
+use crate::overlay::{NodeState, PendingAcl};
 use crate::owner::{self, Owner};
 use crate::path;
 use crate::prep::{Prep, PrepContext};
-use crate::prep_node::Prepared;
+use crate::prep_node::PreparedNode;
 use crate::request::{Create, CreateKind};
 use crate::tree::Tree;
 use crate::txn::{CreateTxn, TxnOp, data_for_txn};
 
 /// The decoded create flags (ZooKeeper's `CreateMode`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Mode {
+struct CreateFlags {
     ephemeral: bool,
     sequential: bool,
     container: bool,
     ttl: bool,
 }
 
-impl Mode {
-    fn from_flags(flags: i32) -> Option<Mode> {
+impl CreateFlags {
+    fn from_flags(flags: i32) -> Option<CreateFlags> {
         if !(0..=6).contains(&flags) {
             return None;
         }
-        Some(Mode {
+        Some(CreateFlags {
             ephemeral: matches!(flags, 1 | 3),
             sequential: matches!(flags, 2 | 3 | 6),
             container: flags == 4,
@@ -48,7 +48,7 @@ impl Mode {
 /// Returns the kind and TTL of a create inside a multi, or `None` if ZooKeeper would fail to decode the whole multi.
 /// Only opcode 21 decodes with unknown flags, and then fails as an ordinary operation.
 pub(crate) fn effective_kind_in_multi(create: &Create<'_>) -> Option<(CreateKind, i64)> {
-    let mode = match Mode::from_flags(create.flags) {
+    let mode = match CreateFlags::from_flags(create.flags) {
         None if create.kind == CreateKind::Ttl => return Some((CreateKind::Create, -1)),
         mode => mode?,
     };
@@ -72,7 +72,7 @@ impl Prep {
         let asked = create.path.ok_or(Code::MarshallingError)?;
         let parent_path = path::parent_of_unchecked(asked).map_err(|_| Code::BadArguments)?;
         let acl = cx.settings.schemes.fix_up(tree, create.acl.as_deref(), cx.identities, &mut self.expansion_left)?;
-        let parent = self.look(tree, parent_path).ok_or(Code::NoNode)?;
+        let parent = self.lookup(tree, parent_path).ok_or(Code::NoNode)?;
         cx.allow(tree, &parent.state, perms::CREATE)?;
         let final_path = final_path(asked, mode, parent.state.next_child);
         path::validate(&final_path).map_err(|_| Code::BadArguments)?;
@@ -101,7 +101,14 @@ impl Prep {
     }
 
     /// Records a create in the overlay and the digest, exactly as applying it will.
-    fn record_create(&mut self, tree: &Tree, cx: &PrepContext<'_>, parent: Prepared<'_>, txn: &CreateTxn, hash: u64) {
+    fn record_create(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        parent: PreparedNode<'_>,
+        txn: &CreateTxn,
+        hash: u64,
+    ) {
         let mut after = parent.state.clone();
         after.child_count += 1;
         after.next_child = txn.parent_cversion;
@@ -110,19 +117,19 @@ impl Prep {
             after.stat.cversion = txn.parent_cversion;
             after.stat.pzxid = cx.zxid.to_wire();
         }
-        self.shift_digest(tree, parent.path, Some(&parent.state), Some(&after));
+        self.update_digest(tree, parent.path, Some(&parent.state), Some(&after));
         self.overlay.put(parent.path, parent.hash, cx.zxid, Some(after));
         let state = new_state(tree, cx, txn);
-        let digest = self.shift_digest(tree, &txn.path, None, Some(&state));
+        let digest = self.update_digest(tree, &txn.path, None, Some(&state));
         self.hashes = Some(NodeHashes { path_hash: hash, content_crc: state.content_crc, digest });
         self.overlay.put(&txn.path, hash, cx.zxid, Some(state));
     }
 }
 
-fn new_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> State {
-    let has_digest = tree.options().digest && !digest::is_outside(&txn.path);
+fn new_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> NodeState {
+    let has_digest = tree.options().digest && !digest::is_excluded(&txn.path);
     let data = txn.data.as_deref();
-    State {
+    NodeState {
         stat: txn.stat(tree.options().owners, cx.session, cx.zxid.to_wire(), cx.time),
         next_child: 0,
         child_count: 0,
@@ -138,8 +145,8 @@ fn pending_acl(tree: &Tree, list: &AclList) -> PendingAcl {
 }
 
 /// Validates the flags and TTL, and that extended types are enabled if needed.
-fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<Mode, Code> {
-    let mode = Mode::from_flags(create.flags).ok_or(Code::BadArguments)?;
+fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<CreateFlags, Code> {
+    let mode = CreateFlags::from_flags(create.flags).ok_or(Code::BadArguments)?;
     if mode.ttl && !tree.options().owners.extended_types {
         return Err(Code::Unimplemented);
     }
@@ -149,7 +156,7 @@ fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<Mode, Code> {
 }
 
 /// Returns the requested path, with the parent's counter appended if the node is sequential.
-fn final_path(asked: &str, mode: Mode, next_child: i32) -> Box<str> {
+fn final_path(asked: &str, mode: CreateFlags, next_child: i32) -> Box<str> {
     if !mode.sequential {
         return asked.into();
     }

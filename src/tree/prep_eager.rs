@@ -54,10 +54,10 @@ mod tests {
     use crate::fixture::{OPEN, READ_ONLY, Server, create, create_acl, delete, set, set_acl};
 
     #[test]
-    fn refuses_only_what_the_applied_acls_refuse() {
+    fn rejects_only_acl_errors_against_the_applied_tree() {
         let mut server = Server::new();
         server.ok(&create_acl("/locked", &[READ_ONLY]));
-        let eager = |request: &Request<'_>| eager_check(&server.tree, &server.settings, &server.who, request);
+        let eager = |request: &Request<'_>| eager_check(&server.tree, &server.settings, &server.identities, request);
         for request in
             [create("/locked/x"), delete("/locked/x", -1), set("/locked", "x", -1), set_acl("/locked", &[OPEN], -1)]
         {

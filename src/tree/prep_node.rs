@@ -8,7 +8,7 @@ use crate::acl::{AclEntry, perms};
 use crate::code::Code;
 use crate::digest;
 use crate::node_hashes::NodeHashes;
-use crate::overlay::{PendingAcl, State};
+use crate::overlay::{NodeState, PendingAcl};
 use crate::owner::Owner;
 use crate::path;
 use crate::prep::{Prep, PrepContext, is_special};
@@ -16,11 +16,11 @@ use crate::tree::{CONFIG, CONFIG_VERSION, Tree};
 use crate::txn::{SetDataTxn, TxnOp, data_for_txn};
 
 /// A node's path, and its state just before the request being prepared.
-pub(crate) struct Prepared<'p> {
+pub(crate) struct PreparedNode<'p> {
     pub(crate) path: &'p str,
     /// The tree's hash of the path.
     pub(crate) hash: u64,
-    pub(crate) state: State,
+    pub(crate) state: NodeState,
 }
 
 impl Prep {
@@ -34,9 +34,9 @@ impl Prep {
         cx.standing.check()?;
         let path = path.ok_or(Code::MarshallingError)?;
         let parent_path = deletable_parent(path)?;
-        let parent = self.look(tree, parent_path).ok_or(Code::NoNode)?;
+        let parent = self.lookup(tree, parent_path).ok_or(Code::NoNode)?;
         cx.allow(tree, &parent.state, perms::DELETE)?;
-        let node = self.look(tree, path).ok_or(Code::NoNode)?;
+        let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         next_version(node.state.stat.version, version)?;
         if node.state.child_count > 0 {
             return Err(Code::NotEmpty);
@@ -48,14 +48,14 @@ impl Prep {
     /// Prepares a deletion by the reaper, without session or ACL checks.
     pub(crate) fn delete_container(&mut self, tree: &Tree, cx: &PrepContext<'_>, path: &str) -> Result<TxnOp, Code> {
         let parent_path = deletable_parent(path)?;
-        let node = self.look(tree, path).ok_or(Code::NoNode)?;
+        let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         if node.state.child_count > 0 {
             return Err(Code::NotEmpty);
         }
         if let Owner::Session(_) = tree.options().owners.classify(node.state.stat.ephemeral_owner) {
             return Err(Code::BadVersion);
         }
-        let parent = self.look(tree, parent_path).ok_or(Code::NoNode)?;
+        let parent = self.lookup(tree, parent_path).ok_or(Code::NoNode)?;
         self.record_delete(tree, cx, parent, node);
         Ok(TxnOp::DeleteContainer { path: path.into() })
     }
@@ -65,15 +65,15 @@ impl Prep {
         &mut self,
         tree: &Tree,
         cx: &PrepContext<'_>,
-        parent: Prepared<'_>,
-        node: Prepared<'_>,
+        parent: PreparedNode<'_>,
+        node: PreparedNode<'_>,
     ) {
         let mut after = parent.state.clone();
         after.child_count = after.child_count.checked_sub(1).expect("the node is a child of its parent");
         after.stat.pzxid = after.stat.pzxid.max(cx.zxid.to_wire());
-        self.shift_digest(tree, parent.path, Some(&parent.state), Some(&after));
+        self.update_digest(tree, parent.path, Some(&parent.state), Some(&after));
         self.overlay.put(parent.path, parent.hash, cx.zxid, Some(after));
-        self.shift_digest(tree, node.path, Some(&node.state), None);
+        self.update_digest(tree, node.path, Some(&node.state), None);
         self.overlay.put(node.path, node.hash, cx.zxid, None);
     }
 
@@ -87,7 +87,7 @@ impl Prep {
     ) -> Result<TxnOp, Code> {
         cx.standing.check()?;
         let path = valid(path)?;
-        let node = self.look(tree, path).ok_or(Code::NoNode)?;
+        let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         cx.allow(tree, &node.state, perms::WRITE)?;
         let data_len = data.map_or(0, <[u8]>::len);
         if cx.settings.enforce_quota {
@@ -99,10 +99,10 @@ impl Prep {
         after.stat.mzxid = cx.zxid.to_wire();
         after.stat.mtime = cx.time;
         after.data_len = data_len;
-        if tree.options().digest && !digest::is_outside(path) {
+        if tree.options().digest && !digest::is_excluded(path) {
             after.content_crc = digest::content_crc(path, data);
         }
-        let digest = self.shift_digest(tree, path, Some(&node.state), Some(&after));
+        let digest = self.update_digest(tree, path, Some(&node.state), Some(&after));
         self.hashes = Some(NodeHashes { path_hash: node.hash, content_crc: after.content_crc, digest });
         self.overlay.put(path, node.hash, cx.zxid, Some(after));
         let data = data.map(|data| data_for_txn(cx.frame, data));
@@ -112,7 +112,7 @@ impl Prep {
     /// Prepares a reconfiguration, which requires WRITE on the configuration node.
     pub(crate) fn reconfig(&mut self, tree: &Tree, cx: &PrepContext<'_>, text: &str) -> Result<TxnOp, Code> {
         cx.standing.check()?;
-        let node = self.look(tree, CONFIG).ok_or(Code::NoNode)?;
+        let node = self.lookup(tree, CONFIG).ok_or(Code::NoNode)?;
         cx.allow(tree, &node.state, perms::WRITE)?;
         let mut after = node.state.clone();
         after.stat.version = CONFIG_VERSION;
@@ -135,13 +135,13 @@ impl Prep {
         cx.standing.check()?;
         let path = valid(path)?;
         let acl = cx.settings.schemes.fix_up(tree, acl, cx.identities, &mut self.expansion_left)?;
-        let node = self.look(tree, path).ok_or(Code::NoNode)?;
+        let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         cx.allow(tree, &node.state, perms::ADMIN)?;
         let version = next_version(node.state.stat.aversion, version)?;
         let mut after = node.state.clone();
         after.stat.aversion = version;
         after.acl = PendingAcl::List(acl.clone());
-        self.shift_digest(tree, path, Some(&node.state), Some(&after));
+        self.update_digest(tree, path, Some(&node.state), Some(&after));
         self.overlay.put(path, node.hash, cx.zxid, Some(after));
         Ok(TxnOp::SetAcl { path: path.into(), acl, version })
     }
@@ -155,7 +155,7 @@ impl Prep {
     ) -> Result<TxnOp, Code> {
         cx.standing.check()?;
         let path = valid(path)?;
-        let node = self.look(tree, path).ok_or(Code::NoNode)?;
+        let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         cx.allow(tree, &node.state, perms::READ)?;
         let version = next_version(node.state.stat.version, version)?;
         Ok(TxnOp::Check { path: path.into(), version })
@@ -164,7 +164,7 @@ impl Prep {
 
 impl PrepContext<'_> {
     /// Checks that the ACL in `state` grants the connection one of the `wanted` permissions.
-    pub(crate) fn allow(&self, tree: &Tree, state: &State, wanted: i32) -> Result<(), Code> {
+    pub(crate) fn allow(&self, tree: &Tree, state: &NodeState, wanted: i32) -> Result<(), Code> {
         let is_allowed = self.settings.schemes.allow(state.acl(tree), wanted, self.identities);
         if is_allowed { Ok(()) } else { Err(Code::NoAuth) }
     }

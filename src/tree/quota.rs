@@ -19,7 +19,7 @@ use core::fmt::Write;
 use hashbrown::HashTable;
 
 use crate::code::Code;
-use crate::hash::{self, Beginnings};
+use crate::hash::{self, PrefixHashes};
 use crate::tree::Tree;
 use crate::znode::NONE;
 
@@ -145,7 +145,7 @@ impl QuotaPaths {
         if self.covered.is_empty() {
             return None;
         }
-        let (mut at, hashes) = (path, Beginnings::new(0, path.as_bytes()));
+        let (mut at, hashes) = (path, PrefixHashes::new(0, path.as_bytes()));
         while !at.is_empty() {
             if self.covered.find(hashes.hash(at.len()), |covered| **covered == *at).is_some() {
                 return Some(at);
@@ -157,19 +157,19 @@ impl QuotaPaths {
 }
 
 /// A limits or stats node, with the path that it covers.
-enum Role<'p> {
+enum QuotaNode<'p> {
     Limits(&'p str),
     Stats(&'p str),
 }
 
 /// Classifies the node at `path` as a limits or stats node. The root's quota nodes are ignored.
-fn role(path: &str) -> Option<Role<'_>> {
+fn quota_node(path: &str) -> Option<QuotaNode<'_>> {
     let inside = path.strip_prefix(ROOT)?;
     let (covered, name) = inside.rsplit_once('/')?;
     match name {
         _ if !covered.starts_with('/') => None,
-        LIMITS => Some(Role::Limits(covered)),
-        STATS => Some(Role::Stats(covered)),
+        LIMITS => Some(QuotaNode::Limits(covered)),
+        STATS => Some(QuotaNode::Stats(covered)),
         _ => None,
     }
 }
@@ -177,9 +177,9 @@ fn role(path: &str) -> Option<Role<'_>> {
 impl Tree {
     /// Updates quotas after a node with `bytes` of data was created at `path`.
     pub(crate) fn quota_created(&mut self, path: &str, bytes: usize) {
-        match role(path) {
-            Some(Role::Limits(covered)) => self.quotas.insert(covered),
-            Some(Role::Stats(covered)) => self.quota_recount(covered),
+        match quota_node(path) {
+            Some(QuotaNode::Limits(covered)) => self.quotas.insert(covered),
+            Some(QuotaNode::Stats(covered)) => self.quota_recount(covered),
             None => {}
         }
         self.quota_used(path, bytes as i64, 1);
@@ -187,7 +187,7 @@ impl Tree {
 
     /// Updates quotas after a node with `bytes` of data was deleted.
     pub(crate) fn quota_deleted(&mut self, path: &str, bytes: usize) {
-        if let Some(Role::Limits(covered)) = role(path) {
+        if let Some(QuotaNode::Limits(covered)) = quota_node(path) {
             self.quotas.remove(covered);
         }
         self.quota_used(path, -(bytes as i64), -1);
@@ -243,7 +243,7 @@ impl Tree {
             let mut child = self.slab[id].first_child();
             while child != NONE {
                 if self.slab[child].name() == LIMITS
-                    && let Some(Role::Limits(path)) = role(&self.path_of(child))
+                    && let Some(QuotaNode::Limits(path)) = quota_node(&self.path_of(child))
                 {
                     covered.push(path.into());
                 }
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_may_stand_in_a_quota_node() {
+    fn a_quota_node_may_contain_any_bytes() {
         for input in [&b"count=1,bytes=2"[..], b"", b"=", b"==;=,", b"\xf0\x9f", b"a=1;a=2;count=9223372036854775807"] {
             fuzz_quota_text(input);
         }
@@ -315,7 +315,7 @@ mod tests {
     /// Regression: each key was compared with all previous keys, so one frame-sized text stalled the server for many
     /// seconds.
     #[test]
-    fn many_keys_take_time_in_proportion() {
+    fn many_keys_are_parsed_without_quadratic_time() {
         let text: String = (0..120_000).map(|key| format!("{key:x}=1,")).collect();
         assert!(text.len() < 0xf_ffff, "the text fits in a frame");
         let parsed = QuotaText::parse(text.as_bytes()).unwrap();
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deepest_cover_counts_and_the_root_never_does() {
+    fn the_deepest_quota_applies_and_the_root_has_none() {
         let mut paths = QuotaPaths::default();
         paths.insert("/a");
         paths.insert("/a/b");
@@ -335,8 +335,8 @@ mod tests {
         let deep = format!("/a{}", "/c".repeat(5_000));
         let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));
         assert!(effort.hashed < 2 * deep.len() as u64, "{effort:?}");
-        assert!(role("/zookeeper/quota/zookeeper_limits").is_none(), "the root has no quota");
-        assert!(role("/zookeeper/quotas/x/zookeeper_limits").is_none());
-        assert!(matches!(role("/zookeeper/quota/a/b/zookeeper_stats"), Some(Role::Stats("/a/b"))));
+        assert!(quota_node("/zookeeper/quota/zookeeper_limits").is_none(), "the root has no quota");
+        assert!(quota_node("/zookeeper/quotas/x/zookeeper_limits").is_none());
+        assert!(matches!(quota_node("/zookeeper/quota/a/b/zookeeper_stats"), Some(QuotaNode::Stats("/a/b"))));
     }
 }

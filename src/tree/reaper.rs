@@ -12,7 +12,7 @@ use crate::tree::Tree;
 
 /// One pass over all containers and TTL nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sweep {
+pub struct ReaperSweep {
     now_ms: i64,
     never_used_ms: i64,
     stage: Stage,
@@ -26,11 +26,11 @@ enum Stage {
     Done,
 }
 
-impl Sweep {
+impl ReaperSweep {
     /// Starts a sweep. `now_ms` is wall-clock time, since it is compared with mtime. If `never_used_ms` is positive, a
     /// container that never had a child is due once it is older than that.
-    pub fn new(now_ms: i64, never_used_ms: i64) -> Sweep {
-        Sweep { now_ms, never_used_ms, stage: Stage::Containers(0) }
+    pub fn new(now_ms: i64, never_used_ms: i64) -> ReaperSweep {
+        ReaperSweep { now_ms, never_used_ms, stage: Stage::Containers(0) }
     }
 
     /// Examines up to `budget` nodes and appends the paths of those that are due. Returns false when the sweep is

@@ -298,7 +298,7 @@ mod tests {
 
     /// Regression: each entry was compared with all previous ones, so one request stalled the server for many seconds.
     #[test]
-    fn many_entries_take_time_in_proportion() {
+    fn many_entries_are_deduplicated_without_quadratic_time() {
         let ids: Vec<_> = (0..40_000).map(|id| alloc::format!("{id}:x")).collect();
         let mut sent: Vec<_> = ids.iter().map(|id| entry(1, "digest", id)).collect();
         sent.extend_from_within(..100);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn fix_up_refuses_what_no_provider_knows() {
+    fn fix_up_rejects_unknown_schemes_and_invalid_ids() {
         for bad in [
             entry(1, "world", "me"),
             entry(1, "super", "x"),
@@ -346,7 +346,7 @@ mod tests {
     /// Regression: these identities, forwarded by Java members, matched no entry, so clients lost access under a
     /// Ringkeeper leader.
     #[test]
-    fn identities_of_sasl_and_x509_count() {
+    fn sasl_and_x509_identities_match_entries() {
         let (alice, bob) = ("CN=alice,O=x", "bob/host@REALM");
         let who = [Identity::new("ip", "::1"), Identity::new("x509", alice), Identity::new("sasl", bob)];
         let auth = fix(&[entry(31, "auth", "")], &who);

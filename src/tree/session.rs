@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_survive_any_order_of_leaving() {
+    fn sessions_can_be_removed_from_buckets_in_any_order() {
         let mut tracker = SessionTracker::new(10);
         for id in 1..=5 {
             tracker.track(SessionId::new(id), 5, at(0));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_javas() {
+    fn passwords_match_java() {
         // The first four nextInt() of java.util.Random(42), each least significant byte first.
         let id = SessionId::new(0xb341_5c00 ^ 42);
         let words: Vec<i32> =

@@ -21,7 +21,7 @@ use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
 use crate::idset::IdSet;
-use crate::place::Place;
+use crate::place::PathCursor;
 use crate::stat::StatPersisted;
 use crate::tree::{Tree, write_path};
 use crate::znode::{Data, NodeId, ROOT, Slab};
@@ -105,22 +105,22 @@ pub(crate) struct SnapshotRun {
     bound: NodeId,
     /// Nodes that are emitted, queued or excluded.
     settled: IdSet,
-    queue: VecDeque<Image>,
+    queue: VecDeque<NodeImage>,
 }
 
 /// A node as it was when the snapshot began.
 #[derive(Clone, Debug)]
-struct Image {
+struct NodeImage {
     /// The path of the deepest node queued together with this one. Its first `path_len` bytes are this node's path.
     lowest_path: Arc<str>,
     path_len: usize,
-    data: Option<OwnData>,
+    data: Option<OwnedData>,
     acl: u32,
     stat: StatPersisted,
 }
 
 #[derive(Clone, Debug)]
-enum OwnData {
+enum OwnedData {
     Small(Box<[u8]>),
     Large(Bytes),
 }
@@ -141,7 +141,7 @@ impl SnapshotRun {
         let mut path = String::new();
         write_path(slab, id, &mut path);
         let lowest_path: Arc<str> = path.into();
-        let line = self.unsettled_line(slab, id);
+        let line = self.unsettled_ancestors(slab, id);
         // How much longer a node's path is than its parent's. The root's path already ends with a slash.
         let step = |&id: &NodeId| slab[id].name_bytes().len() + usize::from(slab[id].parent != ROOT);
         let mut path_len = lowest_path.len() - line[1..].iter().map(step).sum::<usize>();
@@ -150,16 +150,16 @@ impl SnapshotRun {
             let node = &slab[id];
             path_len += if at == 0 { 0 } else { step(&id) };
             let data = node.data().map(|data| match data {
-                Data::Slice(bytes) => OwnData::Small(bytes.into()),
-                Data::Shared(bytes) => OwnData::Large(bytes.clone()),
+                Data::Slice(bytes) => OwnedData::Small(bytes.into()),
+                Data::Shared(bytes) => OwnedData::Large(bytes.clone()),
             });
             let lowest_path = Arc::clone(&lowest_path);
-            self.queue.push_back(Image { lowest_path, path_len, data, acl: node.acl, stat: node.stat() });
+            self.queue.push_back(NodeImage { lowest_path, path_len, data, acl: node.acl, stat: node.stat() });
         }
     }
 
     /// Returns `id` and its unemitted ancestors, topmost first.
-    fn unsettled_line(&self, slab: &Slab, id: NodeId) -> Vec<NodeId> {
+    fn unsettled_ancestors(&self, slab: &Slab, id: NodeId) -> Vec<NodeId> {
         let mut line = Vec::new();
         let mut at = id;
         while !self.settled.contains(at) {
@@ -215,7 +215,7 @@ impl Tree {
     pub fn snapshot_step(&mut self, budget: usize, mut out: impl FnMut(SnapshotItem<'_>)) -> SnapshotProgress {
         let mut run = self.snapshot.take().expect("a snapshot is in progress");
         // The cursor is valid only for this step, because the tree may change before the next.
-        let mut place = Place::default();
+        let mut place = PathCursor::default();
         let mut emitted_bytes = 0;
         for _ in 0..budget {
             if emitted_bytes >= STEP_MAX_BYTES {
@@ -242,14 +242,14 @@ impl Tree {
         }
         let progress = SnapshotProgress { done: run.is_done(), visited: run.cursor, total: run.bound };
         if progress.done {
-            self.acls.unhold();
+            self.acls.release_hold();
         } else {
             self.snapshot = Some(run);
         }
         progress
     }
 
-    fn visit(&self, run: &mut SnapshotRun, place: &mut Place, out: &mut impl FnMut(SnapshotItem<'_>)) {
+    fn visit(&self, run: &mut SnapshotRun, place: &mut PathCursor, out: &mut impl FnMut(SnapshotItem<'_>)) {
         let id = run.cursor;
         run.cursor += 1;
         let Some(node) = self.slab.get(id).filter(|_| !run.settled.contains(id)) else { return };
@@ -258,7 +258,7 @@ impl Tree {
             run.preserve(&self.slab, id);
         } else {
             run.settled.insert(id);
-            let path = place.go(&self.slab, id);
+            let path = place.move_to(&self.slab, id);
             out(SnapshotItem::Node { path, data: node.data(), acl_key: i64::from(node.acl), stat: node.stat() });
         }
     }
@@ -266,7 +266,7 @@ impl Tree {
     /// Cancels the snapshot in progress, for example if its file could not be written.
     pub fn cancel_snapshot(&mut self) {
         if self.snapshot.take().is_some() {
-            self.acls.unhold();
+            self.acls.release_hold();
         }
     }
 
@@ -276,10 +276,10 @@ impl Tree {
     }
 }
 
-fn emit_image(image: &Image, out: &mut impl FnMut(SnapshotItem<'_>)) {
+fn emit_image(image: &NodeImage, out: &mut impl FnMut(SnapshotItem<'_>)) {
     let data = image.data.as_ref().map(|data| match data {
-        OwnData::Small(bytes) => Data::Slice(bytes),
-        OwnData::Large(bytes) => Data::Shared(bytes),
+        OwnedData::Small(bytes) => Data::Slice(bytes),
+        OwnedData::Large(bytes) => Data::Shared(bytes),
     });
     let path = &image.lowest_path[..image.path_len];
     out(SnapshotItem::Node { path, data, acl_key: i64::from(image.acl), stat: image.stat });

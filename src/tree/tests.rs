@@ -84,7 +84,7 @@ fn a_node_costs_the_same_at_any_depth() {
     let (mut server, paths) = (Server::new(), chain());
     server.watches.add(crate::watch::WatcherId(1), "/a", Watch::PersistentRecursive);
     measure("a create", paths.iter(), |path| _ = server.ok(&create(path)));
-    assert_eq!(server.told.len(), LEVELS, "every create triggers the recursive watch");
+    assert_eq!(server.notifications.len(), LEVELS, "every create triggers the recursive watch");
     assert_eq!(server.tree.get(&paths[9]).unwrap().descendant_count(), LEVELS - 10);
 
     let mut items: Vec<(String, Vec<u8>, i64, _)> = Vec::new();
@@ -119,7 +119,7 @@ fn a_node_costs_the_same_at_any_depth() {
 }
 
 #[test]
-fn a_change_during_a_snapshot_keeps_the_paths_above_it_once() {
+fn a_change_during_a_snapshot_builds_ancestor_paths_once() {
     let (mut server, paths) = (Server::new(), chain());
     paths.iter().for_each(|path| _ = server.ok(&create(path)));
     server.tree.begin_snapshot();
@@ -141,7 +141,7 @@ fn a_change_during_a_snapshot_keeps_the_paths_above_it_once() {
 }
 
 #[test]
-fn counts_below_are_right_wherever_nodes_come_and_go() {
+fn descendant_counts_are_correct_after_scattered_changes() {
     let mut server = Server::new();
     for top in ["/a", "/b"] {
         server.ok(&create(top));

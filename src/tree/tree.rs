@@ -15,7 +15,7 @@ use ids::{SessionId, Zxid};
 
 use crate::acl::{AclList, perms};
 use crate::acl_table::{self, AclTable};
-use crate::descendants::Uncounted;
+use crate::descendants::PendingCounts;
 use crate::hash::{self, NumberMap, NumberSet};
 use crate::idset::IdSet;
 use crate::index::Index;
@@ -24,7 +24,7 @@ use crate::node_hashes::NodeHashes;
 use crate::node_ref::NodeRef;
 use crate::owner::{Owner, OwnerRules};
 use crate::path;
-use crate::place::{DEEP_PATH_LEN, Place};
+use crate::place::{DEEP_PATH_LEN, PathCursor};
 use crate::quota::QuotaPaths;
 use crate::snapshot::SnapshotRun;
 use crate::stat::StatPersisted;
@@ -64,8 +64,8 @@ pub struct Tree {
     pub(crate) snapshot: Option<Box<SnapshotRun>>,
     pub(crate) listings: Listings,
     /// The most recently created node with a long path. The next one is usually its sibling or child.
-    deep: Place,
-    uncounted: Uncounted,
+    deep_cursor: PathCursor,
+    pending_counts: PendingCounts,
     pub(crate) seed: u64,
     digest: u64,
     pub(crate) ephemeral_count: usize,
@@ -109,8 +109,8 @@ impl Tree {
             last_zxid: Zxid::ZERO,
             snapshot: None,
             listings: Listings::default(),
-            deep: Place::default(),
-            uncounted: Uncounted::default(),
+            deep_cursor: PathCursor::default(),
+            pending_counts: PendingCounts::default(),
             seed,
             digest: 0,
             ephemeral_count: 0,
@@ -160,8 +160,8 @@ impl Tree {
         if node_path.len() < DEEP_PATH_LEN {
             return self.index.find(&self.slab, short_hash(path_hash), node_path, None);
         }
-        let here = self.deep.find(&self.slab, node_path);
-        here.or_else(|| self.index.find(&self.slab, short_hash(path_hash), node_path, Some(&self.deep)))
+        let here = self.deep_cursor.find(&self.slab, node_path);
+        here.or_else(|| self.index.find(&self.slab, short_hash(path_hash), node_path, Some(&self.deep_cursor)))
     }
 
     /// Returns the node at `node_path`.
@@ -248,7 +248,7 @@ impl Tree {
         node.content_crc = new.hashes.content_crc;
         node.parent = parent;
         node.next = self.slab[parent].first_child();
-        if digest::is_outside(new.path) {
+        if digest::is_excluded(new.path) {
             node.set_outside_digest();
         }
         let next = node.next;
@@ -256,13 +256,13 @@ impl Tree {
         if next != NONE {
             self.slab[next].prev = id;
         }
-        let inner = self.slab[parent].inner_mut();
+        let inner = self.slab[parent].extra_mut();
         inner.first_child = id;
         inner.child_count += 1;
-        self.uncounted.count(&mut self.slab, parent, 1);
+        self.pending_counts.count(&mut self.slab, parent, 1);
         self.index.insert(self.slab[id].hash, id);
         if new.path.len() >= DEEP_PATH_LEN {
-            self.deep.go(&self.slab, id);
+            self.deep_cursor.move_to(&self.slab, id);
         }
         self.own(id);
         self.size_bytes += size_of_node(new.path, new.data.map_or(0, <[u8]>::len));
@@ -278,21 +278,21 @@ impl Tree {
     pub(crate) fn detach(&mut self, id: NodeId, node_path: &str) -> Node {
         assert!(id != ROOT && self.slab[id].child_count() == 0, "only a leaf can be removed");
         self.before_change(id);
-        self.digest_take(id);
+        self.digest_subtract(id);
         self.disown(id);
         let (parent, next, prev) = (self.slab[id].parent, self.slab[id].next, self.slab[id].prev);
         self.listings.detaching(&self.slab, id);
-        self.deep.leave(&self.slab, id);
+        self.deep_cursor.leave(&self.slab, id);
         if next != NONE {
             self.slab[next].prev = prev;
         }
         match prev {
-            NONE => self.slab[parent].inner_mut().first_child = next,
+            NONE => self.slab[parent].extra_mut().first_child = next,
             prev => self.slab[prev].next = next,
         }
-        let inner = self.slab[parent].inner_mut();
+        let inner = self.slab[parent].extra_mut();
         inner.child_count = inner.child_count.checked_sub(1).expect("the parent's child count includes this node");
-        self.uncounted.count(&mut self.slab, parent, -1);
+        self.pending_counts.count(&mut self.slab, parent, -1);
         self.index.remove(self.slab[id].hash, id);
         let node = self.slab.remove(id);
         self.acls.release(node.acl);
@@ -302,7 +302,7 @@ impl Tree {
 
     /// Returns the number of descendants of `id`.
     pub(crate) fn descendants(&self, id: NodeId) -> u32 {
-        let uncounted = self.uncounted.of(&self.slab, id);
+        let uncounted = self.pending_counts.pending_for(&self.slab, id);
         self.slab[id].descendants().checked_add_signed(uncounted).expect("a descendant count never goes negative")
     }
 
@@ -339,7 +339,7 @@ impl Tree {
     /// Like [`Tree::change`], but uses the node's precomputed new `digest` if given.
     pub(crate) fn change_to(&mut self, id: NodeId, digest: Option<u64>, change: impl FnOnce(&mut Tree)) {
         self.before_change(id);
-        self.digest_take(id);
+        self.digest_subtract(id);
         change(self);
         self.digest = self.digest.wrapping_add(digest.unwrap_or_else(|| self.digest_of(id)));
     }
@@ -355,7 +355,7 @@ impl Tree {
         self.digest = self.digest.wrapping_add(self.digest_of(id));
     }
 
-    fn digest_take(&mut self, id: NodeId) {
+    fn digest_subtract(&mut self, id: NodeId) {
         self.digest = self.digest.wrapping_sub(self.digest_of(id));
     }
 

@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_data_is_adopted_wherever_it_is() {
+    fn large_data_is_copied_inside_a_multi() {
         let create = |data: &Bytes| {
             let (kind, acl) = (CreateKind::Create, AclList::open());
             let (path, data) = ("/a".into(), Some(data.clone()));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn small_data_points_into_the_frame_and_large_data_owns_itself() {
+    fn small_data_points_into_the_frame_and_large_data_is_copied() {
         let frame = Bytes::from(alloc::vec![7; 10_000]);
         let small = data_for_txn(Some(&frame), &frame[10..20]);
         assert_eq!(small.as_ptr(), frame[10..].as_ptr());

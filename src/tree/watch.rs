@@ -12,8 +12,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::arena::{Arena, Shards};
-use crate::hash::{self, Beginnings};
+use crate::arena::{Arena, ShardedTable};
+use crate::hash::{self, PrefixHashes};
 
 /// Identifies a watching connection by its slot on this server. The caller chooses it, and can reuse it after
 /// `remove_watcher`.
@@ -73,20 +73,22 @@ impl WatcherType {
     }
 
     /// Returns the lists and mode bits under which such watches are stored.
-    const fn places(self) -> &'static [(List, u8)] {
+    const fn lists_and_modes(self) -> &'static [(RegistrationList, u8)] {
         match self {
-            WatcherType::Children => &[(List::Child, STANDARD)],
-            WatcherType::Data => &[(List::Data, STANDARD)],
-            WatcherType::Any => &[(List::Data, ALL), (List::Child, ALL), (List::Recursive, ALL)],
-            WatcherType::Persistent => &[(List::Data, PERSISTENT), (List::Child, PERSISTENT)],
-            WatcherType::PersistentRecursive => &[(List::Recursive, PERSISTENT)],
+            WatcherType::Children => &[(RegistrationList::Child, STANDARD)],
+            WatcherType::Data => &[(RegistrationList::Data, STANDARD)],
+            WatcherType::Any => {
+                &[(RegistrationList::Data, ALL), (RegistrationList::Child, ALL), (RegistrationList::Recursive, ALL)]
+            }
+            WatcherType::Persistent => &[(RegistrationList::Data, PERSISTENT), (RegistrationList::Child, PERSISTENT)],
+            WatcherType::PersistentRecursive => &[(RegistrationList::Recursive, PERSISTENT)],
         }
     }
 }
 
 /// One of the three registration lists of a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum List {
+pub(crate) enum RegistrationList {
     Data,
     Child,
     Recursive,
@@ -111,7 +113,7 @@ pub(crate) struct Registration {
     pub(crate) path_next: u32,
     pub(crate) own_prev: u32,
     pub(crate) own_next: u32,
-    pub(crate) list: List,
+    pub(crate) list: RegistrationList,
     pub(crate) modes: u8,
 }
 
@@ -124,7 +126,7 @@ impl Default for Registration {
             path_next: NONE,
             own_prev: NONE,
             own_next: NONE,
-            list: List::Data,
+            list: RegistrationList::Data,
             modes: 0,
         }
     }
@@ -151,7 +153,7 @@ pub(crate) struct Watcher {
     /// The number of distinct paths that it watches in the `Data` and `Recursive` lists.
     pub(crate) data_paths: u32,
     /// The last trigger that notified it, so that each trigger notifies it only once.
-    pub(crate) told: u64,
+    pub(crate) last_trigger: u64,
 }
 
 /// All watches of a server, or of one of its cores.
@@ -160,8 +162,8 @@ pub struct Watches {
     pub(crate) paths: Arena<WatchedPath>,
     pub(crate) registrations: Arena<Registration>,
     pub(crate) watchers: Vec<Watcher>,
-    by_path: Shards,
-    by_key: Shards,
+    by_path: ShardedTable,
+    by_key: ShardedTable,
     seed: u64,
     /// Registrations per list.
     pub(crate) counts: [usize; LISTS],
@@ -187,8 +189,8 @@ impl Watches {
             paths: Arena::new(),
             registrations: Arena::new(),
             watchers: Vec::new(),
-            by_path: Shards::new(),
-            by_key: Shards::new(),
+            by_path: ShardedTable::new(),
+            by_key: ShardedTable::new(),
             seed,
             counts: [0; LISTS],
             totals: WatchTotals::default(),
@@ -200,13 +202,13 @@ impl Watches {
     pub fn add(&mut self, watcher: WatcherId, path: &str, watch: Watch) {
         let at = self.path_or_new(path);
         match watch {
-            Watch::Data => self.register(watcher, at, List::Data, STANDARD),
-            Watch::Child => self.register(watcher, at, List::Child, STANDARD),
+            Watch::Data => self.register(watcher, at, RegistrationList::Data, STANDARD),
+            Watch::Child => self.register(watcher, at, RegistrationList::Child, STANDARD),
             Watch::Persistent => {
-                self.register(watcher, at, List::Data, PERSISTENT);
-                self.register(watcher, at, List::Child, PERSISTENT);
+                self.register(watcher, at, RegistrationList::Data, PERSISTENT);
+                self.register(watcher, at, RegistrationList::Child, PERSISTENT);
             }
-            Watch::PersistentRecursive => self.register(watcher, at, List::Recursive, PERSISTENT),
+            Watch::PersistentRecursive => self.register(watcher, at, RegistrationList::Recursive, PERSISTENT),
         }
     }
 
@@ -215,11 +217,11 @@ impl Watches {
         let Some(at) = self.find_path(path) else {
             return false;
         };
-        let has = |&(list, modes): &(List, u8)| {
+        let has = |&(list, modes): &(RegistrationList, u8)| {
             let found = self.find(watcher, at, list);
             found.is_some_and(|registration| self.registrations[registration].modes & modes != 0)
         };
-        kind.places().iter().any(has)
+        kind.lists_and_modes().iter().any(has)
     }
 
     /// Removes the watcher's watches of this kind from `path`. Returns false if there were none.
@@ -228,9 +230,9 @@ impl Watches {
             return false;
         }
         let at = self.find_path(path).expect("the path was just found to have a watch");
-        for &(list, modes) in kind.places() {
+        for &(list, modes) in kind.lists_and_modes() {
             if let Some(registration) = self.find(watcher, at, list) {
-                self.take_modes(registration, modes);
+                self.clear_modes(registration, modes);
             }
         }
         true
@@ -244,7 +246,7 @@ impl Watches {
         let mut at = state.head;
         while at != NONE {
             let next = self.registrations[at].own_next;
-            self.take_modes(at, ALL);
+            self.clear_modes(at, ALL);
             at = next;
         }
         let state = &self.watchers[watcher.0 as usize];
@@ -258,7 +260,7 @@ impl Watches {
 
     /// Returns ZooKeeper's `watch_count`: the (watcher, path) pairs in the data table plus those in the child table.
     pub fn len(&self) -> usize {
-        self.totals.watches + self.counts[List::Child as usize]
+        self.totals.watches + self.counts[RegistrationList::Child as usize]
     }
 
     /// Returns the totals of the data table.
@@ -271,8 +273,8 @@ impl Watches {
     }
 
     /// Returns the hashes of `path` and its ancestors, for [`Watches::find_path_hashed`].
-    pub(crate) fn hashes_above<'p>(&self, path: &'p str) -> Beginnings<'p> {
-        Beginnings::new(self.seed, path.as_bytes())
+    pub(crate) fn prefix_hashes<'p>(&self, path: &'p str) -> PrefixHashes<'p> {
+        PrefixHashes::new(self.seed, path.as_bytes())
     }
 
     pub(crate) fn find_path_hashed(&self, path: &str, hash: u64) -> Option<u32> {
@@ -290,24 +292,24 @@ impl Watches {
         at
     }
 
-    fn find(&self, watcher: WatcherId, path: u32, list: List) -> Option<u32> {
+    fn find(&self, watcher: WatcherId, path: u32, list: RegistrationList) -> Option<u32> {
         self.by_key.find(key_hash(watcher.0, path, list), |at| {
             let other = &self.registrations[at];
             other.watcher == watcher.0 && other.path == path && other.list == list
         })
     }
 
-    fn register(&mut self, watcher: WatcherId, path: u32, list: List, mode: u8) {
+    fn register(&mut self, watcher: WatcherId, path: u32, list: RegistrationList, mode: u8) {
         if let Some(at) = self.find(watcher, path, list) {
             self.registrations[at].modes |= mode;
             return;
         }
-        if !self.counts_elsewhere(watcher, path, list) {
+        if !self.is_counted_elsewhere(watcher, path, list) {
             self.count_data_pair(watcher, path);
         }
         let slot = watcher.0 as usize;
         if slot >= self.watchers.len() {
-            self.watchers.resize(slot + 1, Watcher { head: NONE, data_paths: 0, told: 0 });
+            self.watchers.resize(slot + 1, Watcher { head: NONE, data_paths: 0, last_trigger: 0 });
         }
         let path_next = core::mem::replace(&mut self.paths[path].heads[list as usize], NONE);
         let own_next = self.watchers[slot].head;
@@ -338,7 +340,7 @@ impl Watches {
     }
 
     /// Clears `modes` from a registration, and removes the registration if none remain.
-    pub(crate) fn take_modes(&mut self, at: u32, modes: u8) {
+    pub(crate) fn clear_modes(&mut self, at: u32, modes: u8) {
         self.registrations[at].modes &= !modes;
         if self.registrations[at].modes == 0 {
             self.unregister(at);
@@ -364,7 +366,7 @@ impl Watches {
         }
         self.by_key.remove(key_hash(watcher, path, list), at);
         self.counts[list as usize] -= 1;
-        if !self.counts_elsewhere(WatcherId(watcher), path, list) {
+        if !self.is_counted_elsewhere(WatcherId(watcher), path, list) {
             self.discount_data_pair(watcher, path);
         }
         if self.paths[path].heads == [NONE; LISTS] {
@@ -375,11 +377,11 @@ impl Watches {
 
     /// Returns whether a registration in `list` leaves the data table's pair count unchanged. That is the case for the
     /// child table, which has its own count, and if the data table's other list already has the pair.
-    fn counts_elsewhere(&self, watcher: WatcherId, path: u32, list: List) -> bool {
+    fn is_counted_elsewhere(&self, watcher: WatcherId, path: u32, list: RegistrationList) -> bool {
         let other = match list {
-            List::Child => return true,
-            List::Data => List::Recursive,
-            List::Recursive => List::Data,
+            RegistrationList::Child => return true,
+            RegistrationList::Data => RegistrationList::Recursive,
+            RegistrationList::Recursive => RegistrationList::Data,
         };
         self.counts[other as usize] > 0 && self.find(watcher, path, other).is_some()
     }
@@ -387,7 +389,7 @@ impl Watches {
     fn count_data_pair(&mut self, watcher: WatcherId, path: u32) {
         let slot = watcher.0 as usize;
         if slot >= self.watchers.len() {
-            self.watchers.resize(slot + 1, Watcher { head: NONE, data_paths: 0, told: 0 });
+            self.watchers.resize(slot + 1, Watcher { head: NONE, data_paths: 0, last_trigger: 0 });
         }
         let (entry, state) = (&mut self.paths[path], &mut self.watchers[slot]);
         self.totals.watches += 1;
@@ -407,7 +409,7 @@ impl Watches {
     }
 }
 
-fn key_hash(watcher: u32, path: u32, list: List) -> u64 {
+fn key_hash(watcher: u32, path: u32, list: RegistrationList) -> u64 {
     hash::number(hash::number((u64::from(watcher) << 32) | u64::from(path)) ^ list as u64)
 }
 

@@ -8,10 +8,10 @@
 //! table first, and then the child table for watchers not yet notified.
 
 use crate::acl::AclList;
-use crate::effects::{Change, ChangeKind};
+use crate::effects::{ChangeKind, NodeChange};
 use crate::path;
 use crate::tree::Tree;
-use crate::watch::{List, NONE, STANDARD, Watch, WatcherId, Watches};
+use crate::watch::{NONE, RegistrationList, STANDARD, Watch, WatcherId, Watches};
 
 /// The type of a notification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,7 +63,7 @@ pub enum Rewatch {
 
 impl Watches {
     /// Calls `notify` for each watcher that the change affects.
-    pub fn fire(&mut self, change: &Change<'_>, mut notify: impl FnMut(Notification<'_>)) {
+    pub fn fire(&mut self, change: &NodeChange<'_>, mut notify: impl FnMut(Notification<'_>)) {
         if self.is_empty() {
             return;
         }
@@ -74,23 +74,23 @@ impl Watches {
         };
         let (path, acl) = (change.path, change.acl);
         self.trigger += 1;
-        self.fire_list(List::Data, path, kind, acl, &mut notify);
+        self.fire_list(RegistrationList::Data, path, kind, acl, &mut notify);
         self.fire_recursive(path, kind, acl, &mut notify);
         if change.kind == ChangeKind::DataChanged {
             return;
         }
         if change.kind == ChangeKind::Deleted {
-            self.fire_list(List::Child, path, kind, acl, &mut notify);
+            self.fire_list(RegistrationList::Child, path, kind, acl, &mut notify);
         }
         self.trigger += 1;
         let parent = change.parent_path();
-        self.fire_list(List::Child, parent, EventKind::ChildrenChanged, change.parent_acl, &mut notify);
+        self.fire_list(RegistrationList::Child, parent, EventKind::ChildrenChanged, change.parent_acl, &mut notify);
     }
 
     /// Notifies the watchers of exactly `path`, and consumes their one-shot watches.
     fn fire_list(
         &mut self,
-        list: List,
+        list: RegistrationList,
         path: &str,
         kind: EventKind,
         acl: &AclList,
@@ -105,8 +105,8 @@ impl Watches {
         let mut at = self.paths[entry].heads[list as usize];
         while at != NONE {
             let registration = self.registrations[at];
-            self.tell(registration.watcher, path, kind, acl, notify);
-            self.take_modes(at, STANDARD);
+            self.notify_once(registration.watcher, path, kind, acl, notify);
+            self.clear_modes(at, STANDARD);
             at = registration.path_next;
         }
     }
@@ -119,17 +119,17 @@ impl Watches {
         acl: &AclList,
         notify: &mut impl FnMut(Notification<'_>),
     ) {
-        if self.counts[List::Recursive as usize] == 0 {
+        if self.counts[RegistrationList::Recursive as usize] == 0 {
             return;
         }
         let mut watched = path;
-        let hashes = self.hashes_above(path);
+        let hashes = self.prefix_hashes(path);
         loop {
             if let Some(entry) = self.find_path_hashed(watched, hashes.hash(watched.len())) {
-                let mut at = self.paths[entry].heads[List::Recursive as usize];
+                let mut at = self.paths[entry].heads[RegistrationList::Recursive as usize];
                 while at != NONE {
                     let registration = self.registrations[at];
-                    self.tell(registration.watcher, path, kind, acl, notify);
+                    self.notify_once(registration.watcher, path, kind, acl, notify);
                     at = registration.path_next;
                 }
             }
@@ -140,7 +140,7 @@ impl Watches {
         }
     }
 
-    fn tell(
+    fn notify_once(
         &mut self,
         watcher: u32,
         path: &str,
@@ -149,8 +149,8 @@ impl Watches {
         notify: &mut impl FnMut(Notification<'_>),
     ) {
         let state = &mut self.watchers[watcher as usize];
-        if state.told != self.trigger {
-            state.told = self.trigger;
+        if state.last_trigger != self.trigger {
+            state.last_trigger = self.trigger;
             notify(Notification { watcher: WatcherId(watcher), kind, path, acl });
         }
     }

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use crate::watch::{List, NONE, WatcherId, Watches};
+use crate::watch::{NONE, RegistrationList, WatcherId, Watches};
 
 impl Watches {
     /// Reports each path in the data table with its watchers, for the `wchp` command.
@@ -13,7 +13,7 @@ impl Watches {
         let mut watchers = Vec::new();
         for (_, entry) in self.paths.slots().filter(|(_, entry)| entry.data_watchers > 0) {
             watchers.clear();
-            for list in [List::Data, List::Recursive] {
+            for list in [RegistrationList::Data, RegistrationList::Recursive] {
                 let mut at = entry.heads[list as usize];
                 while at != NONE {
                     watchers.push(WatcherId(self.registrations[at].watcher));
@@ -33,7 +33,7 @@ impl Watches {
             let mut at = watcher.head;
             while at != NONE {
                 let registration = &self.registrations[at];
-                if registration.list != List::Child {
+                if registration.list != RegistrationList::Child {
                     paths.push(&*self.paths[registration.path].path);
                 }
                 at = registration.own_next;

@@ -55,7 +55,7 @@ impl Data<'_> {
 pub(crate) struct Node {
     /// The name, followed by the data unless that is null or large.
     block: Box<[u8]>,
-    inner: Option<Box<Inner>>,
+    extra: Option<Box<NodeExtra>>,
     pub(crate) czxid: i64,
     pub(crate) mzxid: i64,
     pub(crate) ctime: i64,
@@ -78,7 +78,7 @@ pub(crate) struct Node {
 
 /// The fields that most nodes do not need.
 #[derive(Clone, Debug)]
-pub(crate) struct Inner {
+pub(crate) struct NodeExtra {
     pub(crate) pzxid: i64,
     pub(crate) cversion: i32,
     pub(crate) aversion: i32,
@@ -90,13 +90,13 @@ pub(crate) struct Inner {
 }
 
 const _: () = assert!(size_of::<Node>() == 96, "the documented memory use per znode depends on this size");
-const _: () = assert!(size_of::<Inner>() == 40);
+const _: () = assert!(size_of::<NodeExtra>() == 40);
 
 impl Node {
     fn free(next_free: NodeId) -> Node {
         Node {
             block: Box::default(),
-            inner: None,
+            extra: None,
             czxid: 0,
             mzxid: 0,
             ctime: 0,
@@ -135,7 +135,7 @@ impl Node {
         self.version = stat.version;
         self.owner = stat.ephemeral_owner;
         if stat.pzxid != self.pzxid() || stat.cversion != self.cversion() || stat.aversion != self.aversion() {
-            let inner = self.inner_mut();
+            let inner = self.extra_mut();
             inner.pzxid = stat.pzxid;
             inner.cversion = stat.cversion;
             inner.aversion = stat.aversion;
@@ -186,7 +186,7 @@ impl Node {
         if self.meta & NULL_DATA != 0 {
             return None;
         }
-        match &self.inner {
+        match &self.extra {
             Some(inner) if self.meta & LARGE != 0 => {
                 Some(Data::Shared(inner.large.as_ref().expect("the LARGE flag implies large data")))
             }
@@ -203,7 +203,7 @@ impl Node {
     pub(crate) fn set_data(&mut self, data: Option<&[u8]>, shared: Option<&Bytes>) {
         let name_len = self.name_len();
         if self.meta & LARGE != 0 {
-            self.inner_mut().large = None;
+            self.extra_mut().large = None;
         }
         self.meta &= !(NULL_DATA | LARGE);
         let in_block = match data {
@@ -214,7 +214,7 @@ impl Node {
             Some(data) if data.len() >= LARGE_DATA_BYTES => {
                 self.meta |= LARGE;
                 let own = shared.cloned().unwrap_or_else(|| Bytes::copy_from_slice(data));
-                self.inner_mut().large = Some(Box::new(own));
+                self.extra_mut().large = Some(Box::new(own));
                 &[][..]
             }
             Some(data) => data,
@@ -239,10 +239,10 @@ impl Node {
     }
 
     /// Returns the extra fields, allocating them with their default values on first use.
-    pub(crate) fn inner_mut(&mut self) -> &mut Inner {
+    pub(crate) fn extra_mut(&mut self) -> &mut NodeExtra {
         let pzxid = self.czxid;
-        self.inner.get_or_insert_with(|| {
-            Box::new(Inner {
+        self.extra.get_or_insert_with(|| {
+            Box::new(NodeExtra {
                 pzxid,
                 cversion: 0,
                 aversion: 0,
@@ -255,27 +255,27 @@ impl Node {
     }
 
     pub(crate) fn pzxid(&self) -> i64 {
-        self.inner.as_ref().map_or(self.czxid, |inner| inner.pzxid)
+        self.extra.as_ref().map_or(self.czxid, |inner| inner.pzxid)
     }
 
     pub(crate) fn cversion(&self) -> i32 {
-        self.inner.as_ref().map_or(0, |inner| inner.cversion)
+        self.extra.as_ref().map_or(0, |inner| inner.cversion)
     }
 
     pub(crate) fn aversion(&self) -> i32 {
-        self.inner.as_ref().map_or(0, |inner| inner.aversion)
+        self.extra.as_ref().map_or(0, |inner| inner.aversion)
     }
 
     pub(crate) fn child_count(&self) -> u32 {
-        self.inner.as_ref().map_or(0, |inner| inner.child_count)
+        self.extra.as_ref().map_or(0, |inner| inner.child_count)
     }
 
     pub(crate) fn descendants(&self) -> u32 {
-        self.inner.as_ref().map_or(0, |inner| inner.descendants)
+        self.extra.as_ref().map_or(0, |inner| inner.descendants)
     }
 
     pub(crate) fn first_child(&self) -> NodeId {
-        self.inner.as_ref().map_or(NONE, |inner| inner.first_child)
+        self.extra.as_ref().map_or(NONE, |inner| inner.first_child)
     }
 }
 
@@ -379,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_empty_small_and_large_data_are_told_apart() {
+    fn null_empty_small_and_large_data_are_distinguished() {
         let mut node = Node::new("n", None, None, &StatPersisted::default());
         assert!(node.data().is_none());
         node.set_data(Some(b""), None);

@@ -17,7 +17,7 @@ use crate::config::{EnsembleConfig, MemberSpec};
 
 /// The fields of a reconfig request, as ZooKeeper clients send them. If `members` is set, the other two are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Change<'a> {
+pub struct MembershipChange<'a> {
     /// Members to add or replace: a comma-separated list of `server.N=host:port:port[:role];[host:]port`. The `server.`
     /// prefix is optional, as in zkCli's help and in ZooKeeper.
     pub joining: Option<&'a str>,
@@ -68,7 +68,7 @@ impl core::error::Error for ChangeError {}
 /// The error for a malformed entry in `joining`.
 const JOINING: ChangeError = ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
 
-impl Change<'_> {
+impl MembershipChange<'_> {
     /// Applies the change to `current` and returns the new configuration with `version`. `voters_min` is 2 if a single
     /// server would run standalone (`standaloneEnabled`), and otherwise 1.
     ///
@@ -82,7 +82,7 @@ impl Change<'_> {
     ) -> Result<Arc<EnsembleConfig>, ChangeError> {
         let next = match self.members {
             Some(members) => parse(&members.replace(',', "\n"))?.with_version(version),
-            None => self.step(current, version)?,
+            None => self.apply_incremental(current, version)?,
         };
         check_addresses(&next)?;
         let found = next.voters().len();
@@ -92,7 +92,7 @@ impl Change<'_> {
         Ok(Arc::new(next))
     }
 
-    fn step(&self, current: &EnsembleConfig, version: u64) -> Result<EnsembleConfig, ChangeError> {
+    fn apply_incremental(&self, current: &EnsembleConfig, version: u64) -> Result<EnsembleConfig, ChangeError> {
         if current.is_hierarchical() {
             return Err(ChangeError::Hierarchical);
         }
@@ -154,35 +154,37 @@ mod tests {
         EnsembleConfig::parse(THREE).unwrap().with_version(5)
     }
 
-    fn apply(change: Change<'_>) -> Result<String, ChangeError> {
+    fn apply(change: MembershipChange<'_>) -> Result<String, ChangeError> {
         change.apply(&three(), 0x1_0000_0007, 2).map(|config| config.to_text())
     }
 
     #[test]
-    fn members_join_leave_and_get_other_lines() {
+    fn members_are_added_removed_and_replaced() {
         let joining = Some("4=d:1:2;3,server.1=a:1:2:observer;9");
-        let text = apply(Change { joining, leaving: Some("2, 9"), members: None }).unwrap();
+        let text = apply(MembershipChange { joining, leaving: Some("2, 9"), members: None }).unwrap();
         let expected = "server.1=a:1:2:observer;0.0.0.0:9\nserver.3=c:1:2:participant;0.0.0.0:3\n\
                         server.4=d:1:2:participant;0.0.0.0:3\nversion=100000007";
         assert_eq!(text, expected);
     }
 
     #[test]
-    fn a_whole_list_takes_the_place_of_the_present_one() {
+    fn a_complete_list_replaces_the_current_one() {
         let members = Some("server.7=x:1:2,server.8=y:1:2\nserver.9=z:1:2\nversion=99");
-        let text = apply(Change { members, leaving: Some("7"), joining: None }).unwrap();
+        let text = apply(MembershipChange { members, leaving: Some("7"), joining: None }).unwrap();
         assert!(text.starts_with("server.7=") && text.ends_with("version=100000007"), "{text}");
     }
 
     #[test]
-    fn what_makes_no_ensemble_is_refused() {
-        let joining = |joining| apply(Change { joining: Some(joining), ..Change::default() }).unwrap_err();
+    fn invalid_changes_are_rejected() {
+        let joining =
+            |joining| apply(MembershipChange { joining: Some(joining), ..MembershipChange::default() }).unwrap_err();
         for wrong in ["server.4=d:1:2", "server.4=d:1;3", "nonsense", "group.1=1", "server.4=d:1:2;3 server.5=e:1:2;3"]
         {
             assert!(matches!(joining(wrong), ChangeError::Text(_)), "{wrong}");
         }
         assert_eq!(joining("server.4=a:1:9;3"), ChangeError::Address(Sid::new(4)));
-        let leaving = |leaving| apply(Change { leaving: Some(leaving), ..Change::default() }).unwrap_err();
+        let leaving =
+            |leaving| apply(MembershipChange { leaving: Some(leaving), ..MembershipChange::default() }).unwrap_err();
         assert_eq!(leaving("2,3"), ChangeError::Voters { found: 1, needed: 2 });
         assert!(matches!(leaving("two"), ChangeError::Text(_)));
     }
@@ -191,16 +193,16 @@ mod tests {
     fn groups_are_changed_as_a_whole() {
         let grouped = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2";
         let current = EnsembleConfig::parse(grouped).unwrap();
-        let step = Change { leaving: Some("1"), ..Change::default() };
+        let step = MembershipChange { leaving: Some("1"), ..MembershipChange::default() };
         assert_eq!(step.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
-        let whole = Change { members: Some(grouped), ..Change::default() };
+        let whole = MembershipChange { members: Some(grouped), ..MembershipChange::default() };
         assert!(whole.apply(&current, 1, 1).unwrap().is_hierarchical());
     }
 
     proptest! {
         #[test]
-        fn any_text_is_taken_or_refused(joining in "\\PC*", leaving in "\\PC*", members in prop::option::of("\\PC*")) {
-            let change = Change { joining: Some(&joining), leaving: Some(&leaving), members: members.as_deref() };
+        fn any_text_is_applied_or_rejected(joining in "\\PC*", leaving in "\\PC*", members in prop::option::of("\\PC*")) {
+            let change = MembershipChange { joining: Some(&joining), leaving: Some(&leaving), members: members.as_deref() };
             if let Ok(next) = change.apply(&three(), 9, 1) {
                 prop_assert_eq!(EnsembleConfig::parse(&next.to_text()).unwrap(), EnsembleConfig::clone(&next));
             }

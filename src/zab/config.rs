@@ -16,7 +16,7 @@ use core::fmt::{self, Write};
 
 use ids::Sid;
 
-use crate::quorum::Verifier;
+use crate::quorum::QuorumVerifier;
 
 /// An address at which a member listens for other members.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -66,7 +66,7 @@ pub struct EnsembleConfig {
     groups: BTreeMap<u64, BTreeSet<Sid>>,
     /// Each voter's weight in a hierarchical quorum.
     weights: BTreeMap<Sid, u64>,
-    verifier: Verifier,
+    verifier: QuorumVerifier,
 }
 
 impl EnsembleConfig {
@@ -86,12 +86,12 @@ impl EnsembleConfig {
         let voters: BTreeSet<Sid> =
             members.iter().filter(|(_, member)| !member.is_observer).map(|(sid, _)| *sid).collect();
         let verifier = if groups.is_empty() && weights.is_empty() {
-            Verifier::majority(voters)
+            QuorumVerifier::majority(voters)
         } else {
             for sid in &voters {
                 weights.entry(*sid).or_insert(1);
             }
-            Verifier::hierarchical(voters, &groups, &weights)
+            QuorumVerifier::hierarchical(voters, &groups, &weights)
         };
         EnsembleConfig { version, members, groups, weights, verifier }
     }
@@ -101,13 +101,13 @@ impl EnsembleConfig {
     /// # Errors
     /// On the first invalid line.
     pub fn parse(text: &str) -> Result<EnsembleConfig, ConfigTextError> {
-        let mut lines = Lines::default();
+        let mut lines = ConfigParser::default();
         for (line, number) in text.split(['\n', '\r']).zip(1..) {
             let line = line.trim_matches([' ', '\t', '\u{c}']);
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
-            lines.take(line).map_err(|expected| ConfigTextError { line: number, expected })?;
+            lines.parse_line(line).map_err(|expected| ConfigTextError { line: number, expected })?;
         }
         Ok(EnsembleConfig::new(lines.version, lines.members, lines.groups, lines.weights))
     }
@@ -168,7 +168,7 @@ impl EnsembleConfig {
     }
 
     /// Returns the quorum verifier.
-    pub fn verifier(&self) -> &Verifier {
+    pub fn verifier(&self) -> &QuorumVerifier {
         &self.verifier
     }
 
@@ -204,7 +204,7 @@ impl fmt::Display for Host<'_> {
 
 /// The parser's state. If a key appears twice, the last value wins.
 #[derive(Default)]
-struct Lines {
+struct ConfigParser {
     version: u64,
     members: BTreeMap<Sid, MemberSpec>,
     groups: BTreeMap<u64, BTreeSet<Sid>>,
@@ -212,8 +212,8 @@ struct Lines {
     grouped: BTreeSet<Sid>,
 }
 
-impl Lines {
-    fn take(&mut self, line: &str) -> Result<(), &'static str> {
+impl ConfigParser {
+    fn parse_line(&mut self, line: &str) -> Result<(), &'static str> {
         let (key, value) = split(line).ok_or("key=value without a backslash")?;
         if let Some(id) = key.strip_prefix("server.") {
             let sid = sid(id).ok_or("a server id after \"server.\"")?;
@@ -345,7 +345,7 @@ mod tests {
         server.5=127.0.0.1:32025:32035:observer\nserver.6=127.0.0.1:32026:32036:participant\nversion=0";
 
     #[test]
-    fn text_of_java_comes_out_as_it_went_in() {
+    fn java_text_round_trips() {
         let six = EnsembleConfig::parse(SIX).unwrap();
         assert_eq!(six.to_text(), SIX);
         assert_eq!(six.voters().len(), 5);
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn no_members_are_a_configuration() {
+    fn an_empty_configuration_is_valid() {
         for text in ["", "version=0", "\n\n"] {
             let config = EnsembleConfig::parse(text).unwrap();
             assert_eq!((config.version(), config.members().len()), (0, 0));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_make_a_hierarchy_and_every_voter_a_weight() {
+    fn groups_enable_hierarchical_quorums_with_default_weights() {
         let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2:observer\ngroup.7=2:1\nweight.2=3\nversion=0";
         let config = EnsembleConfig::parse(text).unwrap();
         assert!(config.to_text().ends_with("observer\ngroup.7=1:2\nweight.1=1\nweight.2=3\nversion=0"));
@@ -386,14 +386,14 @@ mod tests {
     }
 
     #[test]
-    fn equal_membership_does_not_see_the_version() {
+    fn membership_equality_ignores_the_version() {
         let six = EnsembleConfig::parse(SIX).unwrap();
         assert!(six.is_same_membership(&six.with_version(9)));
         assert!(!six.is_same_membership(&EnsembleConfig::parse(&SIX.replace("32021", "32000")).unwrap()));
     }
 
     #[test]
-    fn what_is_no_configuration_names_its_line() {
+    fn a_syntax_error_reports_its_line() {
         let lines = [
             "servers.1=a:1:2",
             "server.x=a:1:2",
@@ -431,7 +431,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_read_is_written_and_read_again(
+        fn parsed_configurations_round_trip(
             lines in prop::collection::vec(
                 prop_oneof![
                     "server\\.[0-9]{1,2}=([a-c:\\[\\]]{1,5}:[0-9]{1,3}:[0-9]{1,3}\\|?){1,2}(:observer)?(;[a-c:]{0,2}[0-9])?",

@@ -38,7 +38,7 @@ use ids::{Epoch, Millis, Sid, Zxid};
 
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
-use crate::origin::Holds;
+use crate::origin::HeldData;
 use crate::outbox::Epochs;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
 
@@ -47,11 +47,11 @@ mod counting;
 /// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
 /// non-voter would reply to each other forever. It is enough for a few hundred observers that lose their leader at
 /// once, and they retry anyway.
-const STRANGER_ANSWERS_MAX: u32 = 1024;
+const NON_VOTER_REPLIES_MAX: u32 = 1024;
 /// The window over which those replies are counted.
-const STRANGER_WINDOW_MS: i64 = 1000;
+const NON_VOTER_WINDOW_MS: i64 = 1000;
 /// The maximum number of non-voting servers that are sent the election's result without asking again.
-const ASKERS_MAX: usize = 256;
+const RESULT_WAITERS_MAX: usize = 256;
 
 /// Election timing and options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,7 +108,7 @@ pub enum ElectionAction {
 
 /// The state of an election in progress.
 #[derive(Debug)]
-struct Running {
+struct RunningElection {
     /// The candidacy passed to `start`.
     candidacy: Candidacy,
     /// This server's vote before it received any other.
@@ -140,23 +140,23 @@ pub struct Election {
     current: Vote,
     /// The round in which `current` was chosen.
     current_round: i64,
-    running: Option<Running>,
+    running: Option<RunningElection>,
     /// The last notification from each voter between the end of a term and `start`.
     early: BTreeMap<Sid, Notification>,
     /// Voters that the election does not wait for.
     unreachable: BTreeSet<Sid>,
     /// The data that this server reports in its notifications.
-    holds: Holds,
+    holds: HeldData,
     /// This server's saved epochs, which show whether it was just restored.
     epochs: Epochs,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign: BTreeSet<Sid>,
     /// The version of the newest configuration reported to the caller.
-    handed_up: u64,
-    stranger_answers: u32,
-    stranger_window_end: Millis,
+    reported_config_version: u64,
+    non_voter_replies: u32,
+    non_voter_window_end: Millis,
     /// Ringkeeper non-voters that asked during this election. Java observers have to ask again, up to a minute later.
-    askers: BTreeSet<Sid>,
+    result_waiters: BTreeSet<Sid>,
 }
 
 impl Election {
@@ -184,15 +184,15 @@ impl Election {
             running: None,
             early: BTreeMap::new(),
             unreachable: BTreeSet::new(),
-            holds: Holds::default(),
+            holds: HeldData::default(),
             epochs: Epochs::default(),
             foreign: BTreeSet::new(),
-            handed_up: 0,
-            stranger_answers: 0,
-            stranger_window_end: Millis::default(),
-            askers: BTreeSet::new(),
+            reported_config_version: 0,
+            non_voter_replies: 0,
+            non_voter_window_end: Millis::default(),
+            result_waiters: BTreeSet::new(),
         };
-        election.current = Vote { leader: sid_to_wire(me), ..election.facts(candidacy) };
+        election.current = Vote { leader: sid_to_wire(me), ..election.history_vote(candidacy) };
         election.proposal = election.initial_vote(candidacy);
         election.check();
         election
@@ -205,7 +205,7 @@ impl Election {
         self.round = self.round.saturating_add(1);
         let initial = self.initial_vote(candidacy);
         self.proposal = initial;
-        self.running = Some(Running {
+        self.running = Some(RunningElection {
             candidacy,
             initial,
             received: BTreeMap::new(),
@@ -215,7 +215,7 @@ impl Election {
             resend_interval_ms: self.settings.resend_min_ms,
         });
         self.propose(out);
-        self.settle(now, out);
+        self.decide_if_ready(now, out);
         for (from, notification) in core::mem::take(&mut self.early) {
             self.on_notification(from, &notification, now, out);
         }
@@ -243,12 +243,12 @@ impl Election {
         // Never adopt another ensemble's member list. A member that is restored late does need the list of those
         // restored earlier.
         let shares_members = if self.epochs.seed().is_some() { !is_unrelated } else { !is_foreign };
-        if shares_members && self.hands_up_config(notification, out) {
+        if shares_members && self.report_newer_config(notification, out) {
             return;
         }
         let is_looking = notification.state == PeerState::Looking;
         if !self.electorate.is_voter(from) {
-            self.answer_stranger(from, notification.is_ringkeeper, now, out);
+            self.answer_non_voter(from, notification.is_ringkeeper, now, out);
         } else if self.state != PeerState::Looking {
             if is_looking {
                 self.send(from, self.current, self.current_round, out);
@@ -278,7 +278,7 @@ impl Election {
 
     /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
     pub fn on_tick(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
-        self.settle(now, out);
+        self.decide_if_ready(now, out);
         let Some(running) = &mut self.running else { return };
         if now >= running.resend_at {
             running.resend_interval_ms = running.resend_interval_ms.saturating_mul(2).min(self.settings.resend_max_ms);
@@ -302,7 +302,7 @@ impl Election {
             self.unreachable.remove(&sid);
         } else if self.electorate.is_voter(sid) && sid != self.me {
             self.unreachable.insert(sid);
-            self.settle(now, out);
+            self.decide_if_ready(now, out);
         }
         self.check();
     }
@@ -346,7 +346,7 @@ impl Election {
     }
 
     /// Sets the data that this server reports, starting with the next notification.
-    pub fn set_holds(&mut self, holds: Holds) {
+    pub fn set_holds(&mut self, holds: HeldData) {
         self.holds = holds;
     }
 
@@ -403,13 +403,13 @@ impl Election {
         self.electorate.committed().member(self.me).is_none_or(|member| !member.is_observer)
     }
 
-    fn facts(&self, candidacy: Candidacy) -> Vote {
+    fn history_vote(&self, candidacy: Candidacy) -> Vote {
         let zxid = candidacy.last.map_or(ABSTAINING, Zxid::to_wire);
         Vote { epoch: candidacy.current_epoch.to_u32().into(), zxid, leader: Vote::NONE.leader }
     }
 
     fn initial_vote(&self, candidacy: Candidacy) -> Vote {
-        let facts = if self.is_participant() { self.facts(candidacy) } else { Vote::NONE };
+        let facts = if self.is_participant() { self.history_vote(candidacy) } else { Vote::NONE };
         let is_voter = self.electorate.committed().verifier().is_voter(self.me);
         Vote { leader: if is_voter { sid_to_wire(self.me) } else { Vote::NONE.leader }, ..facts }
     }
@@ -424,17 +424,17 @@ impl Election {
 
     /// Reports a newer configuration to the caller, once per version. Returns true if its members differ. The election
     /// then continues under that configuration or, if the caller rejects it, with the next notification.
-    fn hands_up_config(&mut self, notification: &Notification, out: &mut Vec<ElectionAction>) -> bool {
+    fn report_newer_config(&mut self, notification: &Notification, out: &mut Vec<ElectionAction>) -> bool {
         let is_asked = self.state == PeerState::Looking && self.settings.takes_newer_config;
         let Some(text) = notification.config.as_ref().filter(|text| is_asked && **text != self.config_text) else {
             return false;
         };
         // Ignore an unparsable configuration, but still process the rest of the notification.
         let Ok(config) = EnsembleConfig::parse(text) else { return false };
-        if config.version() <= self.handed_up.max(self.electorate.committed().version()) {
+        if config.version() <= self.reported_config_version.max(self.electorate.committed().version()) {
             return false;
         }
-        self.handed_up = config.version();
+        self.reported_config_version = config.version();
         let is_other = !config.is_same_membership(self.electorate.committed());
         out.push(ElectionAction::NewerConfig(Arc::new(config)));
         is_other
@@ -442,16 +442,16 @@ impl Election {
 
     /// Replies to a non-voter with the current leader or, during an election, with the previous leader and the current
     /// round. Ringkeeper non-voters are notified again when the election ends.
-    fn answer_stranger(&mut self, to: Sid, is_ringkeeper: bool, now: Millis, out: &mut Vec<ElectionAction>) {
-        if now >= self.stranger_window_end {
-            self.stranger_window_end = now.plus(STRANGER_WINDOW_MS);
-            self.stranger_answers = 0;
+    fn answer_non_voter(&mut self, to: Sid, is_ringkeeper: bool, now: Millis, out: &mut Vec<ElectionAction>) {
+        if now >= self.non_voter_window_end {
+            self.non_voter_window_end = now.plus(NON_VOTER_WINDOW_MS);
+            self.non_voter_replies = 0;
         }
-        if self.stranger_answers < STRANGER_ANSWERS_MAX {
-            self.stranger_answers += 1;
+        if self.non_voter_replies < NON_VOTER_REPLIES_MAX {
+            self.non_voter_replies += 1;
             self.send(to, self.current, self.round, out);
-            if is_ringkeeper && self.running.is_some() && self.askers.len() < ASKERS_MAX {
-                self.askers.insert(to);
+            if is_ringkeeper && self.running.is_some() && self.result_waiters.len() < RESULT_WAITERS_MAX {
+                self.result_waiters.insert(to);
             }
         }
     }
@@ -481,7 +481,7 @@ impl Election {
             let is_voter = |sid: &Sid| self.electorate.is_voter(*sid);
             assert!(running.received.keys().chain(running.established.keys()).all(is_voter), "only voters are counted");
             let own = running.received.get(&self.me);
-            assert!(own.is_none_or(|own| *own == self.mine()), "our counted vote is the one that we sent");
+            assert!(own.is_none_or(|own| *own == self.own_vote()), "our counted vote is the one that we sent");
         }
     }
 }

@@ -39,7 +39,7 @@ impl Electorate {
     }
 
     /// Sets the reader that finds configurations in log entries. `None` disables reconfiguration.
-    pub fn reading(self, reader: Option<ConfigReader>) -> Electorate {
+    pub fn with_reader(self, reader: Option<ConfigReader>) -> Electorate {
         Electorate { reader, ..self }
     }
 
@@ -57,7 +57,7 @@ impl Electorate {
 
     /// Takes the configuration from NEWLEADER, which takes effect with the leader's history. A newer proposal in this
     /// member's log is kept, because the leader did not truncate it and it is part of that history.
-    pub fn be_told(&mut self, config: Arc<EnsembleConfig>) {
+    pub fn on_new_leader(&mut self, config: Arc<EnsembleConfig>) {
         let is_newer = self.proposed.as_ref().is_none_or(|proposed| config.version() > proposed.version());
         if self.reader.is_some() && is_newer {
             self.propose(Some(config));
@@ -166,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_carries_counts_until_it_is_committed_or_cut() {
-        let mut electorate = Electorate::new(config("server.1=a:1:2\nversion=5"), None).reading(Some(reader));
+    fn a_logged_configuration_is_proposed_until_committed_or_truncated() {
+        let mut electorate = Electorate::new(config("server.1=a:1:2\nversion=5"), None).with_reader(Some(reader));
         electorate.note(b"server.2=b:1:2\nversion=9");
         assert!(electorate.is_voter(Sid::new(1)) && electorate.is_voter(Sid::new(2)));
         assert!(!electorate.activate(Zxid::from_u64(8)));
@@ -185,9 +185,9 @@ mod tests {
         let mut electorate = Electorate::new(Arc::clone(&still), None);
         electorate.begin_versions(Epoch::new(3));
         electorate.note(b"server.2=b:1:2\nversion=9");
-        electorate.be_told(config("server.2=b:1:2\nversion=9"));
+        electorate.on_new_leader(config("server.2=b:1:2\nversion=9"));
         assert_eq!(electorate.versions(), (0, None));
-        let mut electorate = Electorate::new(still, None).reading(Some(reader));
+        let mut electorate = Electorate::new(still, None).with_reader(Some(reader));
         electorate.begin_versions(Epoch::new(3));
         assert_eq!(electorate.versions(), (0, Some(3 << 32)));
     }

@@ -11,7 +11,7 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 use ids::Zxid;
 
-use crate::settings::Limits;
+use crate::settings::ZabLimits;
 
 /// The maximum number of cached entries. The last entry and uncommitted entries are always kept. ZooKeeper keeps 500,
 /// but a restarting member usually misses more.
@@ -34,12 +34,12 @@ impl History {
     /// Creates the history of a log that ends at `last`, with the default cache size. The whole log is treated as
     /// durable and, after recovery, as applied.
     pub fn new(last: Zxid) -> History {
-        let bytes_max = Limits::default().kept_bytes;
+        let bytes_max = ZabLimits::default().kept_bytes;
         History { entries: VecDeque::new(), bytes: 0, bytes_max, before: last, durable: last, committed: last }
     }
 
     /// Sets the maximum size of the cache in bytes.
-    pub fn keeping(self, bytes_max: usize) -> History {
+    pub fn with_cache_bytes(self, bytes_max: usize) -> History {
         History { bytes_max, ..self }
     }
 
@@ -77,7 +77,7 @@ impl History {
         assert!(zxid > self.last(), "appended {zxid} after {}", self.last());
         self.bytes += entry.len();
         self.entries.push_back((zxid, entry));
-        self.forget();
+        self.evict();
     }
 
     /// Records that the log is durable up to `upto`.
@@ -96,7 +96,7 @@ impl History {
     pub fn commit(&mut self, upto: Zxid) {
         assert!(upto <= self.last(), "{upto} is committed, but only {} was appended", self.last());
         self.committed = self.committed.max(upto);
-        self.forget();
+        self.evict();
     }
 
     /// Discards the proposals after `last`, which the leader does not have.
@@ -114,7 +114,7 @@ impl History {
 
     /// Replaces the history with one that ends at `last` and has an empty cache.
     pub fn replace(&mut self, last: Zxid) {
-        *self = History::new(last).keeping(self.bytes_max);
+        *self = History::new(last).with_cache_bytes(self.bytes_max);
     }
 
     /// Returns the cached proposals after `after`, oldest first. The caller must check that the cache reaches back that
@@ -131,7 +131,7 @@ impl History {
         (floor, self.entries.get(next).map(|entry| entry.0))
     }
 
-    fn forget(&mut self) {
+    fn evict(&mut self) {
         while (self.bytes > self.bytes_max || self.entries.len() > KEPT_ENTRIES_MAX)
             && self.entries.len() > 1
             && self.entries[0].0 <= self.committed.min(self.durable)
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_is_found_from_any_place() {
+    fn later_entries_are_found_from_any_zxid() {
         let history = filled(5);
         let after = |counter| history.after(zxid(counter)).map(|entry| entry.0).collect::<alloc::vec::Vec<_>>();
         assert_eq!(after(3), [zxid(4), zxid(5)]);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_takes_the_marks_along() {
+    fn truncation_lowers_the_durable_position() {
         let mut history = filled(5);
         history.on_durable(zxid(5));
         history.commit(zxid(2));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_committed_and_durable_is_forgotten() {
+    fn only_committed_and_durable_entries_are_evicted() {
         let mut history = History::new(Zxid::ZERO);
         let big = Bytes::from(alloc::vec![0; history.bytes_max / 4]);
         (1..=8).for_each(|counter| history.append(zxid(counter), big.clone()));

@@ -24,9 +24,9 @@ pub use members::is_observer;
 use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
-use crate::origin::Origin;
-use crate::outbox::{Action, CloseReason, Epochs, News, Outbox, Standing};
-use crate::settings::Limits;
+use crate::origin::DataOrigin;
+use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
+use crate::settings::ZabLimits;
 use crate::vote::ABSTAINING;
 
 /// The first retry delay when connecting. The leader may finish its election slightly later than its learners.
@@ -37,11 +37,11 @@ const TRIES_MAX: u32 = 8;
 
 /// The factor on the suspect timeout before this member serves, when a Ringkeeper leader may be busy with other
 /// learners.
-const PATIENCE_WHILE_SYNCING: i64 = 4;
+const SYNC_TIMEOUT_FACTOR: i64 = 4;
 
 /// The stage of the learner's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Stage {
+enum LearnerStage {
     /// Connecting to the leader, or waiting until `retry_at` to try again.
     Connecting { retry_at: Option<Millis>, pause_ms: i64, tries: u32 },
     /// The hello was sent.
@@ -51,7 +51,7 @@ enum Stage {
     /// ACKEPOCH was sent.
     Promised,
     /// Truncating the log.
-    Cutting { last: Zxid },
+    Truncating { last: Zxid },
     /// Loading a snapshot.
     Loading,
     /// Receiving the history.
@@ -59,16 +59,16 @@ enum Stage {
     /// NEWLEADER has arrived, and the log is being synced.
     Syncing,
     /// Saving the new epoch as current.
-    Taking,
+    SavingEpoch,
     /// NEWLEADER was acknowledged.
-    Taken,
+    Acked,
     /// In sync and serving clients.
     Serving,
 }
 
 /// Why a learner's term ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Failure {
+pub struct LearnerExit {
     /// The reason, for the log.
     pub reason: &'static str,
     /// The leader was silent, so the next election must not wait for it.
@@ -83,7 +83,7 @@ pub struct Failure {
 #[derive(Debug)]
 pub struct Learner {
     me: Sid,
-    limits: Limits,
+    limits: ZabLimits,
     leader: Sid,
     link: LinkId,
     is_observer: bool,
@@ -91,7 +91,7 @@ pub struct Learner {
     /// Whether to request a snapshot, regardless of the local log.
     wants_all: bool,
     first_counter: u32,
-    stage: Stage,
+    stage: LearnerStage,
     epoch: Epoch,
     leader_is_ringkeeper: bool,
     /// This member has no data and is not a founder. It abstains if its leader has data.
@@ -101,7 +101,7 @@ pub struct Learner {
     /// It was restored, and has not synchronised with a leader since.
     is_just_restored: bool,
     /// The ensemble id that the leader sent. `None` if the leader does not store ids.
-    named: Option<Origin>,
+    named: Option<DataOrigin>,
     /// Whether the decided ensemble id has been saved or is being saved.
     is_deciding: bool,
     /// A snapshot is loaded and not yet adopted.
@@ -113,12 +113,12 @@ pub struct Learner {
     acked: Zxid,
     heard: Millis,
     give_up_at: Millis,
-    failure: Option<Failure>,
+    failure: Option<LearnerExit>,
 }
 
 /// The parameters of a new [`Learner`].
 #[derive(Clone, Debug)]
-pub struct LearnerParts {
+pub struct LearnerInit {
     /// This member's id.
     pub me: Sid,
     /// The voting configurations, as this member knows them.
@@ -141,8 +141,8 @@ pub struct LearnerParts {
 
 impl Learner {
     /// Starts a term and begins connecting to the leader.
-    pub fn new(parts: LearnerParts, limits: Limits, now: Millis, out: &mut Outbox) -> Learner {
-        let LearnerParts { me, electorate, leader, link, wants_all, first_counter, is_new, abstains, rest_ms } = parts;
+    pub fn new(parts: LearnerInit, limits: ZabLimits, now: Millis, out: &mut Outbox) -> Learner {
+        let LearnerInit { me, electorate, leader, link, wants_all, first_counter, is_new, abstains, rest_ms } = parts;
         let retry_at = (rest_ms > 0).then(|| now.plus(rest_ms));
         if retry_at.is_none() {
             out.push(Action::Connect { to: leader, link });
@@ -156,7 +156,11 @@ impl Learner {
             electorate,
             wants_all,
             first_counter,
-            stage: Stage::Connecting { retry_at, pause_ms: RETRY_FIRST_MS.min(limits.connect_retry_ms), tries: 0 },
+            stage: LearnerStage::Connecting {
+                retry_at,
+                pause_ms: RETRY_FIRST_MS.min(limits.connect_retry_ms),
+                tries: 0,
+            },
             epoch: Epoch::default(),
             leader_is_ringkeeper: false,
             is_new,
@@ -175,7 +179,7 @@ impl Learner {
     }
 
     /// Returns why the term ended, if it has. The caller checks this after every input.
-    pub fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<LearnerExit> {
         self.failure
     }
 
@@ -191,7 +195,7 @@ impl Learner {
 
     /// Returns whether this member serves clients.
     pub fn is_serving(&self) -> bool {
-        self.stage == Stage::Serving
+        self.stage == LearnerStage::Serving
     }
 
     /// Returns whether a handover is in progress, in which this member may become the leader.
@@ -201,7 +205,7 @@ impl Learner {
 
     /// Shortens the connect deadline after a handover, so that an election follows soon if it fails. A successor always
     /// runs Ringkeeper.
-    pub fn hurry(&mut self, until: Millis) {
+    pub fn limit_deadline(&mut self, until: Millis) {
         self.give_up_at = self.give_up_at.min(until);
         self.leader_is_ringkeeper = true;
     }
@@ -213,20 +217,24 @@ impl Learner {
 
     /// Returns whether ending the term would discard a snapshot that is not yet adopted.
     pub fn is_adopting(&self) -> bool {
-        self.is_adopting || self.stage == Stage::Loading
+        self.is_adopting || self.stage == LearnerStage::Loading
     }
 
     /// Returns whether the next packet can be handled. Until then the caller must hold it back.
     pub fn takes_packets(&self) -> bool {
         !matches!(
             self.stage,
-            Stage::Promising | Stage::Cutting { .. } | Stage::Loading | Stage::Syncing | Stage::Taking
+            LearnerStage::Promising
+                | LearnerStage::Truncating { .. }
+                | LearnerStage::Loading
+                | LearnerStage::Syncing
+                | LearnerStage::SavingEpoch
         )
     }
 
     /// Called when the connection to the leader is established.
     pub fn on_connected(&mut self, epochs: Epochs, now: Millis, out: &mut Outbox) {
-        self.stage = Stage::Greeting;
+        self.stage = LearnerStage::Greeting;
         self.heard = now;
         let hello = Hello {
             sid: self.me,
@@ -240,15 +248,17 @@ impl Learner {
     }
 
     /// Records that this member is not reading from the link, so that the leader is not considered silent.
-    pub fn on_deaf(&mut self, now: Millis) {
+    pub fn on_read_paused(&mut self, now: Millis) {
         self.heard = now;
     }
 
     /// Called when connecting fails or the connection closes.
     pub fn on_closed(&mut self, now: Millis) {
         match &mut self.stage {
-            Stage::Connecting { tries, .. } if *tries + 1 >= TRIES_MAX => self.fail("the leader cannot be reached"),
-            Stage::Connecting { retry_at, pause_ms, tries } => {
+            LearnerStage::Connecting { tries, .. } if *tries + 1 >= TRIES_MAX => {
+                self.fail("the leader cannot be reached")
+            }
+            LearnerStage::Connecting { retry_at, pause_ms, tries } => {
                 *tries += 1;
                 *retry_at = Some(now.plus(*pause_ms));
                 *pause_ms = (*pause_ms * 2).min(self.limits.connect_retry_ms);
@@ -266,64 +276,70 @@ impl Learner {
         self.heard = now;
         match (self.stage, packet) {
             (_, Packet::Ping { last }) => {
-                if self.stage == Stage::Serving {
+                if self.stage == LearnerStage::Serving {
                     self.send(Packet::Pong { last }, out);
                 }
             }
-            (Stage::Greeting, Packet::LeaderInfo { epoch, is_ringkeeper }) => {
+            (LearnerStage::Greeting, Packet::LeaderInfo { epoch, is_ringkeeper }) => {
                 self.leader_is_ringkeeper = is_ringkeeper;
                 self.on_epoch(history, epochs, epoch, out);
             }
-            (Stage::Greeting | Stage::Streaming | Stage::Serving, Packet::Ensemble { origin }) => {
+            (LearnerStage::Greeting | LearnerStage::Streaming | LearnerStage::Serving, Packet::Ensemble { origin }) => {
                 self.on_ensemble(origin, epochs, out);
             }
-            (Stage::Promised, packet) => self.on_plan(history, packet, out),
+            (LearnerStage::Promised, packet) => self.on_plan(history, packet, out),
             // Observers accept these too: a Java leader synchronises them with PROPOSAL and COMMIT before it uses
             // INFORM.
-            (Stage::Streaming | Stage::Taken | Stage::Serving, Packet::Proposal { zxid, entry }) => {
+            (
+                LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
+                Packet::Proposal { zxid, entry },
+            ) => {
                 self.on_proposal(history, zxid, entry, out);
             }
-            (Stage::Streaming | Stage::Taken | Stage::Serving, Packet::Commit { zxid }) => {
+            (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, Packet::Commit { zxid }) => {
                 self.on_commit(history, zxid, out);
             }
-            (Stage::Streaming | Stage::Taken | Stage::Serving, Packet::Inform { zxid, entry }) => {
+            (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, Packet::Inform { zxid, entry }) => {
                 if self.on_proposal(history, zxid, entry, out) {
                     self.on_commit(history, zxid, out);
                 }
             }
-            (Stage::Streaming | Stage::Taken | Stage::Serving, Packet::CommitAndActivate { zxid, designated }) => {
+            (
+                LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
+                Packet::CommitAndActivate { zxid, designated },
+            ) => {
                 if !self.is_observer {
                     self.on_activated(history, zxid, designated, out);
                 }
             }
             (
-                Stage::Streaming | Stage::Taken | Stage::Serving,
+                LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
                 Packet::InformAndActivate { zxid, designated, entry },
             ) => {
                 if self.on_proposal(history, zxid, entry, out) {
                     self.on_activated(history, zxid, designated, out);
                 }
             }
-            (Stage::Streaming, Packet::NewLeader { epoch, config }) if epoch == self.epoch => {
+            (LearnerStage::Streaming, Packet::NewLeader { epoch, config }) if epoch == self.epoch => {
                 if !self.learn_config(config.as_deref()) {
-                    return self.break_off(CloseReason::NoConfig, "the leader sent an invalid member list", out);
+                    return self.abort(CloseReason::NoConfig, "the leader sent an invalid member list", out);
                 }
-                self.stage = Stage::Syncing;
+                self.stage = LearnerStage::Syncing;
                 self.take_epoch(history, epochs, out);
             }
-            (Stage::Taken, Packet::UpToDate) => self.serve(history, now, out),
-            (Stage::Serving, Packet::Pause) => {
+            (LearnerStage::Acked, Packet::UpToDate) => self.serve(history, now, out),
+            (LearnerStage::Serving, Packet::Pause) => {
                 self.is_paused = true;
                 out.push(Action::Pause);
                 self.send(Packet::Paused, out);
             }
-            (Stage::Serving, Packet::HandOver { successor }) if self.is_paused => {
+            (LearnerStage::Serving, Packet::HandOver { successor }) if self.is_paused => {
                 self.fail("the leader handed over to a successor");
                 self.failure.as_mut().expect("just set").successor = Some(successor);
             }
             (stage, packet) => {
                 let reason = CloseReason::OutOfTurn { packet: packet.name(), stage: stage.name() };
-                self.break_off(reason, "the leader sent an unexpected packet", out);
+                self.abort(reason, "the leader sent an unexpected packet", out);
             }
         }
     }
@@ -335,18 +351,18 @@ impl Learner {
             return;
         }
         if epoch < epochs.accepted {
-            return self.break_off(CloseReason::OldEpoch, "the leader's epoch is older than the accepted one", out);
+            return self.abort(CloseReason::OldEpoch, "the leader's epoch is older than the accepted one", out);
         }
         if epoch == epochs.accepted {
             return self.promise(history, None, out);
         }
-        self.stage = Stage::Promising;
+        self.stage = LearnerStage::Promising;
         out.push(Action::SaveEpochs { epochs: Epochs { accepted: epoch, ..epochs }, adopt: false });
     }
 
     /// Sends ACKEPOCH. The promised epoch must already be on disk.
     fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
-        self.stage = Stage::Promised;
+        self.stage = LearnerStage::Promised;
         let (last, current_epoch) = match history.last() {
             _ if self.wants_all => (Zxid::ZERO, None),
             // Sending 0 here would request a snapshot.
@@ -361,34 +377,34 @@ impl Learner {
         if self.is_just_restored
             && matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last())
         {
-            out.push(Action::Tell(News::AdvancesRestoredState { leader: self.leader }));
+            out.push(Action::Tell(ZabEvent::AdvancesRestoredState { leader: self.leader }));
         }
         // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
         // transactions of its own epoch, which shows that it already has a quorum.
         let is_committed = |last: Zxid| last == history.last() || last.epoch() == self.epoch;
         if !matches!(packet, Packet::Diff { last } if is_committed(last)) {
-            out.push(Action::Stand(Standing::Idle));
+            out.push(Action::Stand(ServingState::Idle));
         }
         match packet {
             Packet::Diff { .. } if !self.wants_all => self.keep_upto(history, history.last(), out),
             Packet::Trunc { last } if !self.wants_all => {
-                self.stage = Stage::Cutting { last };
+                self.stage = LearnerStage::Truncating { last };
                 out.push(Action::Truncate { last });
             }
             Packet::Snap { last } => {
-                self.stage = Stage::Loading;
+                self.stage = LearnerStage::Loading;
                 out.push(Action::ReceiveSnapshot { link: self.link, last });
             }
             packet => {
                 let reason = CloseReason::OutOfTurn { packet: packet.name(), stage: self.stage.name() };
-                self.break_off(reason, "the leader sent an unexpected packet", out);
+                self.abort(reason, "the leader sent an unexpected packet", out);
             }
         }
     }
 
     /// Keeps and delivers the log up to `last`, which the leader also has.
     fn keep_upto(&mut self, history: &mut History, last: Zxid, out: &mut Outbox) {
-        self.stage = Stage::Streaming;
+        self.stage = LearnerStage::Streaming;
         if last > history.committed() {
             history.commit(last);
             out.push(Action::Deliver { upto: last });
@@ -397,7 +413,7 @@ impl Learner {
 
     /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
     pub fn on_truncated(&mut self, history: &mut History, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        let Stage::Cutting { last } = self.stage else { unreachable!("no truncation is pending") };
+        let LearnerStage::Truncating { last } = self.stage else { unreachable!("no truncation is pending") };
         self.heard = now;
         self.electorate.truncate(kept.unwrap_or(history.last()));
         match kept {
@@ -410,14 +426,14 @@ impl Learner {
             kept => {
                 history.truncate(kept.unwrap_or(history.last()));
                 self.wants_all = true;
-                self.break_off(CloseReason::SyncFailed, "the log could not be truncated to match the leader's", out);
+                self.abort(CloseReason::SyncFailed, "the log could not be truncated to match the leader's", out);
             }
         }
     }
 
     /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, history: &mut History, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        assert_eq!(self.stage, Stage::Loading, "no snapshot is being loaded");
+        assert_eq!(self.stage, LearnerStage::Loading, "no snapshot is being loaded");
         self.heard = now;
         self.is_adopting = true;
         match last {
@@ -425,9 +441,9 @@ impl Learner {
                 history.replace(last);
                 // The local log's proposed configuration no longer applies. NEWLEADER supplies the snapshot's.
                 self.electorate.propose(None);
-                self.stage = Stage::Streaming;
+                self.stage = LearnerStage::Streaming;
             }
-            None => self.break_off(CloseReason::SyncFailed, "the leader's snapshot could not be loaded", out),
+            None => self.abort(CloseReason::SyncFailed, "the leader's snapshot could not be loaded", out),
         }
     }
 
@@ -441,7 +457,7 @@ impl Learner {
         let follows = last.next() == Some(zxid) || begins_epoch;
         if !follows && !self.is_first {
             let reason = CloseReason::Gap { after: last, found: zxid };
-            self.break_off(reason, "the leader's proposals have a gap", out);
+            self.abort(reason, "the leader's proposals have a gap", out);
             return false;
         }
         self.is_first = false;
@@ -454,7 +470,7 @@ impl Learner {
     fn on_commit(&mut self, history: &mut History, zxid: Zxid, out: &mut Outbox) {
         if zxid > history.last() {
             let reason = CloseReason::UnknownCommit { zxid };
-            return self.break_off(reason, "the leader committed an unknown zxid", out);
+            return self.abort(reason, "the leader committed an unknown zxid", out);
         }
         if zxid > history.committed() {
             history.commit(zxid);
@@ -465,9 +481,9 @@ impl Learner {
     /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
     /// claims this epoch's history without having it.
     fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
-        if self.stage == Stage::Syncing && history.durable() == history.last() {
-            self.stage = Stage::Taking;
-            let epochs = Epochs { current: self.epoch, origin: self.origin_taken(epochs.origin), ..epochs };
+        if self.stage == LearnerStage::Syncing && history.durable() == history.last() {
+            self.stage = LearnerStage::SavingEpoch;
+            let epochs = Epochs { current: self.epoch, origin: self.origin_to_save(epochs.origin), ..epochs };
             out.push(Action::SaveEpochs { epochs, adopt: self.is_adopting });
         }
     }
@@ -476,26 +492,26 @@ impl Learner {
     pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
         self.heard = now;
         match self.stage {
-            Stage::Promising => self.promise(history, Some(before.current), out),
-            Stage::Taking => {
+            LearnerStage::Promising => self.promise(history, Some(before.current), out),
+            LearnerStage::SavingEpoch => {
                 self.is_adopting = false;
-                self.stage = Stage::Taken;
+                self.stage = LearnerStage::Acked;
                 self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, out);
             }
             // This save recorded that the ensemble id is decided.
-            Stage::Serving => {}
+            LearnerStage::Serving => {}
             stage => unreachable!("epochs are not saved {}", stage.name()),
         }
     }
 
     fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
-        self.stage = Stage::Serving;
+        self.stage = LearnerStage::Serving;
         self.heard = now;
         // A quorum has the history that this member was sent, including any configuration in it.
         self.electorate.activate(history.committed().max(Zxid::new(self.epoch, 0)));
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, out);
-        out.push(Action::Stand(Standing::Learning { leader: self.leader, link: self.link }));
-        out.push(Action::Tell(News::Synced { learner: self.me }));
+        out.push(Action::Stand(ServingState::Learning { leader: self.leader, link: self.link }));
+        out.push(Action::Tell(ZabEvent::Synced { learner: self.me }));
         self.acked = history.committed().min(history.durable());
         self.acknowledge(history, out);
     }
@@ -503,8 +519,8 @@ impl Learner {
     /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         match self.stage {
-            Stage::Syncing => self.take_epoch(history, epochs, out),
-            Stage::Serving => self.acknowledge(history, out),
+            LearnerStage::Syncing => self.take_epoch(history, epochs, out),
+            LearnerStage::Serving => self.acknowledge(history, out),
             _ => {}
         }
     }
@@ -528,17 +544,19 @@ impl Learner {
     /// Handles timers.
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
         match self.stage {
-            Stage::Connecting { .. } if now >= self.give_up_at => self.fail("connecting to the leader timed out"),
-            Stage::Connecting { retry_at, pause_ms, tries } => {
+            LearnerStage::Connecting { .. } if now >= self.give_up_at => {
+                self.fail("connecting to the leader timed out")
+            }
+            LearnerStage::Connecting { retry_at, pause_ms, tries } => {
                 if retry_at.is_some_and(|at| now >= at) {
-                    self.stage = Stage::Connecting { retry_at: None, pause_ms, tries };
+                    self.stage = LearnerStage::Connecting { retry_at: None, pause_ms, tries };
                     out.push(Action::Connect { to: self.leader, link: self.link });
                 }
             }
             _ if !self.takes_packets() => self.heard = now,
             _ => {
                 let for_ms = now.to_i64() - self.heard.to_i64();
-                if for_ms > self.patience_ms() {
+                if for_ms > self.silence_limit_ms() {
                     out.push(Action::Close { link: self.link, reason: CloseReason::Silent { for_ms } });
                     self.fail("the leader stopped responding");
                     self.failure.as_mut().expect("just set").is_suspect = true;
@@ -547,11 +565,11 @@ impl Learner {
         }
     }
 
-    fn patience_ms(&self) -> i64 {
+    fn silence_limit_ms(&self) -> i64 {
         match (self.is_serving(), self.leader_is_ringkeeper) {
             (true, true) => self.limits.suspect_ms,
             (true, false) => self.limits.sync_ms,
-            (false, true) => self.limits.init_ms.min(self.limits.suspect_ms.saturating_mul(PATIENCE_WHILE_SYNCING)),
+            (false, true) => self.limits.init_ms.min(self.limits.suspect_ms.saturating_mul(SYNC_TIMEOUT_FACTOR)),
             (false, false) => self.limits.init_ms,
         }
     }
@@ -560,26 +578,26 @@ impl Learner {
         out.push(Action::Send { link: self.link, packet });
     }
 
-    fn break_off(&mut self, reason: CloseReason, why: &'static str, out: &mut Outbox) {
+    fn abort(&mut self, reason: CloseReason, why: &'static str, out: &mut Outbox) {
         out.push(Action::Close { link: self.link, reason });
         self.fail(why);
     }
 
     fn fail(&mut self, reason: &'static str) {
         let wants_all = self.wants_all;
-        self.failure.get_or_insert(Failure { reason, is_suspect: false, wants_all, successor: None });
+        self.failure.get_or_insert(LearnerExit { reason, is_suspect: false, wants_all, successor: None });
     }
 }
 
-impl Stage {
+impl LearnerStage {
     const fn name(self) -> &'static str {
         match self {
-            Stage::Connecting { .. } => "before the connection was established",
-            Stage::Greeting => "instead of LEADERINFO",
-            Stage::Promising | Stage::Promised => "instead of DIFF, TRUNC or SNAP",
-            Stage::Cutting { .. } | Stage::Loading | Stage::Streaming => "before NEWLEADER",
-            Stage::Syncing | Stage::Taking | Stage::Taken => "before UPTODATE",
-            Stage::Serving => "after UPTODATE",
+            LearnerStage::Connecting { .. } => "before the connection was established",
+            LearnerStage::Greeting => "instead of LEADERINFO",
+            LearnerStage::Promising | LearnerStage::Promised => "instead of DIFF, TRUNC or SNAP",
+            LearnerStage::Truncating { .. } | LearnerStage::Loading | LearnerStage::Streaming => "before NEWLEADER",
+            LearnerStage::Syncing | LearnerStage::SavingEpoch | LearnerStage::Acked => "before UPTODATE",
+            LearnerStage::Serving => "after UPTODATE",
         }
     }
 }

@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 use ids::{Epoch, Sid, Zxid};
 
-use crate::origin::Origin;
+use crate::origin::DataOrigin;
 
 /// Identifies a quorum-port connection, either accepted by this member or opened to its leader. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -28,7 +28,7 @@ pub struct Hello {
     /// Whether it runs Ringkeeper and supports the protocol extensions. Java ignores this marker.
     pub is_ringkeeper: bool,
     /// The origin of its data. `None` if it does not store an ensemble id.
-    pub origin: Option<Origin>,
+    pub origin: Option<DataOrigin>,
 }
 
 /// A packet of the quorum port.
@@ -47,7 +47,7 @@ pub enum Packet {
     /// NEWLEADER, and when the id is decided.
     Ensemble {
         /// The ensemble's identity. Never `Founder`.
-        origin: Origin,
+        origin: DataOrigin,
     },
     /// ACKEPOCH: the learner promises to ignore leaders of older epochs.
     AckEpoch {

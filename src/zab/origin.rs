@@ -36,7 +36,7 @@ impl fmt::Display for EnsembleId {
 
 /// What a member knows about which ensemble its data belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub enum Origin {
+pub enum DataOrigin {
     /// The member is new, or was upgraded from a version that stored no id.
     #[default]
     Unknown,
@@ -48,35 +48,35 @@ pub enum Origin {
     Decided(EnsembleId),
 }
 
-impl Origin {
+impl DataOrigin {
     /// Returns the id, whether tentative or decided.
     pub const fn id(self) -> Option<EnsembleId> {
         match self {
-            Origin::Unknown | Origin::Founder => None,
-            Origin::Tentative(id) | Origin::Decided(id) => Some(id),
+            DataOrigin::Unknown | DataOrigin::Founder => None,
+            DataOrigin::Tentative(id) | DataOrigin::Decided(id) => Some(id),
         }
     }
 
     /// Returns the id if it is decided.
     pub const fn decided(self) -> Option<EnsembleId> {
-        if let Origin::Decided(id) = self { Some(id) } else { None }
+        if let DataOrigin::Decided(id) = self { Some(id) } else { None }
     }
 
     /// Downgrades a decided id to tentative, for a term in which no quorum stores it.
     #[must_use]
-    pub const fn doubted(self) -> Origin {
-        if let Origin::Decided(id) = self { Origin::Tentative(id) } else { self }
+    pub const fn to_tentative(self) -> DataOrigin {
+        if let DataOrigin::Decided(id) = self { DataOrigin::Tentative(id) } else { self }
     }
 
     /// Returns whether both ids are decided and differ.
-    pub fn is_foreign_to(self, other: Origin) -> bool {
-        matches!((self, other), (Origin::Decided(one), Origin::Decided(two)) if one != two)
+    pub fn is_foreign_to(self, other: DataOrigin) -> bool {
+        matches!((self, other), (DataOrigin::Decided(one), DataOrigin::Decided(two)) if one != two)
     }
 }
 
 /// What a Ringkeeper member reports about its data during elections.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Holds {
+pub enum HeldData {
     /// It has no data.
     #[default]
     Nothing,
@@ -86,10 +86,10 @@ pub enum Holds {
     DataOf(EnsembleId),
 }
 
-impl Holds {
+impl HeldData {
     /// Returns whether both have data of known, different ensembles.
-    pub fn is_foreign_to(self, other: Holds) -> bool {
-        matches!((self, other), (Holds::DataOf(one), Holds::DataOf(two)) if one != two)
+    pub fn is_foreign_to(self, other: HeldData) -> bool {
+        matches!((self, other), (HeldData::DataOf(one), HeldData::DataOf(two)) if one != two)
     }
 }
 
@@ -100,11 +100,14 @@ mod tests {
     #[test]
     fn only_decided_ids_are_foreign_to_each_other() {
         let (one, two) = (EnsembleId::new(1), EnsembleId::new(2));
-        assert!(Origin::Decided(one).is_foreign_to(Origin::Decided(two)));
-        for other in [Origin::Unknown, Origin::Founder, Origin::Tentative(two), Origin::Decided(one)] {
-            assert!(!Origin::Decided(one).is_foreign_to(other) && !other.is_foreign_to(Origin::Decided(one)));
+        assert!(DataOrigin::Decided(one).is_foreign_to(DataOrigin::Decided(two)));
+        for other in [DataOrigin::Unknown, DataOrigin::Founder, DataOrigin::Tentative(two), DataOrigin::Decided(one)] {
+            assert!(!DataOrigin::Decided(one).is_foreign_to(other) && !other.is_foreign_to(DataOrigin::Decided(one)));
         }
-        assert_eq!(Origin::Decided(one).doubted(), Origin::Tentative(one));
-        assert!(Holds::DataOf(one).is_foreign_to(Holds::DataOf(two)) && !Holds::Data.is_foreign_to(Holds::DataOf(two)));
+        assert_eq!(DataOrigin::Decided(one).to_tentative(), DataOrigin::Tentative(one));
+        assert!(
+            HeldData::DataOf(one).is_foreign_to(HeldData::DataOf(two))
+                && !HeldData::Data.is_foreign_to(HeldData::DataOf(two))
+        );
     }
 }

@@ -9,7 +9,7 @@ use ids::{Epoch, Sid, Zxid};
 
 use crate::config::EnsembleConfig;
 use crate::message::{LinkId, Packet};
-use crate::origin::{EnsembleId, Holds, Origin};
+use crate::origin::{DataOrigin, EnsembleId, HeldData};
 use crate::sync::SyncKind;
 use crate::vote::Notification;
 
@@ -21,17 +21,17 @@ pub struct Epochs {
     /// The epoch of the last leader whose history was adopted.
     pub current: Epoch,
     /// The ensemble that this history belongs to.
-    pub origin: Origin,
+    pub origin: DataOrigin,
 }
 
 impl Epochs {
     /// Returns the data held by a member whose log ends at `last`. Entries logged before any epoch was adopted are only
     /// a partial history, and are ignored.
-    pub fn holds(&self, last: Zxid) -> Holds {
+    pub fn holds(&self, last: Zxid) -> HeldData {
         match self.origin {
-            Origin::Decided(id) => Holds::DataOf(id),
-            _ if self.current > Epoch::default() && last > Zxid::ZERO => Holds::Data,
-            _ => Holds::Nothing,
+            DataOrigin::Decided(id) => HeldData::DataOf(id),
+            _ if self.current > Epoch::default() && last > Zxid::ZERO => HeldData::Data,
+            _ => HeldData::Nothing,
         }
     }
 
@@ -44,12 +44,12 @@ impl Epochs {
 
 /// Whether and how a member serves clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum ServingState {
     /// Not serving: the member is looking for a leader or synchronising.
     Idle,
     /// The leader has handed over, and its successor is not active yet. Clients stay connected, and their requests
     /// wait.
-    Between,
+    HandingOver,
     /// Leading and accepting writes.
     Leading {
         /// The leader's epoch. The next zxid is the first of this epoch.
@@ -68,7 +68,7 @@ pub enum Standing {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CloseReason {
     /// This member's term has ended. The peer did nothing wrong.
-    PartEnded,
+    TermEnded,
     /// Leadership was handed over. Packets already sent must still be delivered.
     HandedOver,
     /// The peer sent a packet that is not allowed at this stage.
@@ -259,14 +259,14 @@ pub enum Action {
         leader: Sid,
     },
     /// Change whether and how clients are served.
-    Stand(Standing),
+    Stand(ServingState),
     /// Log an event.
-    Tell(News),
+    Tell(ZabEvent),
 }
 
 /// A protocol event to log for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum News {
+pub enum ZabEvent {
     /// An election begins.
     Looking {
         /// The last zxid in the local log.

@@ -25,18 +25,18 @@ use crate::config::EnsembleConfig;
 use crate::election::{Candidacy, Election, ElectionAction, ElectionSettings};
 use crate::electorate::{ConfigReader, Electorate};
 use crate::history::History;
-use crate::leader::{Handler, Leader};
-use crate::learner::{Learner, LearnerParts};
+use crate::leader::{Leader, LearnerHandler};
+use crate::learner::{Learner, LearnerInit};
 use crate::message::{LinkId, Packet};
 use crate::origin::EnsembleId;
-use crate::outbox::{Action, CloseReason, Epochs, News, Outbox, Standing};
-use crate::settings::Limits;
-use crate::sync::Located;
+use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
+use crate::settings::ZabLimits;
+use crate::sync::LogLookup;
 use crate::vote::{Notification, PeerState};
 
 /// What a member is doing.
 #[derive(Debug)]
-enum Part {
+enum PeerMode {
     /// Waiting for pending disk operations.
     Settling,
     /// Taking part in an election.
@@ -49,7 +49,7 @@ enum Part {
 
 /// A member's initial state and settings.
 #[derive(Debug)]
-pub struct Start {
+pub struct PeerInit {
     /// This member's id.
     pub me: Sid,
     /// The committed configuration.
@@ -61,7 +61,7 @@ pub struct Start {
     /// Election settings.
     pub election: ElectionSettings,
     /// Timeouts and limits during a term.
-    pub limits: Limits,
+    pub limits: ZabLimits,
     /// The epochs stored on disk.
     pub epochs: Epochs,
     /// The last transaction on disk. All transactions up to it are applied.
@@ -79,19 +79,19 @@ pub struct Start {
 pub struct Peer {
     me: Sid,
     electorate: Electorate,
-    limits: Limits,
+    limits: ZabLimits,
     epochs: Epochs,
     history: History,
     election: Election,
-    part: Part,
+    mode: PeerMode,
     /// This and the next three fields track pending disk operations other than appends.
     saving: Option<Epochs>,
-    is_cutting: bool,
+    is_truncating: bool,
     is_loading: bool,
     is_reloading: bool,
     /// The in-memory state comes from a snapshot that was not adopted.
     must_reload: bool,
-    wants_all: bool,
+    wants_snapshot: bool,
     /// The latest epoch that a voter is known to have promised.
     promised_elsewhere: Epoch,
     /// The successor that the last leader named.
@@ -99,16 +99,16 @@ pub struct Peer {
     first_counter: u32,
     newcomer: newcomer::Newcomer,
     next_link: u64,
-    early: early::Early,
-    rest: rest::Rest,
+    early: early::EarlyLearners,
+    delay: rest::ObserverDelay,
 }
 
 impl Peer {
     /// Creates a member that has just started. It begins an election at the first tick.
-    pub fn new(start: Start) -> Peer {
-        let Start { me, config, seen, reader, election, limits, epochs, last, first_counter, new_id, may_begin } =
+    pub fn new(start: PeerInit) -> Peer {
+        let PeerInit { me, config, seen, reader, election, limits, epochs, last, first_counter, new_id, may_begin } =
             start;
-        let electorate = Electorate::new(config, seen.filter(|_| reader.is_some())).reading(reader);
+        let electorate = Electorate::new(config, seen.filter(|_| reader.is_some())).with_reader(reader);
         let (committed, proposed) = (Arc::clone(electorate.committed()), electorate.proposed().cloned());
         let candidacy = Candidacy { last: Some(last), current_epoch: epochs.current };
         let mut election = Election::new(me, committed, proposed, candidacy, election);
@@ -119,22 +119,22 @@ impl Peer {
             electorate,
             limits,
             epochs,
-            history: History::new(last).keeping(limits.kept_bytes),
+            history: History::new(last).with_cache_bytes(limits.kept_bytes),
             election,
-            part: Part::Settling,
+            mode: PeerMode::Settling,
             saving: None,
-            is_cutting: false,
+            is_truncating: false,
             is_loading: false,
             is_reloading: false,
             must_reload: false,
-            wants_all: false,
+            wants_snapshot: false,
             promised_elsewhere: Epoch::default(),
             successor: None,
             first_counter,
             newcomer: newcomer::Newcomer::new(new_id, may_begin),
             next_link: 1,
-            early: early::Early::new(),
-            rest: rest::Rest::new(me, new_id),
+            early: early::EarlyLearners::new(),
+            delay: rest::ObserverDelay::new(me, new_id),
         }
     }
 
@@ -160,31 +160,31 @@ impl Peer {
 
     /// Returns whether this member is in an election, which implies that its whole log is on disk.
     pub fn is_looking(&self) -> bool {
-        matches!(self.part, Part::Looking)
+        matches!(self.mode, PeerMode::Looking)
     }
 
     /// Returns the leader, which may be this member, once this member serves clients.
     pub fn leader(&self) -> Option<Sid> {
-        match &self.part {
-            Part::Leading(leader) if leader.is_active() => Some(self.me),
-            Part::Learning(learner) if learner.is_serving() => Some(learner.leader()),
+        match &self.mode {
+            PeerMode::Leading(leader) if leader.is_active() => Some(self.me),
+            PeerMode::Learning(learner) if learner.is_serving() => Some(learner.leader()),
             _ => None,
         }
     }
 
     /// Returns the handler of each learner. Empty unless this member leads.
-    pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &Handler)> {
-        let leader = if let Part::Leading(leader) = &self.part { Some(leader) } else { None };
+    pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &LearnerHandler)> {
+        let leader = if let PeerMode::Leading(leader) = &self.mode { Some(leader) } else { None };
         leader.into_iter().flat_map(|leader| leader.handlers())
     }
 
     /// Returns the name of the current state, as ZooKeeper reports it to operators.
-    pub fn part_name(&self) -> &'static str {
-        match &self.part {
-            Part::Settling | Part::Looking => "leaderelection",
-            Part::Leading(leader) if leader.is_active() => "leading",
-            Part::Leading(_) => "leading - discovery or synchronization",
-            Part::Learning(learner) => match (self.is_observer(), learner.is_serving()) {
+    pub fn state_name(&self) -> &'static str {
+        match &self.mode {
+            PeerMode::Settling | PeerMode::Looking => "leaderelection",
+            PeerMode::Leading(leader) if leader.is_active() => "leading",
+            PeerMode::Leading(_) => "leading - discovery or synchronization",
+            PeerMode::Learning(learner) => match (self.is_observer(), learner.is_serving()) {
                 (false, true) => "following - broadcast",
                 (false, false) => "following - discovery or synchronization",
                 (true, true) => "observing - broadcast",
@@ -202,58 +202,58 @@ impl Peer {
 
     /// Returns whether the next packet from `link` can be handled.
     pub fn takes_packets(&self, link: LinkId) -> bool {
-        match &self.part {
-            Part::Learning(learner) if learner.link() == link => learner.takes_packets(),
+        match &self.mode {
+            PeerMode::Learning(learner) if learner.link() == link => learner.takes_packets(),
             _ => true,
         }
     }
 
     /// Handles a packet from the quorum port.
     pub fn on_packet(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
-        match &mut self.part {
-            Part::Leading(leader) => leader.on_packet(&mut self.history, link, packet, now, out),
-            Part::Learning(learner) if learner.link() == link => {
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.on_packet(&mut self.history, link, packet, now, out),
+            PeerMode::Learning(learner) if learner.link() == link => {
                 learner.on_packet(&mut self.history, self.epochs, packet, now, out);
             }
-            Part::Learning(learner) if !learner.is_paused() => {
-                out.push(Action::Close { link, reason: CloseReason::PartEnded });
+            PeerMode::Learning(learner) if !learner.is_paused() => {
+                out.push(Action::Close { link, reason: CloseReason::TermEnded });
             }
-            Part::Learning(_) | Part::Settling | Part::Looking => self.keep_early(link, packet, now, out),
+            PeerMode::Learning(_) | PeerMode::Settling | PeerMode::Looking => self.keep_early(link, packet, now, out),
         }
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Records that `link` is not being read because the local log is full, so that the peer is not considered silent.
-    pub fn on_deaf(&mut self, link: LinkId, now: Millis) {
-        match &mut self.part {
-            Part::Leading(leader) => leader.on_deaf(link, now),
-            Part::Learning(learner) if learner.link() == link => learner.on_deaf(now),
-            Part::Learning(_) | Part::Settling | Part::Looking => {}
+    pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.on_read_paused(link, now),
+            PeerMode::Learning(learner) if learner.link() == link => learner.on_read_paused(now),
+            PeerMode::Learning(_) | PeerMode::Settling | PeerMode::Looking => {}
         }
     }
 
     /// Called when a requested connection to the leader is established.
     pub fn on_connected(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
-        match &mut self.part {
-            Part::Learning(learner) if learner.link() == link => learner.on_connected(self.epochs, now, out),
-            _ => out.push(Action::Close { link, reason: CloseReason::PartEnded }),
+        match &mut self.mode {
+            PeerMode::Learning(learner) if learner.link() == link => learner.on_connected(self.epochs, now, out),
+            _ => out.push(Action::Close { link, reason: CloseReason::TermEnded }),
         }
     }
 
     /// Called when a link closes or fails to connect.
     pub fn on_closed(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
         self.early.remove(&link);
-        match &mut self.part {
-            Part::Leading(leader) => leader.on_closed(link, now),
-            Part::Learning(learner) if learner.link() == link => learner.on_closed(now),
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.on_closed(link, now),
+            PeerMode::Learning(learner) if learner.link() == link => learner.on_closed(now),
             _ => {}
         }
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Called when a link's send queue has drained.
     pub fn on_drained(&mut self, link: LinkId, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.on_drained(&mut self.history, link, out);
         }
     }
@@ -261,12 +261,12 @@ impl Peer {
     /// Called when the log is durable up to `upto`.
     pub fn on_durable(&mut self, upto: Zxid, now: Millis, out: &mut Outbox) {
         self.history.on_durable(upto);
-        match &mut self.part {
-            Part::Leading(leader) => leader.on_durable(&mut self.history, now, out),
-            Part::Learning(learner) => learner.on_durable(&self.history, self.epochs, out),
-            Part::Settling | Part::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.on_durable(&mut self.history, now, out),
+            PeerMode::Learning(learner) => learner.on_durable(&self.history, self.epochs, out),
+            PeerMode::Settling | PeerMode::Looking => {}
         }
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Called when the epochs are on disk.
@@ -276,70 +276,70 @@ impl Peer {
     pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
         let before = self.epochs;
         self.epochs = self.saving.take().expect("an epoch save was requested");
-        match &mut self.part {
-            Part::Leading(leader) => leader.on_saved(&mut self.history, now, out),
-            Part::Learning(learner) => learner.on_saved(&self.history, before, now, out),
-            Part::Settling | Part::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.on_saved(&mut self.history, now, out),
+            PeerMode::Learning(learner) => learner.on_saved(&self.history, before, now, out),
+            PeerMode::Settling | PeerMode::Looking => {}
         }
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
     pub fn on_truncated(&mut self, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        self.is_cutting = false;
-        match &mut self.part {
-            Part::Learning(learner) => learner.on_truncated(&mut self.history, kept, now, out),
+        self.is_truncating = false;
+        match &mut self.mode {
+            PeerMode::Learning(learner) => learner.on_truncated(&mut self.history, kept, now, out),
             _ => {
                 if let Some(kept) = kept {
                     self.history.truncate(kept);
                     self.electorate.truncate(kept);
-                    self.tell_members(now, out);
+                    self.publish_config(now, out);
                 }
             }
         }
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
         self.is_loading = false;
-        if let Part::Learning(learner) = &mut self.part {
+        if let PeerMode::Learning(learner) = &mut self.mode {
             learner.on_snapshot(&mut self.history, last, now, out);
         }
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Called when the state has been reloaded from disk, where the log ends at `last`.
     pub fn on_reloaded(&mut self, last: Zxid, now: Millis, out: &mut Outbox) {
         self.is_reloading = false;
         self.history.replace(last);
-        self.look_after(now, out);
+        self.after_input(now, out);
     }
 
     /// Handles the result of a lookup in the log on disk.
-    pub fn on_located(&mut self, link: LinkId, located: Located, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+    pub fn on_located(&mut self, link: LinkId, located: LogLookup, out: &mut Outbox) {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.on_located(&mut self.history, link, located, out);
         }
     }
 
     /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, link: LinkId, zxid: Zxid, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.on_snapshot_sent(&mut self.history, link, zxid, out);
         }
     }
 
     /// Called when the log on disk has been sent up to `upto`.
     pub fn on_history_sent(&mut self, link: LinkId, upto: Zxid, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.on_history_sent(&mut self.history, link, upto, out);
         }
     }
 
     /// Handles a learner's SYNC, which is answered once all current proposals are committed.
     pub fn on_sync(&mut self, link: LinkId, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.on_sync(&self.history, link, out);
         }
     }
@@ -349,55 +349,55 @@ impl Peer {
     /// # Panics
     /// If this member is not an active leader, or `zxid` is not a later zxid of its epoch.
     pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
-        let Part::Leading(leader) = &mut self.part else { panic!("only a leader proposes") };
+        let PeerMode::Leading(leader) = &mut self.mode else { panic!("only a leader proposes") };
         leader.propose(&mut self.history, zxid, entry, now, out);
     }
 
     /// Sends pending proposals to the learners.
     pub fn flush(&mut self, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.flush(&self.history, out);
         }
     }
 
     /// Handles a notification from the election port.
     pub fn on_notification(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
-        self.hear_whether_unrelated(from, notification, out);
-        self.hear_what_it_holds(from, notification.holds, now, out);
-        if let (Part::Leading(leader), PeerState::Looking) = (&mut self.part, notification.state) {
+        self.note_unrelated(from, notification, out);
+        self.note_held_data(from, notification.holds, now, out);
+        if let (PeerMode::Leading(leader), PeerState::Looking) = (&mut self.mode, notification.state) {
             leader.on_looking(from);
         }
         let mut votes = Vec::new();
         self.election.on_notification(from, notification, now, &mut votes);
-        self.carry_out(votes, now, out);
-        self.look_after(now, out);
+        self.run_election_actions(votes, now, out);
+        self.after_input(now, out);
     }
 
     /// Records whether the election port of `sid` is reachable.
     pub fn on_reachable(&mut self, sid: Sid, is_reachable: bool, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.on_reachable(sid, is_reachable, now, &mut votes);
-        self.carry_out(votes, now, out);
-        self.look_after(now, out);
+        self.run_election_actions(votes, now, out);
+        self.after_input(now, out);
     }
 
     /// Starts a handover if this member leads. `leaves` is set if this member is about to stop.
     pub fn hand_over(&mut self, leaves: bool, now: Millis, out: &mut Outbox) {
-        if let Part::Leading(leader) = &mut self.part {
+        if let PeerMode::Leading(leader) = &mut self.mode {
             leader.hand_over(leaves, now, out);
-            self.look_after(now, out);
+            self.after_input(now, out);
         }
     }
 
     /// Resigns immediately. The learners notice when their connections close.
     pub fn resign(&mut self, now: Millis, out: &mut Outbox) {
-        if matches!(self.part, Part::Leading(_)) {
-            self.end_part(None, out);
-            self.look_after(now, out);
+        if matches!(self.mode, PeerMode::Leading(_)) {
+            self.end_term(None, out);
+            self.after_input(now, out);
         }
     }
 
-    fn carry_out(&mut self, votes: Vec<ElectionAction>, now: Millis, out: &mut Outbox) {
+    fn run_election_actions(&mut self, votes: Vec<ElectionAction>, now: Millis, out: &mut Outbox) {
         for action in votes {
             match action {
                 ElectionAction::Send { to, notification } => {
@@ -406,8 +406,8 @@ impl Peer {
                 ElectionAction::ConnectAll => out.push(Action::ConnectAll),
                 ElectionAction::NewerConfig(config) => self.on_newer_config(config, now, out),
                 ElectionAction::Elected { leader, .. } => {
-                    out.push(Action::Tell(News::Elected { leader }));
-                    let rest_ms = self.rest_before_connecting();
+                    out.push(Action::Tell(ZabEvent::Elected { leader }));
+                    let rest_ms = self.connect_delay_ms();
                     self.on_elected(leader, rest_ms, now, out);
                 }
             }
@@ -415,28 +415,28 @@ impl Peer {
     }
 
     /// Accepts the `successor` named by the last leader without an election, as after a reconfiguration.
-    fn on_named(&mut self, successor: Sid, now: Millis, out: &mut Outbox) {
+    fn on_successor(&mut self, successor: Sid, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.designate(successor, self.history.last());
         self.election.announce(&mut votes);
-        self.carry_out(votes, now, out);
+        self.run_election_actions(votes, now, out);
         self.on_elected(successor, 0, now, out);
         let until = now.plus(self.limits.suspect_ms.saturating_mul(2));
-        match &mut self.part {
-            Part::Leading(leader) => leader.hurry(until),
-            Part::Learning(learner) => learner.hurry(until),
-            Part::Settling | Part::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.limit_deadline(until),
+            PeerMode::Learning(learner) => learner.limit_deadline(until),
+            PeerMode::Settling | PeerMode::Looking => {}
         }
     }
 
     fn on_elected(&mut self, leader: Sid, rest_ms: i64, now: Millis, out: &mut Outbox) {
-        assert!(matches!(self.part, Part::Looking), "an election ends only while looking");
+        assert!(matches!(self.mode, PeerMode::Looking), "an election ends only while looking");
         if leader == self.me {
             let electorate = self.electorate.clone();
             let mut leader = Leader::new(self.me, self.limits, electorate, self.epochs, &self.history, now, out);
-            leader.call_new(self.newcomer.new_id);
+            leader.set_new_id(self.newcomer.new_id);
             leader.begin_above(self.promised_elsewhere);
-            self.part = Part::Leading(Box::new(leader));
+            self.mode = PeerMode::Leading(Box::new(leader));
             self.note_saves(out);
             for (link, (packets, _)) in core::mem::take(&mut self.early) {
                 packets.into_iter().for_each(|packet| self.on_packet(link, packet, now, out));
@@ -448,44 +448,44 @@ impl Peer {
             // Do not send a hello, which would make that ensemble skip as many epochs as the restore did.
             return out.push(Action::KeepRestoredData { leader });
         }
-        let parts = LearnerParts {
+        let parts = LearnerInit {
             me: self.me,
             electorate: self.electorate.clone(),
             leader,
             link: self.new_link(),
-            wants_all: self.wants_all,
+            wants_all: self.wants_snapshot,
             first_counter: self.first_counter,
             is_new: self.is_new(),
             abstains: self.abstains(),
             rest_ms,
         };
-        self.part = Part::Learning(Box::new(Learner::new(parts, self.limits, now, out)));
+        self.mode = PeerMode::Learning(Box::new(Learner::new(parts, self.limits, now, out)));
     }
 
     /// Runs after every input. Records requested disk operations, ends a finished term, and starts an election once
     /// settled.
-    fn look_after(&mut self, now: Millis, out: &mut Outbox) {
+    fn after_input(&mut self, now: Millis, out: &mut Outbox) {
         self.note_saves(out);
-        self.follow_members(now, out);
+        self.sync_electorate(now, out);
         let (mut suspect, mut successor) = (None, None);
-        let ended = match &mut self.part {
-            Part::Leading(leader) => {
+        let ended = match &mut self.mode {
+            PeerMode::Leading(leader) => {
                 successor = leader.successor(&self.history, now, out);
-                let handed = successor.map(|successor| News::HandsOver { successor });
-                handed.or(leader.resigned().map(|reason| News::Resigns { reason }))
+                let handed = successor.map(|successor| ZabEvent::HandsOver { successor });
+                handed.or(leader.resigned().map(|reason| ZabEvent::Resigns { reason }))
             }
-            Part::Learning(learner) => {
+            PeerMode::Learning(learner) => {
                 let failure = learner.failure();
                 if let Some(failure) = failure {
-                    self.wants_all = failure.wants_all;
+                    self.wants_snapshot = failure.wants_all;
                     suspect = failure.is_suspect.then(|| learner.leader());
                     successor = failure.successor.filter(|successor| learner.electorate().is_voter(*successor));
                 } else if learner.is_serving() {
-                    self.wants_all = false;
+                    self.wants_snapshot = false;
                 }
-                failure.map(|failure| News::LeftLeader { leader: learner.leader(), reason: failure.reason })
+                failure.map(|failure| ZabEvent::LeftLeader { leader: learner.leader(), reason: failure.reason })
             }
-            Part::Settling | Part::Looking => None,
+            PeerMode::Settling | PeerMode::Looking => None,
         };
         if let Some(suspect) = suspect {
             let mut votes = Vec::new();
@@ -494,8 +494,8 @@ impl Peer {
         }
         if let Some(news) = ended {
             out.push(Action::Tell(news));
-            self.end_part(successor, out);
-            self.rest_before_asking(now);
+            self.end_term(successor, out);
+            self.delay_election(now);
         }
         self.refresh_vote();
         self.election.set_holds(self.holds());
@@ -509,74 +509,74 @@ impl Peer {
         for action in out {
             match action {
                 Action::SaveEpochs { epochs, .. } => self.saving = Some(*epochs),
-                Action::Truncate { .. } => self.is_cutting = true,
+                Action::Truncate { .. } => self.is_truncating = true,
                 Action::ReceiveSnapshot { .. } => self.is_loading = true,
                 _ => {}
             }
         }
     }
 
-    fn end_part(&mut self, successor: Option<Sid>, out: &mut Outbox) {
+    fn end_term(&mut self, successor: Option<Sid>, out: &mut Outbox) {
         self.successor = successor;
         // Without a PAUSE, forwarded client requests may have been lost.
         let mut keeps_clients = successor.is_some();
-        match core::mem::replace(&mut self.part, Part::Settling) {
-            Part::Leading(leader) => {
+        match core::mem::replace(&mut self.mode, PeerMode::Settling) {
+            PeerMode::Leading(leader) => {
                 self.promised_elsewhere = self.promised_elsewhere.max(leader.later_promise());
-                leader.part(successor, out);
+                leader.close_learners(successor, out);
             }
-            Part::Learning(learner) => {
+            PeerMode::Learning(learner) => {
                 self.must_reload |= learner.is_adopting();
                 keeps_clients &= learner.is_paused();
-                out.push(Action::Close { link: learner.link(), reason: CloseReason::PartEnded });
+                out.push(Action::Close { link: learner.link(), reason: CloseReason::TermEnded });
             }
-            Part::Settling | Part::Looking => {}
+            PeerMode::Settling | PeerMode::Looking => {}
         }
-        out.push(Action::Stand(if keeps_clients { Standing::Between } else { Standing::Idle }));
+        out.push(Action::Stand(if keeps_clients { ServingState::HandingOver } else { ServingState::Idle }));
     }
 
     /// Makes votes report the epoch in which the ensemble is running (ZOOKEEPER-1732).
     fn refresh_vote(&mut self) {
-        let epoch = match &self.part {
-            Part::Leading(leader) if leader.is_active() => leader.epoch(),
-            Part::Learning(learner) if learner.is_serving() => learner.epoch(),
+        let epoch = match &self.mode {
+            PeerMode::Leading(leader) if leader.is_active() => leader.epoch(),
+            PeerMode::Learning(learner) if learner.is_serving() => learner.epoch(),
             _ => return,
         };
         self.election.refresh_epoch(epoch);
     }
 
     fn settle(&mut self, now: Millis, out: &mut Outbox) {
-        let is_busy = self.saving.is_some() || self.is_cutting || self.is_loading || self.is_reloading;
-        if !matches!(self.part, Part::Settling) || is_busy {
+        let is_busy = self.saving.is_some() || self.is_truncating || self.is_loading || self.is_reloading;
+        if !matches!(self.mode, PeerMode::Settling) || is_busy {
             return;
         }
         if core::mem::take(&mut self.must_reload) {
             self.is_reloading = true;
             return out.push(Action::Reload);
         }
-        if self.history.durable() < self.history.last() || self.rest.lasts(now) {
+        if self.history.durable() < self.history.last() || self.delay.is_running(now) {
             return;
         }
-        self.part = Part::Looking;
+        self.mode = PeerMode::Looking;
         if let Some(successor) = self.successor.take() {
-            return self.on_named(successor, now, out);
+            return self.on_successor(successor, now, out);
         }
         let (last, epoch) = (self.history.last(), self.epochs.current);
-        out.push(Action::Tell(News::Looking { last, epoch }));
-        self.look(now, out);
+        out.push(Action::Tell(ZabEvent::Looking { last, epoch }));
+        self.start_election(now, out);
     }
 
     /// Starts an election with the history on disk.
-    fn look(&mut self, now: Millis, out: &mut Outbox) {
+    fn start_election(&mut self, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.start(self.candidacy(), now, &mut votes);
-        self.carry_out(votes, now, out);
+        self.run_election_actions(votes, now, out);
     }
 
     fn check(&self) {
         assert!(self.epochs.current <= self.epochs.accepted, "an epoch is accepted before it is current");
         assert!(self.history.durable() <= self.history.last() && self.history.committed() <= self.history.last());
-        if let Part::Leading(leader) = &self.part {
+        if let PeerMode::Leading(leader) = &self.mode {
             assert!(!leader.is_active() || leader.epoch() == self.epochs.current, "a leader leads in its epoch");
         }
     }

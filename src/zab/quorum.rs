@@ -13,7 +13,7 @@ use ids::Sid;
 
 /// Decides which sets of servers are a quorum of one configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Verifier {
+pub struct QuorumVerifier {
     voters: BTreeSet<Sid>,
     rule: Rule,
 }
@@ -33,10 +33,10 @@ struct Group {
     weight: u128,
 }
 
-impl Verifier {
+impl QuorumVerifier {
     /// Creates a verifier that requires more than half of `voters`. Without voters, there is no quorum.
-    pub fn majority(voters: BTreeSet<Sid>) -> Verifier {
-        Verifier { voters, rule: Rule::Majority }
+    pub fn majority(voters: BTreeSet<Sid>) -> QuorumVerifier {
+        QuorumVerifier { voters, rule: Rule::Majority }
     }
 
     /// Creates a verifier for weighted groups. A server missing from `weights` has weight 1. Voters outside all groups
@@ -45,7 +45,7 @@ impl Verifier {
         voters: BTreeSet<Sid>,
         groups: &BTreeMap<u64, BTreeSet<Sid>>,
         weights: &BTreeMap<Sid, u64>,
-    ) -> Verifier {
+    ) -> QuorumVerifier {
         let weigh = |sid: &Sid| (*sid, weights.get(sid).copied().unwrap_or(1));
         let group = |members: &BTreeSet<Sid>| {
             let members: Box<[(Sid, u64)]> = members.iter().map(weigh).collect();
@@ -54,7 +54,7 @@ impl Verifier {
         };
         let groups: Vec<Group> = groups.values().map(group).filter(|group| group.weight > 0).collect();
         let weights = voters.iter().map(weigh).collect();
-        Verifier { voters, rule: Rule::Hierarchical { groups: groups.into(), weights } }
+        QuorumVerifier { voters, rule: Rule::Hierarchical { groups: groups.into(), weights } }
     }
 
     /// Returns whether `sids` contains a quorum. Order, duplicates and non-voters are ignored.
@@ -109,35 +109,35 @@ mod tests {
         raw.into_iter().map(Sid::new).collect()
     }
 
-    fn contains(verifier: &Verifier, raw: impl IntoIterator<Item = u64>) -> bool {
+    fn contains(verifier: &QuorumVerifier, raw: impl IntoIterator<Item = u64>) -> bool {
         verifier.contains_quorum(raw.into_iter().map(Sid::new))
     }
 
-    fn grouped(groups: &[&[u64]], weights: &[(u64, u64)]) -> Verifier {
+    fn grouped(groups: &[&[u64]], weights: &[(u64, u64)]) -> QuorumVerifier {
         let voters = sids(groups.iter().copied().flatten().copied());
         let groups = groups.iter().zip(1..).map(|(group, id)| (id, sids(group.iter().copied()))).collect();
         let weights = weights.iter().map(|(sid, weight)| (Sid::new(*sid), *weight)).collect();
-        Verifier::hierarchical(voters, &groups, &weights)
+        QuorumVerifier::hierarchical(voters, &groups, &weights)
     }
 
     #[test]
     fn a_majority_is_more_than_half() {
-        let four = Verifier::majority(sids(1..=4));
+        let four = QuorumVerifier::majority(sids(1..=4));
         assert!(!contains(&four, [1, 2]));
         assert!(contains(&four, [1, 2, 4]));
-        assert!(!contains(&Verifier::majority(sids([])), []), "there is no quorum without voters");
+        assert!(!contains(&QuorumVerifier::majority(sids([])), []), "there is no quorum without voters");
     }
 
     #[test]
-    fn neither_strangers_nor_repetitions_count() {
-        let three = Verifier::majority(sids(1..=3));
+    fn non_voters_and_duplicates_are_not_counted() {
+        let three = QuorumVerifier::majority(sids(1..=3));
         assert!(!contains(&three, [1, 1, 1]));
         assert!(!contains(&three, [1, 8, 9]));
         assert_eq!(three.weight(Sid::new(9)), 1, "with majority quorums every weight is 1");
     }
 
     #[test]
-    fn a_hierarchy_needs_most_of_most_groups() {
+    fn a_hierarchical_quorum_needs_a_majority_in_most_groups() {
         let nine = grouped(&[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9]], &[]);
         assert!(contains(&nine, [1, 2, 4, 5]));
         assert!(!contains(&nine, [1, 2, 4, 7]), "one group is not enough");
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn observers_in_a_group_weigh_it_down_and_do_not_vote() {
+    fn observers_add_to_a_groups_weight_but_do_not_vote() {
         let groups = [(1, sids(1..=3))].into();
-        let two_voters = Verifier::hierarchical(sids([1, 2]), &groups, &[(Sid::new(3), 2)].into());
+        let two_voters = QuorumVerifier::hierarchical(sids([1, 2]), &groups, &[(Sid::new(3), 2)].into());
         assert!(!contains(&two_voters, [1, 2, 3]), "two of four are not more than half");
     }
 
-    fn verifiers() -> impl Strategy<Value = Verifier> {
-        let majority = btree_set(0u64..8, 0..8).prop_map(|voters| Verifier::majority(sids(voters)));
+    fn verifiers() -> impl Strategy<Value = QuorumVerifier> {
+        let majority = btree_set(0u64..8, 0..8).prop_map(|voters| QuorumVerifier::majority(sids(voters)));
         // Each sid is in at most one group. Few groups and weights make ties frequent.
         let hierarchical =
             (btree_map(0u64..8, 0u64..3, 0..8), btree_map(0u64..8, 0u64..4, 0..8), btree_set(0u64..8, 0..9));
@@ -179,7 +179,7 @@ mod tests {
                 groups.entry(group).or_default().insert(Sid::new(sid));
             }
             let weights = weights.into_iter().map(|(sid, weight)| (Sid::new(sid), weight)).collect();
-            Verifier::hierarchical(sids(voters), &groups, &weights)
+            QuorumVerifier::hierarchical(sids(voters), &groups, &weights)
         });
         prop_oneof![majority, hierarchical]
     }
@@ -199,7 +199,7 @@ mod tests {
         }
 
         #[test]
-        fn what_holds_a_quorum_is_one(verifier in verifiers(), bits: u8, more: u8) {
+        fn a_superset_of_a_quorum_is_a_quorum(verifier in verifiers(), bits: u8, more: u8) {
             if contains(&verifier, subset(bits)) {
                 prop_assert!(contains(&verifier, subset(bits | more)));
             }

@@ -16,7 +16,7 @@
 use ids::{Epoch, Zxid};
 
 use crate::election::Candidacy;
-use crate::origin::{EnsembleId, Holds, Origin};
+use crate::origin::{DataOrigin, EnsembleId, HeldData};
 use crate::outbox::Epochs;
 use crate::vote::Notification;
 
@@ -58,7 +58,7 @@ impl Epochs {
     /// begins above `used`, the latest epoch that the original is known to have used.
     pub fn restored(last: Zxid, state_hash: u32, used: Epoch) -> Epochs {
         let hash = u64::from(state_hash) << RANDOM_BITS & ((1 << MARK_SHIFT) - 1);
-        let origin = Origin::Decided(EnsembleId::new(MARK << MARK_SHIFT | hash));
+        let origin = DataOrigin::Decided(EnsembleId::new(MARK << MARK_SHIFT | hash));
         let accepted = Epoch::new(last.epoch().to_u32().saturating_add(EPOCH_GAP)).max(used);
         Epochs { accepted, current: last.epoch(), origin }
     }
@@ -71,7 +71,7 @@ impl Epochs {
     /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that state.
     pub(crate) fn is_unrelated_to(&self, notification: &Notification) -> bool {
         let Some(seed) = self.seed() else { return false };
-        if let Holds::DataOf(id) = notification.holds {
+        if let HeldData::DataOf(id) = notification.holds {
             return id.seed() != Some(seed);
         }
         let vote = notification.vote;
@@ -81,7 +81,7 @@ impl Epochs {
 }
 
 /// Returns whether a learner without a decided id has data from before the restore that the leader's ensemble began with.
-pub(crate) fn has_old_data(learner_accepted: Epoch, leader: Origin, leader_epoch: Epoch) -> bool {
+pub(crate) fn has_old_data(learner_accepted: Epoch, leader: DataOrigin, leader_epoch: Epoch) -> bool {
     leader.id().is_some_and(EnsembleId::is_restored)
         && learner_accepted > Epoch::default()
         && predates_restore(learner_accepted, leader_epoch)

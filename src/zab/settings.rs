@@ -2,7 +2,7 @@
 
 /// Timeouts (in ms) and limits of the protocol. Each member enforces its own, so they may differ between members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
+pub struct ZabLimits {
     /// `tickTime`: the leader checks its quorum once per tick, and pings Java members twice per tick.
     pub tick_ms: i64,
     /// `initLimit` in ms: the timeout for each step until a quorum has adopted the leader's history.
@@ -36,10 +36,10 @@ pub struct Limits {
     pub kept_bytes: usize,
 }
 
-impl Default for Limits {
+impl Default for ZabLimits {
     /// Returns the values of ZooKeeper's sample configuration, with Ringkeeper's heartbeat defaults.
-    fn default() -> Limits {
-        Limits {
+    fn default() -> ZabLimits {
+        ZabLimits {
             tick_ms: 2000,
             init_ms: 20_000,
             sync_ms: 10_000,

@@ -28,13 +28,13 @@ use crate::vote::Notification;
 
 mod peer;
 
-use peer::Peer;
+use peer::RemoteServer;
 
 /// The maximum number of unknown peers (servers in no configuration) that are connected or being dialled back.
-const STRANGERS_MAX: usize = 256;
+const UNKNOWN_PEERS_MAX: usize = 256;
 /// How long a server has to dial back before it is knocked again. This is long because a knock makes Java drop a
 /// working connection.
-const DIAL_BACK_PATIENCE_MS: i64 = 1000;
+const DIAL_BACK_TIMEOUT_MS: i64 = 1000;
 /// How long a notification may go unanswered during an election before its connection is replaced. The connection may
 /// be dead without being closed, which TCP would take about 15 minutes to detect.
 ///
@@ -83,7 +83,7 @@ impl Default for DialTiming {
 
 /// An action that the connection manager asks the caller to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum SwitchboardAction {
+pub enum ElectionConnAction {
     /// Connect, then call `on_dialled` or `on_dial_failed`.
     Dial {
         /// The server to dial.
@@ -119,21 +119,21 @@ pub enum SwitchboardAction {
 
 /// Manages one server's election-port connections.
 #[derive(Debug)]
-pub struct Switchboard {
+pub struct ElectionConnManager {
     me: Sid,
     timing: DialTiming,
     is_looking: bool,
-    peers: BTreeMap<Sid, Peer>,
+    peers: BTreeMap<Sid, RemoteServer>,
 }
 
-impl Switchboard {
+impl ElectionConnManager {
     /// Creates the manager for server `me`. It has no peers until `on_config`.
-    pub fn new(me: Sid, timing: DialTiming) -> Switchboard {
+    pub fn new(me: Sid, timing: DialTiming) -> ElectionConnManager {
         assert!(
             0 < timing.retry_min_ms && timing.retry_min_ms <= timing.retry_max_ms,
             "settings are validated when they are loaded"
         );
-        Switchboard { me, timing, is_looking: false, peers: BTreeMap::new() }
+        ElectionConnManager { me, timing, is_looking: false, peers: BTreeMap::new() }
     }
 
     /// Updates the peers. Disconnects servers that are in neither configuration, and dials those that are only in the
@@ -143,7 +143,7 @@ impl Switchboard {
         committed: &EnsembleConfig,
         last_seen: Option<&EnsembleConfig>,
         now: Millis,
-        out: &mut Vec<SwitchboardAction>,
+        out: &mut Vec<ElectionConnAction>,
     ) {
         let mut configured = BTreeMap::<Sid, Vec<DialAddress>>::new();
         for (sid, member) in committed.members().iter().chain(last_seen.iter().flat_map(|config| config.members())) {
@@ -157,8 +157,8 @@ impl Switchboard {
         }
         configured.remove(&self.me);
         self.peers.retain(|sid, peer| {
-            let stays = peer.is_stranger() || configured.contains_key(sid);
-            out.extend(peer.link.iter().filter(|_| !stays).map(|link| SwitchboardAction::Close { conn: link.conn }));
+            let stays = peer.is_unknown() || configured.contains_key(sid);
+            out.extend(peer.link.iter().filter(|_| !stays).map(|link| ElectionConnAction::Close { conn: link.conn }));
             stays
         });
         for (sid, addresses) in configured {
@@ -166,14 +166,14 @@ impl Switchboard {
             let peer = self.peers.entry(sid).or_default();
             (peer.configured, peer.next_address) = (addresses, 0);
             if is_only_proposed {
-                self.want(sid, now, out);
+                self.ensure_connected(sid, now, out);
             }
         }
         self.check();
     }
 
     /// Records whether an election is running. While one is, lost connections are redialled.
-    pub fn on_looking(&mut self, is_looking: bool, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    pub fn on_looking(&mut self, is_looking: bool, now: Millis, out: &mut Vec<ElectionConnAction>) {
         self.is_looking = is_looking;
         for peer in self.peers.values_mut() {
             if let Some(link) = &mut peer.link {
@@ -189,7 +189,7 @@ impl Switchboard {
     }
 
     /// Queues a notification for `to`, replacing any unsent one.
-    pub fn on_send(&mut self, to: Sid, notification: Notification, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    pub fn on_send(&mut self, to: Sid, notification: Notification, now: Millis, out: &mut Vec<ElectionConnAction>) {
         assert!(to != self.me, "a server never dials itself");
         // An unknown peer that disconnected after its request has no entry or address.
         let Some(peer) = self.peers.get_mut(&to) else { return };
@@ -197,49 +197,49 @@ impl Switchboard {
         if peer.link.is_some() {
             peer.write_next(out);
         } else {
-            self.want(to, now, out);
+            self.ensure_connected(to, now, out);
         }
         self.check();
     }
 
     /// Dials every server of the configuration that has no connection.
-    pub fn connect_all(&mut self, now: Millis, out: &mut Vec<SwitchboardAction>) {
-        let missing = self.peers.iter().filter(|(_, peer)| peer.link.is_none() && !peer.is_stranger());
+    pub fn connect_all(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
+        let missing = self.peers.iter().filter(|(_, peer)| peer.link.is_none() && !peer.is_unknown());
         let missing: Vec<Sid> = missing.map(|(sid, _)| *sid).collect();
         for sid in missing {
-            self.want(sid, now, out);
+            self.ensure_connected(sid, now, out);
         }
         self.check();
     }
 
     /// Called when the dial to `sid` has produced a writable connection.
-    pub fn on_dialled(&mut self, sid: Sid, conn: ElectionConnId, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    pub fn on_dialled(&mut self, sid: Sid, conn: ElectionConnId, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else {
-            out.push(SwitchboardAction::Close { conn }); // The server has since left the configuration.
+            out.push(ElectionConnAction::Close { conn }); // The server has since left the configuration.
             return;
         };
         peer.is_dialling = false;
         peer.has_knocked = false;
         peer.failures = 0;
         if sid < self.me {
-            peer.tell_reachable(sid, true, out);
-            out.push(SwitchboardAction::Introduce { conn });
+            peer.report_reachable(sid, true, out);
+            out.push(ElectionConnAction::Introduce { conn });
             peer.attach(conn, now, out);
         } else {
             // An accepted knock does not prove that the server is alive (see `on_closed`); its dial-back does. A knock
             // makes it drop any existing connection, so if there is one, close without sending anything.
             if peer.link.is_none() {
-                out.push(SwitchboardAction::Introduce { conn });
-                peer.not_before = now.plus(DIAL_BACK_PATIENCE_MS);
+                out.push(ElectionConnAction::Introduce { conn });
+                peer.not_before = now.plus(DIAL_BACK_TIMEOUT_MS);
                 peer.retries = self.is_looking;
             }
-            out.push(SwitchboardAction::Close { conn });
+            out.push(ElectionConnAction::Close { conn });
         }
         self.check();
     }
 
     /// Called when the dial to `sid` was refused or timed out.
-    pub fn on_dial_failed(&mut self, sid: Sid, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    pub fn on_dial_failed(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else { return };
         peer.is_dialling = false;
         if core::mem::take(&mut peer.has_knocked) {
@@ -250,8 +250,8 @@ impl Switchboard {
             peer.not_before = now.plus(doubled.min(self.timing.retry_max_ms));
             peer.retries = self.is_looking;
             if peer.link.is_none() {
-                peer.tell_reachable(sid, false, out);
-                self.forget_stranger(sid);
+                peer.report_reachable(sid, false, out);
+                self.remove_idle_unknown(sid);
             }
         }
         self.check();
@@ -264,11 +264,11 @@ impl Switchboard {
         sid: Sid,
         mut advertised: Vec<DialAddress>,
         now: Millis,
-        out: &mut Vec<SwitchboardAction>,
+        out: &mut Vec<ElectionConnAction>,
     ) {
-        let strangers = self.peers.values().filter(|peer| peer.is_stranger()).count();
-        if sid == self.me || (strangers >= STRANGERS_MAX && !self.peers.contains_key(&sid)) {
-            out.push(SwitchboardAction::Close { conn });
+        let strangers = self.peers.values().filter(|peer| peer.is_unknown()).count();
+        if sid == self.me || (strangers >= UNKNOWN_PEERS_MAX && !self.peers.contains_key(&sid)) {
+            out.push(ElectionConnAction::Close { conn });
             return;
         }
         let me = self.me;
@@ -276,24 +276,24 @@ impl Switchboard {
         advertised.retain(|address| !address.is_wildcard());
         peer.advertised = advertised;
         peer.failures = 0;
-        peer.tell_reachable(sid, true, out);
+        peer.report_reachable(sid, true, out);
         if sid > me {
             peer.attach(conn, now, out);
         } else {
-            out.extend(peer.link.take().map(|link| SwitchboardAction::Close { conn: link.conn }));
-            out.push(SwitchboardAction::Close { conn });
+            out.extend(peer.link.take().map(|link| ElectionConnAction::Close { conn: link.conn }));
+            out.push(ElectionConnAction::Close { conn });
             if peer.is_dialling {
                 peer.has_knocked = true;
             } else {
                 self.dial(sid, true, out);
             }
         }
-        self.forget_stranger(sid);
+        self.remove_idle_unknown(sid);
         self.check();
     }
 
     /// Called when the last write to `conn` has completed.
-    pub fn on_written(&mut self, conn: ElectionConnId, out: &mut Vec<SwitchboardAction>) {
+    pub fn on_written(&mut self, conn: ElectionConnId, out: &mut Vec<ElectionConnAction>) {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         if let Some(link) = &mut peer.link {
@@ -303,25 +303,25 @@ impl Switchboard {
     }
 
     /// Called when `conn` was closed by the peer, or by the caller after a protocol error.
-    pub fn on_closed(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    pub fn on_closed(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         let Some(link) = peer.link.take() else { return };
-        if !peer.is_stranger() {
+        if !peer.is_unknown() {
             // A process that is being killed still accepts connections for a while. Treat the server as unreachable
             // until it is heard from or has a lasting connection.
-            peer.tell_reachable(sid, false, out);
+            peer.report_reachable(sid, false, out);
         }
-        if self.is_looking && !peer.is_stranger() {
+        if self.is_looking && !peer.is_unknown() {
             // The peer may have replaced a young connection with one that we are about to accept. A knock would destroy
             // that one.
             let is_settled = now >= link.since.plus(SETTLED_AGE_MS);
             if !is_settled && sid > self.me {
                 peer.not_before = peer.not_before.max(now.plus(self.timing.retry_min_ms));
             }
-            self.want(sid, now, out);
+            self.ensure_connected(sid, now, out);
         }
-        self.forget_stranger(sid);
+        self.remove_idle_unknown(sid);
         self.check();
     }
 
@@ -336,40 +336,40 @@ impl Switchboard {
     }
 
     /// Closes and redials connections that have gone unanswered for too long.
-    fn give_up_silent(&mut self, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    fn replace_silent(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let mut given_up = Vec::new();
-        for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_stranger()) {
+        for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_unknown()) {
             let patience_ms = SILENCE_MIN_MS.saturating_mul(1 << peer.silences.min(16)).min(SILENCE_MAX_MS);
             let Some(link) = peer.link.as_mut().filter(|link| link.is_unanswered) else { continue };
             let since = *link.silent_since.get_or_insert(now);
             if now.to_i64() - since.to_i64() >= patience_ms {
-                out.push(SwitchboardAction::Close { conn: link.conn });
+                out.push(ElectionConnAction::Close { conn: link.conn });
                 peer.link = None;
                 peer.silences = peer.silences.saturating_add(1);
                 given_up.push(*sid);
             }
         }
         for sid in given_up {
-            self.want(sid, now, out);
+            self.ensure_connected(sid, now, out);
         }
     }
 
     /// Returns the server on `conn`. Returns `None` if the connection was replaced, in which case its notifications are
     /// ignored.
     pub fn sid_of(&self, conn: ElectionConnId) -> Option<Sid> {
-        let carries = |peer: &Peer| peer.link.as_ref().is_some_and(|link| link.conn == conn);
+        let carries = |peer: &RemoteServer| peer.link.as_ref().is_some_and(|link| link.conn == conn);
         self.peers.iter().find(|(_, peer)| carries(peer)).map(|(sid, _)| *sid)
     }
 
     /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
-    pub fn on_tick(&mut self, now: Millis, out: &mut Vec<SwitchboardAction>) {
-        let is_due = |peer: &Peer| peer.retries && peer.not_before <= now;
+    pub fn on_tick(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
+        let is_due = |peer: &RemoteServer| peer.retries && peer.not_before <= now;
         let due: Vec<Sid> = self.peers.iter().filter(|(_, peer)| is_due(peer)).map(|(sid, _)| *sid).collect();
         for sid in due {
-            self.want(sid, now, out);
+            self.ensure_connected(sid, now, out);
         }
         if self.is_looking {
-            self.give_up_silent(now, out);
+            self.replace_silent(now, out);
         }
         self.check();
     }
@@ -380,7 +380,7 @@ impl Switchboard {
     }
 
     /// Dials `sid` unless it is connected, either now or when its backoff ends.
-    fn want(&mut self, sid: Sid, now: Millis, out: &mut Vec<SwitchboardAction>) {
+    fn ensure_connected(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         peer.retries = false;
         if peer.link.is_some() || peer.is_dialling {
@@ -393,19 +393,19 @@ impl Switchboard {
         }
     }
 
-    fn dial(&mut self, sid: Sid, is_dial_back: bool, out: &mut Vec<SwitchboardAction>) {
+    fn dial(&mut self, sid: Sid, is_dial_back: bool, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         assert!(!peer.is_dialling, "one dial at a time");
         peer.retries = false;
         if let Some(address) = peer.address(is_dial_back) {
             peer.is_dialling = true;
-            out.push(SwitchboardAction::Dial { sid, address });
+            out.push(ElectionConnAction::Dial { sid, address });
         }
     }
 
     /// Removes an unknown peer that is neither connected nor being dialled.
-    fn forget_stranger(&mut self, sid: Sid) {
-        let is_idle = |peer: &Peer| peer.is_stranger() && peer.link.is_none() && !peer.is_dialling;
+    fn remove_idle_unknown(&mut self, sid: Sid) {
+        let is_idle = |peer: &RemoteServer| peer.is_unknown() && peer.link.is_none() && !peer.is_dialling;
         if self.peers.get(&sid).is_some_and(is_idle) {
             self.peers.remove(&sid);
         }
@@ -414,7 +414,8 @@ impl Switchboard {
     fn check(&self) {
         assert!(!self.peers.contains_key(&self.me), "a server is never its own peer");
         assert!(self.peers.values().all(|peer| !(peer.retries && peer.is_dialling)), "one dial at a time");
-        let unsent = |peer: &Peer| peer.queued.is_some() && peer.link.as_ref().is_some_and(|link| !link.is_writing);
+        let unsent =
+            |peer: &RemoteServer| peer.queued.is_some() && peer.link.as_ref().is_some_and(|link| !link.is_writing);
         assert!(!self.peers.values().any(unsent), "an idle connection has no queued notification");
     }
 }

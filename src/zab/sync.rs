@@ -12,7 +12,7 @@ use crate::history::History;
 
 /// How a learner is brought up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Plan {
+pub enum SyncPlan {
     /// The learner keeps its log and receives everything after it.
     Diff {
         /// The learner's last zxid.
@@ -38,20 +38,20 @@ pub enum SyncKind {
     Snap,
 }
 
-impl Plan {
+impl SyncPlan {
     /// Returns the kind of sync, or `None` if it is not decided yet.
     pub const fn kind(self) -> Option<SyncKind> {
         match self {
-            Plan::Diff { .. } | Plan::Trunc { .. } => Some(SyncKind::Diff),
-            Plan::Snap => Some(SyncKind::Snap),
-            Plan::LookUp => None,
+            SyncPlan::Diff { .. } | SyncPlan::Trunc { .. } => Some(SyncKind::Diff),
+            SyncPlan::Snap => Some(SyncKind::Snap),
+            SyncPlan::LookUp => None,
         }
     }
 }
 
 /// The result of looking up a zxid in the log on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Located {
+pub struct LogLookup {
     /// The last record at or before the zxid. `None` if the log does not reach back that far.
     pub floor: Option<Zxid>,
     /// The first record after the zxid.
@@ -65,45 +65,45 @@ pub struct Located {
 ///
 /// A Ringkeeper learner (`is_ringkeeper`) can be truncated to the end of an epoch that both know, where Java needs a
 /// snapshot. This helps a deposed leader, which has proposals that no other member has.
-pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool) -> Plan {
+pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool) -> SyncPlan {
     if learner == base {
-        return Plan::Diff { after: learner };
+        return SyncPlan::Diff { after: learner };
     }
     if learner > base {
         // Counter 0 is a former leader's epoch marker, and does not show where its log ends. A log also cannot be
         // truncated before its first record, because Java would keep that record.
         let is_cut = learner.counter() != 0 && base != Zxid::ZERO;
-        return if is_cut { Plan::Trunc { last: base } } else { Plan::Snap };
+        return if is_cut { SyncPlan::Trunc { last: base } } else { SyncPlan::Snap };
     }
     if learner < history.before() {
-        return Plan::LookUp;
+        return SyncPlan::LookUp;
     }
     let (floor, next) = history.around(learner);
-    place(learner, floor, next, is_ringkeeper)
+    decide_between(learner, floor, next, is_ringkeeper)
 }
 
 /// Chooses the plan from the result of a lookup in the log on disk.
-pub fn decide_from_log(learner: Zxid, located: Located, is_ringkeeper: bool) -> Plan {
+pub fn decide_from_log(learner: Zxid, located: LogLookup, is_ringkeeper: bool) -> SyncPlan {
     match located.floor {
-        Some(floor) if !located.is_long => place(learner, floor, located.next, is_ringkeeper),
-        _ => Plan::Snap,
+        Some(floor) if !located.is_long => decide_between(learner, floor, located.next, is_ringkeeper),
+        _ => SyncPlan::Snap,
     }
 }
 
 /// Chooses the plan for a zxid that lies between the leader's consecutive records `floor` and `next`.
-fn place(learner: Zxid, floor: Zxid, next: Option<Zxid>, is_ringkeeper: bool) -> Plan {
+fn decide_between(learner: Zxid, floor: Zxid, next: Option<Zxid>, is_ringkeeper: bool) -> SyncPlan {
     if floor == learner || learner.counter() == 0 {
-        return Plan::Diff { after: learner };
+        return SyncPlan::Diff { after: learner };
     }
     match next {
-        Some(next) if next.epoch() == learner.epoch() => Plan::Trunc { last: floor },
+        Some(next) if next.epoch() == learner.epoch() => SyncPlan::Trunc { last: floor },
         // All proposals of an epoch come from one leader. A member with one of them has all earlier ones, so both have
         // `floor`.
         Some(_) if is_ringkeeper && floor.epoch() == learner.epoch() && floor.counter() > 0 => {
-            Plan::Trunc { last: floor }
+            SyncPlan::Trunc { last: floor }
         }
         // It is not known where the histories diverge.
-        _ => Plan::Snap,
+        _ => SyncPlan::Snap,
     }
 }
 
@@ -127,24 +127,24 @@ mod tests {
     }
 
     #[test]
-    fn the_decision_table_of_the_original() {
+    fn decisions_match_zookeeper() {
         let table = [
             // The same last zxid: nothing to send.
-            (zxid(2, 2), Plan::Diff { after: zxid(2, 2) }),
+            (zxid(2, 2), SyncPlan::Diff { after: zxid(2, 2) }),
             // Ahead, in this epoch or another.
-            (zxid(2, 7), Plan::Trunc { last: zxid(2, 2) }),
-            (zxid(3, 1), Plan::Trunc { last: zxid(2, 2) }),
-            (zxid(3, 0), Plan::Snap),
+            (zxid(2, 7), SyncPlan::Trunc { last: zxid(2, 2) }),
+            (zxid(3, 1), SyncPlan::Trunc { last: zxid(2, 2) }),
+            (zxid(3, 0), SyncPlan::Snap),
             // In the cache, or just before it.
-            (zxid(1, 5), Plan::Diff { after: zxid(1, 5) }),
-            (zxid(1, 2), Plan::Diff { after: zxid(1, 2) }),
+            (zxid(1, 5), SyncPlan::Diff { after: zxid(1, 5) }),
+            (zxid(1, 2), SyncPlan::Diff { after: zxid(1, 2) }),
             // Not found: an epoch marker, within an epoch, and at the end of an epoch.
-            (zxid(2, 0), Plan::Diff { after: zxid(2, 0) }),
-            (zxid(1, 4), Plan::Trunc { last: zxid(1, 3) }),
-            (zxid(1, 6), Plan::Snap),
+            (zxid(2, 0), SyncPlan::Diff { after: zxid(2, 0) }),
+            (zxid(1, 4), SyncPlan::Trunc { last: zxid(1, 3) }),
+            (zxid(1, 6), SyncPlan::Snap),
             // Older than the cache.
-            (zxid(1, 1), Plan::LookUp),
-            (Zxid::ZERO, Plan::LookUp),
+            (zxid(1, 1), SyncPlan::LookUp),
+            (Zxid::ZERO, SyncPlan::LookUp),
         ];
         for (learner, plan) in table {
             assert_eq!(decide(learner, zxid(2, 2), &history(), false), plan, "{learner}");
@@ -152,28 +152,28 @@ mod tests {
     }
 
     #[test]
-    fn proposals_that_are_not_committed_are_cut_and_sent_again() {
-        assert_eq!(decide(zxid(2, 2), zxid(2, 1), &history(), false), Plan::Trunc { last: zxid(2, 1) });
+    fn uncommitted_proposals_are_truncated_and_resent() {
+        assert_eq!(decide(zxid(2, 2), zxid(2, 1), &history(), false), SyncPlan::Trunc { last: zxid(2, 1) });
     }
 
     #[test]
-    fn our_own_kind_is_cut_at_the_end_of_an_epoch() {
-        assert_eq!(decide(zxid(1, 6), zxid(2, 2), &history(), true), Plan::Trunc { last: zxid(1, 5) });
+    fn a_ringkeeper_learner_is_truncated_at_the_end_of_an_epoch() {
+        assert_eq!(decide(zxid(1, 6), zxid(2, 2), &history(), true), SyncPlan::Trunc { last: zxid(1, 5) });
         let unknown = zxid(0, 9);
-        let located = Located { floor: Some(zxid(0, 0)), next: Some(zxid(1, 1)), is_long: false };
-        assert_eq!(decide_from_log(unknown, located, true), Plan::Snap);
+        let located = LogLookup { floor: Some(zxid(0, 0)), next: Some(zxid(1, 1)), is_long: false };
+        assert_eq!(decide_from_log(unknown, located, true), SyncPlan::Snap);
     }
 
     #[test]
-    fn the_log_on_disk_decides_alike() {
-        let located = |floor, next| Located { floor, next, is_long: false };
+    fn a_disk_lookup_gives_the_same_decisions() {
+        let located = |floor, next| LogLookup { floor, next, is_long: false };
         let found = located(Some(zxid(1, 1)), Some(zxid(1, 2)));
-        assert_eq!(decide_from_log(zxid(1, 1), found, false), Plan::Diff { after: zxid(1, 1) });
+        assert_eq!(decide_from_log(zxid(1, 1), found, false), SyncPlan::Diff { after: zxid(1, 1) });
         let between = located(Some(zxid(1, 1)), Some(zxid(1, 3)));
-        assert_eq!(decide_from_log(zxid(1, 2), between, false), Plan::Trunc { last: zxid(1, 1) });
+        assert_eq!(decide_from_log(zxid(1, 2), between, false), SyncPlan::Trunc { last: zxid(1, 1) });
         let across = located(Some(zxid(1, 1)), Some(zxid(2, 1)));
-        assert_eq!(decide_from_log(zxid(1, 2), across, false), Plan::Snap);
-        assert_eq!(decide_from_log(zxid(1, 1), located(None, None), false), Plan::Snap);
-        assert_eq!(decide_from_log(zxid(1, 1), Located { is_long: true, ..found }, false), Plan::Snap);
+        assert_eq!(decide_from_log(zxid(1, 2), across, false), SyncPlan::Snap);
+        assert_eq!(decide_from_log(zxid(1, 1), located(None, None), false), SyncPlan::Snap);
+        assert_eq!(decide_from_log(zxid(1, 1), LogLookup { is_long: true, ..found }, false), SyncPlan::Snap);
     }
 }

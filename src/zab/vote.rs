@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 
 use ids::{Epoch, Sid, Zxid};
 
-use crate::origin::Holds;
+use crate::origin::HeldData;
 
 /// The value of each field in a non-voter's vote.
 const NOTHING: i64 = i64::MIN;
@@ -105,7 +105,7 @@ pub struct Notification {
     /// Whether the sender runs Ringkeeper. Java neither sends nor reads this marker.
     pub is_ringkeeper: bool,
     /// The data that the sender has. Only Ringkeeper members report this.
-    pub holds: Holds,
+    pub holds: HeldData,
 }
 
 /// The notification format that this server sends.
@@ -161,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_vote_loses_to_everybody() {
+    fn empty_and_abstaining_votes_lose_to_all_others() {
         let abstaining = Vote { zxid: ABSTAINING, ..vote(0, 0, 9) };
         assert!(vote(0, 0, 0) > abstaining && abstaining > Vote::NONE);
         assert_eq!((Vote::NONE.leader(), abstaining.leader()), (None, Some(Sid::new(9))));
     }
 
     #[test]
-    fn states_are_the_wires() {
+    fn states_round_trip_through_the_wire_format() {
         for raw in 0..4 {
             assert_eq!(PeerState::from_wire(raw).unwrap().to_wire(), raw);
         }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn who_looks_must_agree_in_everything() {
+    fn looking_votes_must_match_in_every_field() {
         let mine = counted(PeerState::Looking, vote(1, 5, 3), 2, 2);
         assert!(mine.agrees(&counted(PeerState::Following, vote(1, 5, 3), 2, 2)));
         assert!(!mine.agrees(&counted(PeerState::Following, vote(1, 6, 3), 2, 2)));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_a_leader_must_agree_on_it_and_its_epoch() {
+    fn established_votes_must_match_in_leader_and_epoch() {
         let mine = counted(PeerState::Leading, vote(1, 5, 3), 2, 2);
         assert!(mine.agrees(&counted(PeerState::Following, vote(1, 6, 3), 9, 2)));
         assert!(!mine.agrees(&counted(PeerState::Following, vote(2, 5, 3), 2, 2)));

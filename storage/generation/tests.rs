@@ -152,12 +152,12 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
 }
 
 #[test]
-fn old_state_is_gone_and_others_files_stay() {
+fn the_old_state_is_removed_and_other_files_remain() {
     let disk = old_member();
     block_on(async {
         for name in ["lock", "cut.0000000000000001.00001000"] {
             let path = Path::new(BASE).join(name);
-            disk.open(&path, crate::disk::Open::Fresh, crate::disk::Strategy::Buffered).await.unwrap();
+            disk.open(&path, crate::disk::OpenMode::Fresh, crate::disk::Strategy::Buffered).await.unwrap();
         }
     });
     block_on(switch(&disk, start(&disk), FOREIGN)).unwrap();
@@ -175,7 +175,7 @@ fn old_state_is_gone_and_others_files_stay() {
 }
 
 #[test]
-fn what_an_earlier_try_left_is_no_part_of_the_new_state() {
+fn leftovers_of_an_earlier_attempt_are_not_part_of_the_new_state() {
     // The earlier attempt's snapshot may be newer than the one that arrives now.
     let disk = old_member();
     let member = start(&disk);
@@ -210,7 +210,7 @@ fn removal_can_be_repeated_after_every_failure() {
                 write_snapshot(&disk, &next, 7, b"").await;
                 disk.fail(call, skip, 1, ErrorKind::PermissionDenied);
                 let first = remove_generation(&disk, &next).await;
-                disk.heal();
+                disk.clear_faults();
                 assert!(first.is_ok() || first.unwrap_err().source.kind() == ErrorKind::PermissionDenied);
                 remove_generation(&disk, &next).await.unwrap();
                 assert_eq!(disk.list(&next).await.unwrap_err().kind(), ErrorKind::NotFound);
@@ -220,7 +220,7 @@ fn removal_can_be_repeated_after_every_failure() {
 }
 
 #[test]
-fn new_log_behind_a_snapshot_takes_what_follows_it() {
+fn a_new_log_after_a_snapshot_accepts_the_following_records() {
     // Create, reopen and append to the log, with a crash at every operation.
     let disk = MemDisk::new();
     let dir = Path::new("/new");

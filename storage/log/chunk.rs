@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::state::Active;
 use crate::disk::{BLOCK, DiskFile, block_down, block_up};
-use crate::record::{self, BATCH_HEADER_LEN, Batch, Home, Position};
+use crate::record::{self, BATCH_HEADER_LEN, Batch, Position, SegmentId};
 use crate::segment::{BATCHES_AT, Header};
 
 /// The initial size of a chunk's buffer, in bytes. It doubles as needed.
@@ -16,7 +16,7 @@ const BUFFER_LEN: usize = 32 * 1024;
 /// One batch that is waiting to be written to its segment.
 pub(super) struct Chunk<F: DiskFile> {
     pub file: Rc<F>,
-    pub home: Home,
+    pub home: SegmentId,
     pub buffer: F::Buffer,
     /// The file offset of the buffer's first byte; a multiple of [`BLOCK`].
     pub file_offset: u64,

@@ -16,7 +16,7 @@ fn path(index: u64) -> PathBuf {
 }
 
 #[test]
-fn failed_sync_is_for_ever_and_never_tried_again() {
+fn failed_sync_is_permanent_and_never_retried() {
     for call in [Call::Sync, Call::Write] {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
@@ -37,7 +37,7 @@ fn failed_sync_is_for_ever_and_never_tried_again() {
 }
 
 #[test]
-fn full_disk_refuses_writes_and_goes_on_when_there_is_room() {
+fn full_disk_rejects_writes_until_space_is_freed() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     disk.set_free(Some(1000));
@@ -63,7 +63,7 @@ fn full_disk_refuses_writes_and_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn room_runs_out_before_a_longest_record_would_be_refused() {
+fn has_room_turns_false_before_a_maximum_length_record_is_rejected() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     let longest = vec![1; options().record_len_max];
@@ -79,14 +79,14 @@ fn room_runs_out_before_a_longest_record_would_be_refused() {
 }
 
 #[test]
-fn disk_that_fills_up_while_a_segment_is_made_is_found_at_each_step() {
+fn full_disk_is_detected_at_every_step_of_preparing_a_segment() {
     for call in [Call::Open, Call::Allocate, Call::Write, Call::Sync, Call::Rename, Call::SyncDir] {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
         write(&log, 1..=2);
         let (log, ..) = {
             drop(log);
-            disk.vanish(&path(2));
+            disk.remove_unrecorded(&path(2));
             open(&disk)
         };
         disk.fail(call, 0, 1, io::ErrorKind::StorageFull);

@@ -23,11 +23,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::Log;
-use super::state::{Part, State};
+use super::state::{SegmentInfo, State};
 use crate::disk::{Disk, DiskMap, UNREADABLE, join};
 use crate::error::ReadError;
-use crate::record::{self, BATCH_HEADER_LEN, Batch, FLAG_CLOSES, Home};
-use crate::segment::{self, Cursor, Found, Header};
+use crate::record::{self, BATCH_HEADER_LEN, Batch, FLAG_CLOSES, SegmentId};
+use crate::segment::{self, Cursor, Header, HeaderStatus};
 
 /// The two neighbours of a seq in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +50,11 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// See [`ReadError`]. It is `Purged` if `seq` is below [`oldest`](Log::oldest).
     pub fn read_after(&self, seq: u64) -> Result<LogCursor<D>, ReadError> {
-        let reach = self.reach();
+        let reach = self.view();
         let mut scan = Scan::around(&reach, seq)?;
         scan.seek(seq)?;
         let truncations = self.state.borrow().truncations;
-        Ok(LogCursor { reach, scan, after: seq, truncations })
+        Ok(LogCursor { view: reach, scan, after: seq, truncations })
     }
 
     /// Finds a seq among the durable records. Reads up to one segment, and the beginning of the next.
@@ -67,14 +67,14 @@ impl<D: Disk> Log<D> {
         Ok(Located { at_or_below, above: cursor.next()?.map(|(above, _)| above) })
     }
 
-    pub(super) fn reach(&self) -> Reach<D> {
-        Reach { disk: self.disk.clone(), dir: self.options.dir.clone(), state: Rc::clone(&self.state) }
+    pub(super) fn view(&self) -> LogView<D> {
+        LogView { disk: self.disk.clone(), dir: self.options.dir.clone(), state: Rc::clone(&self.state) }
     }
 }
 
 /// A read position in the log. It does not block appends, purges or truncations.
 pub struct LogCursor<D: Disk> {
-    reach: Reach<D>,
+    view: LogView<D>,
     scan: Scan<D::Map>,
     /// The seq of the last returned record, or the starting seq.
     after: u64,
@@ -101,7 +101,7 @@ impl<D: Disk> LogCursor<D> {
                     break payload;
                 }
                 Some(_) => {}
-                None if self.go_on()? => {}
+                None if self.advance()? => {}
                 None => return Ok(None),
             }
         };
@@ -125,7 +125,7 @@ impl<D: Disk> LogCursor<D> {
     }
 
     fn check(&self) -> Result<(), ReadError> {
-        let state = self.reach.state.borrow();
+        let state = self.view.state.borrow();
         if state.failed.is_some() {
             return Err(ReadError::Closed);
         }
@@ -137,22 +137,22 @@ impl<D: Disk> LogCursor<D> {
 
     /// Called at the end of the current scan. Remaps the segment or moves to the next one, and returns whether there is
     /// more to read.
-    fn go_on(&mut self) -> Result<bool, ReadError> {
+    fn advance(&mut self) -> Result<bool, ReadError> {
         if !self.scan.ended() {
-            let Some((part, limit)) = self.reach.part(self.scan.part.index) else { return self.move_on() };
+            let Some((part, limit)) = self.view.segment(self.scan.segment.index) else { return self.skip_purged() };
             if limit == Some(self.scan.limit) {
                 return Ok(false);
             }
-            let place = self.scan.place;
-            self.scan = Scan::open(&self.reach, part)?;
-            self.scan.place = place;
+            let place = self.scan.position;
+            self.scan = Scan::open(&self.view, part)?;
+            self.scan.position = place;
             return Ok(true);
         }
-        let Some(part) = self.reach.part_behind(self.scan.part.index) else { return Ok(false) };
-        if self.reach.part(self.scan.part.index).is_none() {
-            return self.move_on();
+        let Some(part) = self.view.segment_after(self.scan.segment.index) else { return Ok(false) };
+        if self.view.segment(self.scan.segment.index).is_none() {
+            return self.skip_purged();
         }
-        let next = Scan::open(&self.reach, part)?;
+        let next = Scan::open(&self.view, part)?;
         next.must_follow(&self.scan)?;
         self.scan = next;
         Ok(true)
@@ -162,11 +162,11 @@ impl<D: Disk> LogCursor<D> {
     ///
     /// That is no error if the skipped part has no records for this cursor: it may be an empty batch or segment, or lie
     /// below a starting seq that was beyond the durable end.
-    fn move_on(&mut self) -> Result<bool, ReadError> {
-        if self.reach.state.borrow().oldest() > self.after {
-            return Err(self.reach.purged());
+    fn skip_purged(&mut self) -> Result<bool, ReadError> {
+        if self.view.state.borrow().oldest() > self.after {
+            return Err(self.view.purged());
         }
-        let mut scan = Scan::around(&self.reach, self.after)?;
+        let mut scan = Scan::around(&self.view, self.after)?;
         scan.seek(self.after)?;
         let (before, behind) = (self.scan.at(), scan.at());
         if before.last_seq == behind.last_seq && before.chain != behind.chain {
@@ -178,32 +178,32 @@ impl<D: Disk> LogCursor<D> {
 }
 
 /// The parts of the log that a reader needs.
-pub(super) struct Reach<D: Disk> {
+pub(super) struct LogView<D: Disk> {
     disk: D,
     dir: PathBuf,
     state: Rc<RefCell<State<D::File>>>,
 }
 
-impl<D: Disk> Reach<D> {
+impl<D: Disk> LogView<D> {
     fn purged(&self) -> ReadError {
         ReadError::Purged { oldest: self.state.borrow().oldest() }
     }
 
     /// Returns the segment `index` if it has durable data, with its durable end if it may still grow.
-    fn part(&self, index: u64) -> Option<(Part, Option<u64>)> {
+    fn segment(&self, index: u64) -> Option<(SegmentInfo, Option<u64>)> {
         let state = self.state.borrow();
         let part = state.readable().find(|part| part.index == index && index <= state.durable.index)?;
         Some((*part, (index == state.durable.index).then_some(state.durable.offset)))
     }
 
     /// Returns the first segment after `index` that has durable data.
-    fn part_behind(&self, index: u64) -> Option<Part> {
+    fn segment_after(&self, index: u64) -> Option<SegmentInfo> {
         let state = self.state.borrow();
         state.readable().find(|part| part.index > index && part.index <= state.durable.index).copied()
     }
 
     /// Returns the last segment that has durable data and starts at or below `seq`.
-    fn part_around(&self, seq: u64) -> Option<Part> {
+    fn segment_containing(&self, seq: u64) -> Option<SegmentInfo> {
         let state = self.state.borrow();
         let found = state.readable().rfind(|part| part.index <= state.durable.index && part.prev_seq <= seq);
         found.copied()
@@ -212,7 +212,7 @@ impl<D: Disk> Reach<D> {
 
 /// The batch that a scan is currently reading.
 #[derive(Clone, Copy)]
-struct Open {
+struct CurrentBatch {
     /// The number of unread records; at least one.
     left: u32,
     /// The offset at which the batch ends.
@@ -223,17 +223,17 @@ struct Open {
 
 /// The position of a scan.
 #[derive(Clone, Copy)]
-struct Place {
+struct ScanPosition {
     /// After the last record read, or before the next one if its batch header has been read.
     at: Cursor,
-    batch: Option<Open>,
+    batch: Option<CurrentBatch>,
     /// Whether the scan has passed the batch that closes the segment.
     closed: bool,
 }
 
 /// A scan over the durable records of one segment.
 pub(super) struct Scan<M> {
-    part: Part,
+    segment: SegmentInfo,
     path: PathBuf,
     header: Header,
     map: M,
@@ -241,21 +241,21 @@ pub(super) struct Scan<M> {
     limit: u64,
     /// Whether more data may become durable after `limit`.
     grows: bool,
-    place: Place,
+    position: ScanPosition,
     _pin: Rc<()>,
 }
 
 impl<M: DiskMap> Scan<M> {
     /// Starts a scan at the beginning of the segment that holds the records around `seq`.
-    pub(super) fn around<D: Disk<Map = M>>(reach: &Reach<D>, seq: u64) -> Result<Scan<M>, ReadError> {
+    pub(super) fn around<D: Disk<Map = M>>(reach: &LogView<D>, seq: u64) -> Result<Scan<M>, ReadError> {
         if reach.state.borrow().failed.is_some() {
             return Err(ReadError::Closed);
         }
-        let part = reach.part_around(seq).ok_or_else(|| reach.purged())?;
+        let part = reach.segment_containing(seq).ok_or_else(|| reach.purged())?;
         Scan::open(reach, part)
     }
 
-    fn open<D: Disk<Map = M>>(reach: &Reach<D>, part: Part) -> Result<Scan<M>, ReadError> {
+    fn open<D: Disk<Map = M>>(reach: &LogView<D>, part: SegmentInfo) -> Result<Scan<M>, ReadError> {
         let path = join(&reach.dir, &segment::name(part.index));
         // Map the file before reading the durable end. Everything durable by then is in the map.
         let pin = reach.state.borrow_mut().pin(part.index);
@@ -263,42 +263,42 @@ impl<M: DiskMap> Scan<M> {
         let salt = reach.state.borrow().active.home.salt;
         let damaged = |reason| ReadError::Damaged { path: path.clone(), offset: 0, reason };
         let header = match segment::mapped_header(&map) {
-            Found::Header(header) if header.home == (Home { salt, index: part.index }) => header,
-            Found::Unreadable => return Err(damaged(UNREADABLE)),
+            HeaderStatus::Header(header) if header.home == (SegmentId { salt, index: part.index }) => header,
+            HeaderStatus::Unreadable => return Err(damaged(UNREADABLE)),
             _ => return Err(damaged("the segment header is corrupt")),
         };
-        let durable = reach.part(part.index).and_then(|(_, limit)| limit);
+        let durable = reach.segment(part.index).and_then(|(_, limit)| limit);
         let (limit, grows) = (part.cut_at.or(durable).unwrap_or(map.len() as u64), durable.is_some());
         if limit > map.len() as u64 {
             return Err(damaged("the file is shorter than expected"));
         }
-        let place = Place { at: Cursor::start(&header), batch: None, closed: false };
-        Ok(Scan { part, path, header, map, limit, grows, place, _pin: pin })
+        let place = ScanPosition { at: Cursor::start(&header), batch: None, closed: false };
+        Ok(Scan { segment: part, path, header, map, limit, grows, position: place, _pin: pin })
     }
 
     pub(super) fn index(&self) -> u64 {
-        self.part.index
+        self.segment.index
     }
 
     /// Returns the position after the last record read. After a seek, it is before the header of any batch from which
     /// no record was read.
     pub(super) fn at(&self) -> Cursor {
-        self.place.at
+        self.position.at
     }
 
     /// Returns whether nothing can follow in this segment.
     fn ended(&self) -> bool {
-        self.place.closed || self.part.cut_at == Some(self.place.at.offset)
+        self.position.closed || self.segment.cut_at == Some(self.position.at.offset)
     }
 
     /// Moves to just before the first record above `seq`, and returns that record's seq. Returns `None` if there is
     /// none yet.
     pub(super) fn seek(&mut self, seq: u64) -> Result<Option<u64>, ReadError> {
         loop {
-            let before = self.place;
+            let before = self.position;
             match self.step()? {
                 Some((above, _)) if above > seq => {
-                    self.place = before;
+                    self.position = before;
                     return Ok(Some(above));
                 }
                 Some(_) => {}
@@ -309,19 +309,19 @@ impl<M: DiskMap> Scan<M> {
 
     /// Reads the next record, and returns its seq and the range of its payload in the map.
     fn step(&mut self) -> Result<Option<(u64, Range<usize>)>, ReadError> {
-        while !self.ended() && self.place.at.offset < self.limit {
-            match self.place.batch {
+        while !self.ended() && self.position.at.offset < self.limit {
+            match self.position.batch {
                 None => self.enter()?,
                 Some(batch) => return self.record(batch).map(Some),
             }
         }
-        let whole = self.place.batch.is_none() && self.grows;
+        let whole = self.position.batch.is_none() && self.grows;
         if whole || self.ended() { Ok(None) } else { Err(self.damaged("the segment ends before its closing batch")) }
     }
 
     /// Reads the header of a batch.
     fn enter(&mut self) -> Result<(), ReadError> {
-        let Place { at, .. } = self.place;
+        let ScanPosition { at, .. } = self.position;
         let bytes = &self.map[..self.limit as usize];
         let found = Batch::decode(at.offset, &bytes[at.offset as usize..]);
         let Some(batch) = found.filter(|batch| batch.home == self.header.home && batch.chain == at.chain) else {
@@ -329,13 +329,13 @@ impl<M: DiskMap> Scan<M> {
         };
         let begin = at.offset + BATCH_HEADER_LEN as u64;
         let closes = batch.flags & FLAG_CLOSES != 0;
-        self.place.at.offset = begin;
+        self.position.at.offset = begin;
         let end = begin + u64::from(batch.len);
-        self.stay(Open { left: batch.count, end, end_chain: batch.end_chain, closes })
+        self.update_batch(CurrentBatch { left: batch.count, end, end_chain: batch.end_chain, closes })
     }
 
-    fn record(&mut self, batch: Open) -> Result<(u64, Range<usize>), ReadError> {
-        let at = self.place.at;
+    fn record(&mut self, batch: CurrentBatch) -> Result<(u64, Range<usize>), ReadError> {
+        let at = self.position.at;
         let end = self.limit.min(batch.end) as usize;
         let bytes = self.map.get(at.offset as usize..end).unwrap_or_default();
         let Some(found) = record::decode_record(at.chain, bytes).filter(|record| record.seq > at.last_seq) else {
@@ -344,30 +344,30 @@ impl<M: DiskMap> Scan<M> {
         let begin = at.offset as usize + record::RECORD_HEADER_LEN;
         let (seq, payload) = (found.seq, begin..begin + found.payload.len());
         let offset = at.offset + record::record_len(found.payload.len()) as u64;
-        self.place.at = Cursor { offset, chain: found.chain, last_seq: seq };
-        self.stay(Open { left: batch.left - 1, ..batch })?;
+        self.position.at = Cursor { offset, chain: found.chain, last_seq: seq };
+        self.update_batch(CurrentBatch { left: batch.left - 1, ..batch })?;
         Ok((seq, payload))
     }
 
     /// Keeps `batch` as the current one if it has unread records. Otherwise verifies its end and leaves it.
-    fn stay(&mut self, batch: Open) -> Result<(), ReadError> {
-        let at = self.place.at;
+    fn update_batch(&mut self, batch: CurrentBatch) -> Result<(), ReadError> {
+        let at = self.position.at;
         if batch.left > 0 {
-            self.place.batch = Some(batch);
+            self.position.batch = Some(batch);
             return Ok(());
         }
         if at.offset != batch.end || at.chain != batch.end_chain {
             return Err(self.damaged("corrupt batch"));
         }
-        self.place.batch = None;
-        self.place.closed = batch.closes;
+        self.position.batch = None;
+        self.position.closed = batch.closes;
         Ok(())
     }
 
     /// Checks, as recovery does, that this segment's header matches the end of the previous segment.
     fn must_follow(&self, before: &Scan<M>) -> Result<(), ReadError> {
-        let at = before.place.at;
-        let found = (before.part.index, at.offset, at.chain, at.last_seq);
+        let at = before.position.at;
+        let found = (before.segment.index, at.offset, at.chain, at.last_seq);
         let said = (self.header.prev_index(), self.header.prev_end, self.header.link, self.header.prev_seq);
         if found == said { Ok(()) } else { Err(self.damaged("it does not follow the segment before it")) }
     }
@@ -375,7 +375,7 @@ impl<M: DiskMap> Scan<M> {
     fn damaged(&self, reason: &'static str) -> ReadError {
         let (offset, reason) = match self.map.lost() {
             Some(offset) => (offset, UNREADABLE),
-            None => (self.place.at.offset, reason),
+            None => (self.position.at.offset, reason),
         };
         ReadError::Damaged { path: self.path.clone(), offset, reason }
     }

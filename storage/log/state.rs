@@ -11,7 +11,7 @@ use std::task::Waker;
 use super::chunk::Chunk;
 use crate::disk::DiskFile;
 use crate::error::SyncError;
-use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Home, Position};
+use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
 use crate::segment::{Cursor, Header};
 
 /// The in-memory state of a log.
@@ -29,7 +29,7 @@ pub(crate) struct State<F: DiskFile> {
     pub(super) unproven: bool,
     pub failed: Option<SyncError>,
     /// Every segment of the log, oldest first, the active one last.
-    pub segments: VecDeque<Part>,
+    pub segments: VecDeque<SegmentInfo>,
     /// Segments that a truncation dropped from the log and whose files still have to be removed.
     pub dead: Vec<u64>,
     /// The number of truncations since the log was opened. A cursor from before a truncation may point at removed
@@ -45,7 +45,7 @@ pub(crate) struct State<F: DiskFile> {
 
 /// An entry in the segment table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct SegmentInfo {
     pub index: u64,
     /// The highest seq before this segment.
     pub prev_seq: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Part {
 /// The segment that is appended to.
 pub(crate) struct Active<F: DiskFile> {
     pub file: Rc<F>,
-    pub home: Home,
+    pub home: SegmentId,
     pub segment_len: u64,
     /// The position after the last appended record, durable or not.
     pub cursor: Cursor,
@@ -77,14 +77,14 @@ pub(crate) struct Prepared<F: DiskFile> {
 
 /// Which chunk to write next.
 #[derive(Clone, Copy)]
-pub(super) enum Take {
+pub(super) enum ChunkKind {
     Sealed,
     Open,
 }
 
 impl<F: DiskFile> State<F> {
     /// Creates the state of a log that is durable up to the cursor of `active`.
-    pub fn new(active: Active<F>, segments: VecDeque<Part>, unproven: bool) -> State<F> {
+    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, unproven: bool) -> State<F> {
         assert_eq!(
             segments.back().map(|last| last.index),
             Some(active.home.index),
@@ -155,7 +155,7 @@ impl<F: DiskFile> State<F> {
             self.sealed.push_back(last);
         }
         let Cursor { offset: prev_end, chain: link, last_seq: prev_seq } = self.active.cursor;
-        let home = Home { salt: self.active.home.salt, index: next.index };
+        let home = SegmentId { salt: self.active.home.salt, index: next.index };
         self.begin(next.file, Header { home, segment_len, prev_seq, prev_end, link, cut: 0 });
         true
     }
@@ -164,7 +164,7 @@ impl<F: DiskFile> State<F> {
     /// truncation.
     ///
     /// The truncation takes effect when the newly opened batch is durable. Returns the indices of the dropped segments.
-    pub(super) fn cut(&mut self, index: u64, end: Cursor, segment_len: u64) -> Vec<u64> {
+    pub(super) fn truncate(&mut self, index: u64, end: Cursor, segment_len: u64) -> Vec<u64> {
         let next = self.next.take().expect("the caller has prepared the next segment");
         assert_eq!(next.index, self.active.home.index + 1, "segment indices are consecutive");
         assert!(self.open.is_none() && self.sealed.is_empty(), "nothing is pending during a truncation");
@@ -174,7 +174,7 @@ impl<F: DiskFile> State<F> {
         let last = self.segments.back_mut().expect("at least one segment remains");
         assert_eq!(last.index, index, "the truncation point is in a segment of the log");
         last.cut_at = Some(end.offset);
-        let home = Home { salt: self.active.home.salt, index: next.index };
+        let home = SegmentId { salt: self.active.home.salt, index: next.index };
         let cut = u32::try_from(next.index - index).expect("a disk cannot hold 2^32 segments");
         let Cursor { offset: prev_end, chain: link, last_seq: prev_seq } = end;
         self.begin(next.file, Header { home, segment_len, prev_seq, prev_end, link, cut });
@@ -195,7 +195,7 @@ impl<F: DiskFile> State<F> {
         };
         self.open = Some(Chunk::open(&self.active, Some(header), 0));
         self.active.cursor.offset += BATCH_HEADER_LEN as u64;
-        self.segments.push_back(Part {
+        self.segments.push_back(SegmentInfo {
             index: header.home.index,
             prev_seq: header.prev_seq,
             cut_at: None,
@@ -207,7 +207,7 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Returns the unbroken run of segments that ends with the active one.
-    pub fn readable(&self) -> impl DoubleEndedIterator<Item = &Part> {
+    pub fn readable(&self) -> impl DoubleEndedIterator<Item = &SegmentInfo> {
         let first = self.segments.iter().rposition(|part| !part.linked).unwrap_or(0);
         self.segments.range(first..)
     }
@@ -231,14 +231,14 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Removes a chunk and completes it for writing. Returns it with the number of bytes to write.
-    pub(super) fn take(&mut self, take: Take) -> Option<(Chunk<F>, usize)> {
+    pub(super) fn take(&mut self, take: ChunkKind) -> Option<(Chunk<F>, usize)> {
         let mut chunk = match take {
-            Take::Sealed => self.sealed.pop_front()?,
-            Take::Open => self.open.take()?,
+            ChunkKind::Sealed => self.sealed.pop_front()?,
+            ChunkKind::Open => self.open.take()?,
         };
         let len = chunk.seal(self.durable);
         self.pending_len -= chunk.records_len();
-        if matches!(take, Take::Open) {
+        if matches!(take, ChunkKind::Open) {
             assert_eq!(chunk.end(), self.active.cursor.offset, "the open chunk ends where the log does");
             self.active.tail.clear();
             self.active.tail.extend_from_slice(chunk.tail());

@@ -72,7 +72,7 @@ pub(crate) fn write(log: &Log<MemDisk>, seqs: impl IntoIterator<Item = u64>) {
 }
 
 #[test]
-fn what_was_synced_is_read_back_in_order() {
+fn synced_records_are_read_back_in_order() {
     let disk = MemDisk::new();
     let (log, recovered, _) = open(&disk);
     assert!(recovered.created);
@@ -105,7 +105,7 @@ fn many_records_go_in_one_batch_and_across_segments() {
 }
 
 #[test]
-fn only_what_is_above_the_snapshot_is_shown() {
+fn only_records_after_the_snapshot_are_visited() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=400);
@@ -115,7 +115,7 @@ fn only_what_is_above_the_snapshot_is_shown() {
 }
 
 #[test]
-fn append_during_a_sync_goes_with_the_next() {
+fn append_during_a_sync_is_written_by_the_next_sync() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     log.append(1, b"one").unwrap();
@@ -151,7 +151,7 @@ fn parts_are_one_payload() {
 }
 
 #[test]
-fn longest_record_and_longer_than_that() {
+fn maximum_length_record_is_accepted_and_a_longer_one_rejected() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     block_on(log.prepare_next()).unwrap();
@@ -165,7 +165,7 @@ fn longest_record_and_longer_than_that() {
 }
 
 #[test]
-fn too_much_waiting_is_refused_until_a_sync() {
+fn appends_beyond_the_pending_limit_are_rejected_until_a_sync() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     block_on(log.prepare_next()).unwrap();
@@ -226,19 +226,19 @@ fn next_wanted_wakes_when_the_segment_is_taken() {
 
 /// A waker that records that it was woken.
 #[derive(Default)]
-struct Bell(AtomicBool);
+struct FlagWaker(AtomicBool);
 
-impl Wake for Bell {
+impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 #[test]
-fn who_waits_for_the_next_segment_is_woken() {
+fn rollover_wakes_the_task_that_prepares_segments() {
     let (log, ..) = open(&MemDisk::new());
     block_on(log.prepare_next()).unwrap();
-    let bell = Arc::new(Bell::default());
+    let bell = Arc::new(FlagWaker::default());
     let waker = Waker::from(Arc::clone(&bell));
     let mut wanted = pin!(log.next_wanted());
     assert!(wanted.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
@@ -251,7 +251,7 @@ fn who_waits_for_the_next_segment_is_woken() {
 }
 
 #[test]
-fn wrong_options_are_named() {
+fn invalid_options_are_rejected_or_clamped() {
     let disk = MemDisk::new();
     let mut wrong = options();
     wrong.segment_len = 5000;
@@ -303,14 +303,14 @@ fn segments_of_another_length_are_not_used_again() {
 }
 
 #[test]
-fn announced_segment_of_another_length_stays_until_there_is_another() {
+fn required_next_segment_of_another_length_is_kept_until_replaced() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=150);
     let path = |index| log.segment_path(index);
     // Simulate the loss of segment 2's first batch. The closing batch of segment 1 requires the file to exist.
     disk.corrupt(&path(2), |bytes| bytes.fill(0));
-    disk.vanish(&path(3));
+    disk.remove_unrecorded(&path(3));
     let disk = disk.copy();
     let (longer, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
     let last_seq = seen.len() as u64;
@@ -324,7 +324,7 @@ fn announced_segment_of_another_length_stays_until_there_is_another() {
 }
 
 #[test]
-fn no_segment_goes_before_the_one_after_it_is_durable() {
+fn no_segment_is_purged_before_its_successor_is_durable() {
     let (log, ..) = open(&MemDisk::new());
     block_on(log.prepare_next()).unwrap();
     for seq in 1.. {
@@ -359,7 +359,7 @@ fn filling_stops_when_the_segment_is_needed_soon() {
 }
 
 #[test]
-fn purge_keeps_what_is_asked_for() {
+fn purge_keeps_the_requested_records() {
     for keep in [1, 77, 250, 399, 400, 401] {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
@@ -382,7 +382,7 @@ fn failed_purge_can_be_called_again() {
 }
 
 #[test]
-fn log_goes_on_after_each_restart() {
+fn log_continues_after_each_restart() {
     let disk = MemDisk::new();
     for round in 0..60 {
         let (log, _, seen) = open(&disk);

@@ -13,7 +13,7 @@
 //! recognise.
 
 use super::read::Scan;
-use super::{Doing, Log};
+use super::{InProgress, Log};
 use crate::disk::Disk;
 use crate::error::{PurgeError, ReadError, TruncateError};
 use crate::segment;
@@ -46,21 +46,21 @@ impl<D: Disk> Log<D> {
     /// sync.
     pub async fn truncate_after(&self, seq: u64) -> Result<Truncated, TruncateError> {
         assert!(!self.purging.get(), "nothing is truncated while the log is purged");
-        let _doing = Doing::begin(&self.truncating, "one truncation at a time");
+        let _doing = InProgress::begin(&self.truncating, "one truncation at a time");
         if seq < self.oldest() {
             return Err(ReadError::Purged { oldest: self.oldest() }.into());
         }
         // Sync first, which is simpler than removing pending records from their chunks and segments. Truncation is
         // rare.
         self.sync().await?;
-        let Some((index, end)) = self.place_of(seq)? else {
+        let Some((index, end)) = self.truncation_point(seq)? else {
             return Ok(Truncated { last_seq: self.last_seq(), removed: false });
         };
         self.hurry();
         self.prepare_next().await?;
         {
             let state = &mut *self.state.borrow_mut();
-            let dead = state.cut(index, end, self.options.segment_len);
+            let dead = state.truncate(index, end, self.options.segment_len);
             state.dead.extend(dead);
         }
         self.sync().await?;
@@ -76,8 +76,8 @@ impl<D: Disk> Log<D> {
 
     /// Returns the segment that holds the last record at or below `seq`, and the position after that record. Returns
     /// `None` if that is the end of the log.
-    fn place_of(&self, seq: u64) -> Result<Option<(u64, segment::Cursor)>, ReadError> {
-        let mut scan = Scan::around(&self.reach(), seq)?;
+    fn truncation_point(&self, seq: u64) -> Result<Option<(u64, segment::Cursor)>, ReadError> {
+        let mut scan = Scan::around(&self.view(), seq)?;
         Ok(scan.seek(seq)?.map(|_| (scan.index(), scan.at())))
     }
 

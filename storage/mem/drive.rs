@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn held_sync_is_pending_until_it_is_released() {
-        let disk = MemDisk::forgetful();
+        let disk = MemDisk::without_history();
         let (log, ..) = open(&disk);
         log.append(1, &payload(1)).unwrap();
         disk.hold_syncs();
@@ -43,13 +43,13 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "no executor can wake it")]
-    fn future_that_waits_is_no_value() {
+    fn block_on_panics_if_the_future_is_pending() {
         block_on(std::future::pending::<()>());
     }
 
     #[test]
-    fn forgetful_disk_crashes_like_any_other() {
-        let mut disk = MemDisk::forgetful();
+    fn disk_without_history_crashes_like_any_other() {
+        let mut disk = MemDisk::without_history();
         let mut last = 0;
         for round in 0..50 {
             let (log, recovered, seen) = open(&disk);

@@ -67,21 +67,21 @@ impl Durable {
         Durable { dirs: dirs.clone(), names: names.clone(), files, unsynced: Vec::new() }
     }
 
-    pub(super) fn take(&mut self, op: &Op) {
+    pub(super) fn record(&mut self, op: &Op) {
         match op {
             Op::CreateDir { dir } => {
-                self.settle(|op| dir_of(op) == dir.parent());
+                self.make_durable(|op| dir_of(op) == dir.parent());
                 self.dirs.insert(dir.clone());
             }
-            Op::Sync { file } => self.settle(|op| file_of(op) == Some(*file)),
-            Op::SyncDir { dir } => self.settle(|op| dir_of(op) == Some(dir.as_path())),
+            Op::Sync { file } => self.make_durable(|op| file_of(op) == Some(*file)),
+            Op::SyncDir { dir } => self.make_durable(|op| dir_of(op) == Some(dir.as_path())),
             Op::Lose { file } => self.unsynced.retain(|op| file_of(op) != Some(*file)),
             Op::Note(_) => {}
             op => self.unsynced.push(op.clone()),
         }
     }
 
-    fn settle(&mut self, covered: impl Fn(&Op) -> bool) {
+    fn make_durable(&mut self, covered: impl Fn(&Op) -> bool) {
         let (settled, open) = std::mem::take(&mut self.unsynced).into_iter().partition(covered);
         self.unsynced = open;
         let settled: Vec<Op> = settled;
@@ -134,7 +134,7 @@ impl Durable {
     /// Returns the state after all recorded operations.
     fn now(inner: &Inner) -> Durable {
         let mut durable = inner.base.clone();
-        inner.history.iter().for_each(|op| durable.take(op));
+        inner.history.iter().for_each(|op| durable.record(op));
         durable
     }
 
@@ -149,7 +149,7 @@ impl Durable {
             });
             names.insert(path.clone(), number);
         }
-        MemDisk::switched_on(self.dirs.clone(), names, files, inner.forgetful)
+        MemDisk::from_durable(self.dirs.clone(), names, files, inner.forgetful)
     }
 }
 
@@ -213,7 +213,7 @@ impl MemDisk {
             }
             match inner.history.get(ops) {
                 Some(Op::Note(value)) => noted = *value,
-                Some(op) => durable.take(op),
+                Some(op) => durable.record(op),
                 None => {}
             }
         }

@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::disk::{BLOCK, Disk, DiskFile, Entry, Free, Open, Strategy, Wait, block_down};
+use crate::disk::{BLOCK, Disk, DiskFile, Entry, FreeSpace, OpenMode, Strategy, Wait, block_down};
 
 pub use drive::{block_on, poll_once};
 use image::Durable;
@@ -140,7 +140,7 @@ struct Inner {
     /// Bytes that may still be allocated, or `None` for no limit.
     free: Option<u64>,
     /// Whether overwriting also needs free space (copy-on-write).
-    copies: bool,
+    is_copy_on_write: bool,
     /// How many more syncs complete before syncs are held, or `None` if none are held.
     held: Option<usize>,
     waiting: Vec<Waker>,
@@ -156,7 +156,7 @@ impl MemDisk {
     ///
     /// It can crash at any time, but has no [`images`](MemDisk::images) of earlier points. The disk that a crash
     /// returns does not record either.
-    pub fn forgetful() -> MemDisk {
+    pub fn without_history() -> MemDisk {
         let disk = MemDisk::new();
         disk.inner.borrow_mut().forgetful = true;
         disk
@@ -168,7 +168,7 @@ impl MemDisk {
     }
 
     /// Cancels all planned faults.
-    pub fn heal(&self) {
+    pub fn clear_faults(&self) {
         self.inner.borrow_mut().faults.clear();
     }
 
@@ -241,7 +241,7 @@ impl MemDisk {
     ///
     /// # Panics
     /// If it does not exist.
-    pub fn vanish(&self, path: &Path) {
+    pub fn remove_unrecorded(&self, path: &Path) {
         self.inner.borrow_mut().names.remove(path).expect("a file to remove");
     }
 
@@ -260,12 +260,12 @@ impl MemDisk {
     pub fn copy(&self) -> MemDisk {
         let inner = self.inner.borrow();
         let (dirs, names) = (inner.dirs.clone(), inner.names.clone());
-        let copy = MemDisk::switched_on(dirs, names, inner.files.clone(), inner.forgetful);
+        let copy = MemDisk::from_durable(dirs, names, inner.files.clone(), inner.forgetful);
         copy.inner.borrow_mut().lost.clone_from(&inner.lost);
         copy
     }
 
-    fn switched_on(
+    fn from_durable(
         dirs: BTreeSet<PathBuf>,
         names: BTreeMap<PathBuf, FileId>,
         files: Vec<Vec<u8>>,
@@ -331,7 +331,7 @@ impl MemDisk {
 impl Inner {
     fn record(&mut self, op: Op) {
         match self.forgetful {
-            true => self.base.take(&op),
+            true => self.base.record(&op),
             false => self.history.push(op),
         }
     }
@@ -385,12 +385,12 @@ impl Disk for MemDisk {
             .collect())
     }
 
-    async fn open(&self, path: &Path, open: Open, _strategy: Strategy) -> io::Result<MemFile> {
+    async fn open(&self, path: &Path, open: OpenMode, _strategy: Strategy) -> io::Result<MemFile> {
         self.begin(Call::Open)?;
         let known = self.inner.borrow().names.get(path).copied();
         let file = match (open, known) {
-            (Open::Existing, known) => known.ok_or(io::ErrorKind::NotFound)?,
-            (Open::Fresh, _) => {
+            (OpenMode::Existing, known) => known.ok_or(io::ErrorKind::NotFound)?,
+            (OpenMode::Fresh, _) => {
                 let inner = &mut *self.inner.borrow_mut();
                 if path.parent().is_none_or(|dir| !inner.dirs.contains(dir)) {
                     return Err(io::ErrorKind::NotFound.into());
@@ -439,8 +439,8 @@ impl Disk for MemDisk {
         Ok(())
     }
 
-    fn free(&self, _dir: &Path) -> Option<Free> {
-        self.free_room()
+    fn free(&self, _dir: &Path) -> Option<FreeSpace> {
+        self.free_space()
     }
 
     /// Returns immediately, because nothing else uses this disk.
@@ -472,7 +472,7 @@ impl DiskFile for MemFile {
     async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
         assert!(len.is_multiple_of(BLOCK) && offset.is_multiple_of(BLOCK as u64), "writes are whole blocks");
         self.disk.begin(Call::Write)?;
-        self.disk.look_for_copy(self.file, offset, len)?;
+        self.disk.check_copy_space(self.file, offset, len)?;
         self.disk.grow(self.file, offset + len as u64)?;
         let inner = &mut *self.disk.inner.borrow_mut();
         let at = usize::try_from(offset).expect("the file has grown to this offset");
@@ -483,7 +483,7 @@ impl DiskFile for MemFile {
     }
 
     async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
-        self.disk.wait_for_copy(self.file, offset, len).await;
+        self.disk.wait_for_copy_space(self.file, offset, len).await;
         self.write(buffer, len, offset).await?;
         self.sync().await
     }

@@ -16,18 +16,18 @@ use std::time::Duration;
 
 use rustix::fs::{IFlags, StatFs, ioctl_getflags, ioctl_setflags, statfs};
 
-use crate::disk::Free;
+use crate::disk::FreeSpace;
 
 /// The statfs(2) magic numbers of copy-on-write file systems: btrfs, ZFS, bcachefs.
-const COPYING: [u64; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
+const COPY_ON_WRITE_MAGICS: [u64; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
 const BTRFS: u64 = 0x9123_683e;
 
 /// The delay before retrying a write that ran out of space.
-const WAIT: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Tracks whether writes on a disk are waiting for free space.
 #[derive(Debug, Default)]
-pub(super) struct Room {
+pub(super) struct SpaceTracker {
     /// The number of writes that are waiting for space.
     waiting: Cell<usize>,
     /// Whether a write to allocated blocks has ever run out of space, which means that they are shared with a snapshot
@@ -35,15 +35,15 @@ pub(super) struct Room {
     is_copied: Cell<bool>,
 }
 
-impl Room {
+impl SpaceTracker {
     /// Returns the free space at `dir`. While a write is waiting for space, it is zero, whatever the file system
     /// reports.
-    pub fn free(&self, dir: &Path) -> Option<Free> {
+    pub fn free(&self, dir: &Path) -> Option<FreeSpace> {
         // ramfs is unlimited, and reports zero blocks.
         let found = statfs(dir).ok().filter(|found| found.f_blocks > 0)?;
         let is_copied = self.is_copied.get() || is_copying(&found);
         let bytes = found.f_bavail.saturating_mul(u64::try_from(found.f_bsize).unwrap_or(0));
-        Some(Free { bytes: if self.waiting.get() > 0 { 0 } else { bytes }, is_copied })
+        Some(FreeSpace { bytes: if self.waiting.get() > 0 { 0 } else { bytes }, is_copied })
     }
 
     /// Sleeps before a write to `path` is retried. On the first wait of a write, logs an error and stores a guard in
@@ -59,12 +59,12 @@ impl Room {
             self.is_copied.set(true);
             *waiting = Some(Waiting(self));
         }
-        glommio::timer::sleep(WAIT).await;
+        glommio::timer::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Counts a write as waiting for space until it is dropped.
-pub(super) struct Waiting<'r>(&'r Room);
+pub(super) struct Waiting<'r>(&'r SpaceTracker);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -73,12 +73,12 @@ impl Drop for Waiting<'_> {
 }
 
 /// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
-pub(super) fn copies(path: &Path) -> bool {
+pub(super) fn is_copy_on_write(path: &Path) -> bool {
     path.parent().is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
 }
 
 fn is_copying(found: &StatFs) -> bool {
-    COPYING.contains(&magic(found))
+    COPY_ON_WRITE_MAGICS.contains(&magic(found))
 }
 
 fn magic(found: &StatFs) -> u64 {

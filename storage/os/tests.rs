@@ -136,7 +136,7 @@ fn every_strategy_keeps_what_it_acknowledged() {
 fn direct_writes_are_not_polled() {
     let dir = tempfile::tempdir().unwrap();
     LocalExecutor::default().run(async {
-        for open in [Open::Fresh, Open::Existing] {
+        for open in [OpenMode::Fresh, OpenMode::Existing] {
             let file = OsDisk::new().open(&dir.path().join("file"), open, Strategy::Direct).await.unwrap();
             write_zeros(&file, 0, BLOCK as u64).await.unwrap();
             file.sync().await.unwrap();
@@ -184,7 +184,7 @@ fn kernel_errors_keep_their_kind() {
     LocalExecutor::default().run(async {
         let missing = dir.path().join("missing");
         for strategy in Strategy::ALL {
-            let error = OsDisk::new().open(&missing, Open::Existing, strategy).await.err().unwrap();
+            let error = OsDisk::new().open(&missing, OpenMode::Existing, strategy).await.err().unwrap();
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{strategy:?}: {error}");
         }
     });
@@ -198,10 +198,10 @@ fn file_system_without_direct_io_is_served_through_the_page_cache() {
 }
 
 #[test]
-fn a_large_file_goes_at_once_and_its_room_bit_by_bit() {
+fn a_large_file_is_unlinked_at_once_and_its_space_freed_gradually() {
     let dir = tempfile::tempdir().expect("a directory of ours");
     let path = dir.path().join("large");
-    fs::write(&path, vec![1; 3 * GIVEN_BACK_BYTES as usize]).expect("written");
+    fs::write(&path, vec![1; 3 * RECLAIM_STEP_BYTES as usize]).expect("written");
     let held = fs::File::open(&path).expect("it is there");
     let executor = LocalExecutor::default();
     executor.run(OsDisk::new().remove_large(&path)).expect("removed");

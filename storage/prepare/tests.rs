@@ -55,14 +55,14 @@ fn full_disk_is_found_before_a_segment_is_used_that_could_not_be_allocated() {
 }
 
 #[test]
-fn batch_without_room_for_its_copy_waits_and_others_are_refused() {
+fn batch_waits_for_copy_on_write_space_and_further_writes_are_rejected() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=3);
     disk.copy_on_write();
     disk.set_free(Some(options().pending_len_max as u64 - 1));
-    assert!(log.look_at_disk(), "the free space must be checked periodically");
-    assert!(log.is_short() && !log.has_room(), "the maximum pending data would not fit");
+    assert!(log.check_free_space(), "the free space must be checked periodically");
+    assert!(log.is_low_on_space() && !log.has_room(), "the maximum pending data would not fit");
     // Another process fills the disk after the check.
     disk.set_free(Some(0));
     log.append(4, &payload(4)).unwrap();
@@ -78,7 +78,7 @@ fn batch_without_room_for_its_copy_waits_and_others_are_refused() {
 }
 
 #[test]
-fn record_that_no_segment_holds_gets_one_of_its_own() {
+fn oversized_record_gets_its_own_segment() {
     let options = LogOptions { record_len_max: LONG, ..options() };
     let disk = MemDisk::new();
     let (log, _) = open_by(&disk, options.clone());
@@ -115,7 +115,7 @@ fn record_that_no_segment_holds_gets_one_of_its_own() {
 }
 
 #[test]
-fn crash_beside_a_long_record_leaves_what_was_acknowledged() {
+fn crash_around_an_oversized_record_keeps_acknowledged_records() {
     let options = LogOptions { record_len_max: LONG, ..options() };
     for seed in 0..100 {
         let disk = MemDisk::new();
@@ -126,7 +126,7 @@ fn crash_beside_a_long_record_leaves_what_was_acknowledged() {
         // The short prepared segment may have been replaced by now.
         assert!(block_on(log.prepare_next()).is_err());
         assert!(open_by(&disk.crash_by(seed), options.clone()).1 == expected(1..=5), "{seed}");
-        disk.heal();
+        disk.clear_faults();
         block_on(log.prepare_next()).unwrap();
         log.append(6, &[7; LONG]).unwrap();
         disk.hold_syncs();

@@ -4,7 +4,7 @@ use super::*;
 
 fn batch() -> Batch {
     Batch {
-        home: Home { salt: 0x1122_3344_5566_7788, index: 7 },
+        home: SegmentId { salt: 0x1122_3344_5566_7788, index: 7 },
         durable: Position { index: 6, offset: 640 },
         len: 40,
         count: 1,
@@ -15,7 +15,7 @@ fn batch() -> Batch {
 }
 
 #[test]
-fn header_comes_back_at_its_own_offset_only() {
+fn header_decodes_only_at_its_own_offset() {
     let mut bytes = [0; BATCH_HEADER_LEN];
     batch().encode(4096, &mut bytes);
     assert_eq!(Batch::decode(4096, &bytes), Some(batch()));
@@ -24,7 +24,7 @@ fn header_comes_back_at_its_own_offset_only() {
 }
 
 #[test]
-fn no_bit_of_a_header_can_flip_unseen() {
+fn every_bit_flip_in_a_header_is_detected() {
     let mut bytes = [0; BATCH_HEADER_LEN];
     batch().encode(4096, &mut bytes);
     for bit in 0..8 * BATCH_HEADER_LEN {
@@ -35,7 +35,7 @@ fn no_bit_of_a_header_can_flip_unseen() {
 }
 
 #[test]
-fn record_is_valid_behind_its_predecessor_only() {
+fn record_is_valid_only_after_its_predecessor() {
     let mut bytes = vec![0xFF; record_len(5)];
     let chain = encode_record(77, 9, &[b"he", b"llo"], &mut bytes);
     assert_eq!(decode_record(77, &bytes), Some(Record { seq: 9, payload: b"hello", chain }));
@@ -43,7 +43,7 @@ fn record_is_valid_behind_its_predecessor_only() {
 }
 
 #[test]
-fn no_bit_of_a_record_can_flip_unseen() {
+fn every_bit_flip_in_a_record_is_detected() {
     for payload in [b"".as_slice(), b"hello", b"12345678"] {
         let mut bytes = vec![0; record_len(payload.len())];
         encode_record(77, 9, &[payload], &mut bytes);
@@ -73,7 +73,7 @@ fn batch_holds_exactly_its_records() {
 }
 
 #[test]
-fn length_beyond_the_bytes_is_not_believed() {
+fn length_beyond_the_input_is_rejected() {
     let mut bytes = vec![0; record_len(8)];
     encode_record(5, 10, &[b"12345678"], &mut bytes);
     for len in [9u32, 1000, u32::MAX - 7, u32::MAX] {

@@ -112,7 +112,7 @@ fn every_crash_around_a_purge_recovers() {
 }
 
 #[test]
-fn log_goes_on_after_every_crash_around_a_purge() {
+fn log_continues_after_every_crash_around_a_purge() {
     // After a crash, a reused segment may also exist under its old name.
     let mut images = 0;
     run_with_purges().images(|image| {

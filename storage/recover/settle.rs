@@ -7,11 +7,11 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::End;
-use crate::disk::{BLOCK, Disk, DiskFile, Open, block_down, block_up, join, write_padded, write_zeros};
+use crate::disk::{BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, join, write_padded, write_zeros};
 use crate::error::OpenError;
-use crate::log::{Active, LogOptions, Part, Prepared, State};
+use crate::log::{Active, LogOptions, Prepared, SegmentInfo, State};
 use crate::prepare::{self, SPARES_MAX};
-use crate::record::{Batch, Home, Position};
+use crate::record::{Batch, Position, SegmentId};
 use crate::segment::{self, BATCHES_AT, Header};
 
 /// Creates a new log. Its first segment gets its final name only after its header and an empty batch are durable.
@@ -23,7 +23,7 @@ pub(crate) async fn create<D: Disk>(
 ) -> Result<(), OpenError> {
     let path = join(&options.dir, &segment::name(index));
     let fail = |(doing, source)| OpenError::io(doing, &path)(source);
-    let home = Home { salt: options.salt, index };
+    let home = SegmentId { salt: options.salt, index };
     let header = Header { home, segment_len: options.segment_len, prev_seq, prev_end: 0, link: 0, cut: 0 };
     let batch = Batch {
         home,
@@ -43,15 +43,15 @@ pub(crate) async fn create<D: Disk>(
 
 /// Prepares the log for appending: wipes the torn tail, syncs the recovered data, adopts the next segment if it exists,
 /// and removes the leftovers of a crash.
-pub(super) async fn settle<D: Disk>(
+pub(super) async fn make_writable<D: Disk>(
     disk: &D,
     options: &LogOptions,
     end: End,
-    segments: VecDeque<Part>,
+    segments: VecDeque<SegmentInfo>,
 ) -> Result<State<D::File>, OpenError> {
     let Header { home, segment_len, .. } = end.header;
     let path = join(&options.dir, &segment::name(home.index));
-    let file = disk.open(&path, Open::Existing, options.strategy).await.map_err(OpenError::io("open", &path))?;
+    let file = disk.open(&path, OpenMode::Existing, options.strategy).await.map_err(OpenError::io("open", &path))?;
     if let Some(torn_end) = end.torn_end {
         wipe(&file, &end.tail, end.cursor.offset, torn_end)
             .await
@@ -59,7 +59,7 @@ pub(super) async fn settle<D: Disk>(
     }
     // The recovered data may not be durable, if the previous process died between its write and its sync.
     file.sync().await.map_err(OpenError::io("sync", &path))?;
-    let (next, spares) = clear(disk, options, &segments, end.closed).await?;
+    let (next, spares) = clean_directory(disk, options, &segments, end.closed).await?;
     let active =
         Active { file: Rc::new(file), home, segment_len, cursor: end.cursor, closed: end.closed, tail: end.tail };
     let mut state = State::new(active, segments, end.unproven);
@@ -82,10 +82,10 @@ type Cleared<F> = (Option<Prepared<F>>, Vec<u64>);
 
 /// Adopts the prepared segment after the active one, keeps a spare, and removes the other segment files that are not
 /// part of the log.
-async fn clear<D: Disk>(
+async fn clean_directory<D: Disk>(
     disk: &D,
     options: &LogOptions,
-    segments: &VecDeque<Part>,
+    segments: &VecDeque<SegmentInfo>,
     closed: bool,
 ) -> Result<Cleared<D::File>, OpenError> {
     let dir = &options.dir;
@@ -126,7 +126,7 @@ async fn take_next<D: Disk>(
     path: &Path,
     index: u64,
 ) -> Result<Prepared<D::File>, OpenError> {
-    let file = disk.open(path, Open::Existing, options.strategy).await.map_err(OpenError::io("open", path))?;
+    let file = disk.open(path, OpenMode::Existing, options.strategy).await.map_err(OpenError::io("open", path))?;
     write_zeros(&file, 0, BATCHES_AT + BLOCK as u64).await.map_err(OpenError::io("wipe the header of", path))?;
     file.sync().await.map_err(OpenError::io("sync", path))?;
     Ok(Prepared { index, file: Rc::new(file) })

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use futures_lite::future::{block_on, poll_once};
 
 use super::*;
-use crate::disk::{BLOCK, DiskFile, Open};
+use crate::disk::{BLOCK, DiskFile, OpenMode};
 use crate::log::Log;
 use crate::log::tests::{SEGMENT_LEN, expected, open, open_from, options, payload, write};
 use crate::mem::{Call, MemDisk};
@@ -42,7 +42,7 @@ fn assert_corrupt(disk: &MemDisk, index: u64) {
 /// Returns the start offset of each batch in a segment, and the end offset of the last.
 fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
     let bytes = disk.bytes(&path(index)).unwrap();
-    let Found::Header(header) = segment::header(&bytes) else { panic!("a header") };
+    let HeaderStatus::Header(header) = segment::header(&bytes) else { panic!("a header") };
     let mut cursor = Cursor::start(&header);
     let mut offsets = vec![cursor.offset];
     while let Next::Batch { behind, .. } = segment::next(header.home, &bytes, &cursor, None) {
@@ -53,7 +53,7 @@ fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
 }
 
 fn in_use(disk: &MemDisk) -> u64 {
-    let used = |path: &&PathBuf| matches!(segment::header(&disk.bytes(path).unwrap()), Found::Header(_));
+    let used = |path: &&PathBuf| matches!(segment::header(&disk.bytes(path).unwrap()), HeaderStatus::Header(_));
     disk.paths().iter().filter(used).count() as u64
 }
 
@@ -71,7 +71,7 @@ fn torn(count: u64, waiting: std::ops::RangeInclusive<u64>, seed: u64) -> MemDis
 }
 
 #[test]
-fn torn_tail_is_cut() {
+fn torn_tail_is_discarded() {
     let mut cuts = 0;
     for seed in 0..40 {
         let disk = torn(10, 11..=30, seed);
@@ -93,7 +93,7 @@ fn torn_tail_is_cut() {
 }
 
 #[test]
-fn cut_tail_is_wiped_on_disk() {
+fn torn_tail_is_wiped_on_disk() {
     let disk = (0..40).map(|seed| torn(10, 11..=30, seed)).find(|disk| open(&disk.copy()).1.cut.is_some()).unwrap();
     let (_, recovered, _) = open(&disk);
     let cut = recovered.cut.unwrap();
@@ -147,7 +147,7 @@ fn name_that_a_killed_server_did_not_sync_is_made_durable_before_it_is_used() {
     write(&log, 1..=5);
     let disk = {
         let disk = disk.copy();
-        disk.vanish(&path(2));
+        disk.remove_unrecorded(&path(2));
         disk.copy()
     };
     let (log, ..) = open(&disk);
@@ -166,7 +166,7 @@ fn name_that_a_killed_server_did_not_sync_is_made_durable_before_it_is_used() {
 fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
     // A flipped bit, the header of another segment, the header of another log.
     let salt = options().salt;
-    for home in [None, Some(Home { salt, index: 1 }), Some(Home { salt: salt + 1, index: 2 })] {
+    for home in [None, Some(SegmentId { salt, index: 1 }), Some(SegmentId { salt: salt + 1, index: 2 })] {
         let disk = written(400);
         disk.corrupt(&path(2), |bytes| match home {
             None => bytes[20] ^= 1,
@@ -192,7 +192,7 @@ fn lost_unsynced_writes_cost_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn what_a_killed_server_left_unsynced_is_made_durable_before_it_is_believed() {
+fn unsynced_records_of_a_killed_server_are_synced_during_recovery() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=10);
@@ -210,7 +210,7 @@ fn what_a_killed_server_left_unsynced_is_made_durable_before_it_is_believed() {
 }
 
 #[test]
-fn bit_flip_in_any_field_before_the_last_batch_is_never_cut() {
+fn bit_flip_before_the_last_batch_is_reported_as_corruption() {
     let whole = written(6);
     let offsets = batches(&whole, 1);
     let last = offsets[offsets.len() - 2];
@@ -236,7 +236,7 @@ fn damage_is_reported_where_it_is() {
 }
 
 #[test]
-fn damage_in_an_older_segment_is_never_cut() {
+fn damage_in_an_older_segment_is_reported_as_corruption() {
     let whole = written(300);
     assert!(in_use(&whole) >= 3);
     let offsets = batches(&whole, 2);
@@ -285,7 +285,7 @@ fn missing_segment_is_named() {
     let whole = written(300);
     for index in 1..in_use(&whole) {
         let disk = whole.copy();
-        disk.vanish(&path(index));
+        disk.remove_unrecorded(&path(index));
         let error = error(&disk);
         match index {
             1 => assert!(matches!(error, OpenError::Gap { from_seq: 0, .. }), "{error}"),
@@ -295,25 +295,25 @@ fn missing_segment_is_named() {
 }
 
 #[test]
-fn segment_that_a_closed_one_announces_must_be_there() {
+fn successor_of_a_closed_segment_must_exist() {
     let whole = written(300);
     let last = in_use(&whole);
-    whole.vanish(&path(last + 1));
+    whole.remove_unrecorded(&path(last + 1));
     assert!(open_from(&whole.copy(), 0).is_ok(), "a prepared segment may be missing");
-    whole.vanish(&path(last));
+    whole.remove_unrecorded(&path(last));
     let error = error(&whole);
     assert!(matches!(&error, OpenError::Missing { path: found } if *found == path(last)), "{error}");
 }
 
 #[test]
-fn swapped_segments_are_not_believed() {
+fn swapped_segments_are_rejected() {
     let disk = written(300);
     disk.swap(&path(2), &path(3));
     assert!(matches!(error(&disk), OpenError::Corrupt { .. }));
 }
 
 #[test]
-fn segment_of_another_log_is_not_believed() {
+fn segment_of_another_log_is_rejected() {
     let disk = written(300);
     let other = MemDisk::new();
     let (log, ..) = open(&other);
@@ -324,7 +324,7 @@ fn segment_of_another_log_is_not_believed() {
 }
 
 #[test]
-fn older_copy_of_a_segment_is_not_believed() {
+fn older_copy_of_a_segment_is_rejected() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=20);
@@ -336,7 +336,7 @@ fn older_copy_of_a_segment_is_not_believed() {
 }
 
 #[test]
-fn short_segments_are_not_cut_in_silence() {
+fn shortened_segments_are_reported() {
     let whole = written(300);
     let last = in_use(&whole);
     for index in [1, 2, last] {
@@ -363,14 +363,14 @@ fn short_segments_are_not_cut_in_silence() {
 fn only_segment_without_a_header_is_damage() {
     for len in [0, 100, SEGMENT_LEN as usize] {
         let disk = written(3);
-        disk.vanish(&path(2));
+        disk.remove_unrecorded(&path(2));
         disk.corrupt(&path(1), |bytes| *bytes = vec![0; len]);
         assert_corrupt(&disk, 1);
     }
 }
 
 #[test]
-fn short_prepared_segment_is_made_anew() {
+fn short_prepared_segment_is_recreated() {
     for len in [0, 5000, SEGMENT_LEN as usize] {
         let disk = written(5);
         disk.corrupt(&path(2), |bytes| *bytes = vec![0x77; len]);
@@ -426,7 +426,7 @@ fn snapshot_without_a_log_is_an_error() {
 fn damage_below_the_snapshot_does_not_matter() {
     let disk = written(400);
     disk.corrupt(&path(1), |bytes| bytes[5000] ^= 1);
-    disk.vanish(&path(2));
+    disk.remove_unrecorded(&path(2));
     assert_eq!(open_from(&disk, 390).unwrap().2, expected(391..=400));
 }
 
@@ -454,7 +454,7 @@ fn directory_without_permission_is_named() {
 }
 
 #[test]
-fn every_refusal_at_start_is_an_error_that_harms_nothing() {
+fn io_errors_during_recovery_lose_no_data() {
     let whole = torn(100, 101..=110, 3);
     let calls =
         [Call::CreateDir, Call::List, Call::Map, Call::Open, Call::Write, Call::Sync, Call::SyncDir, Call::Remove];
@@ -463,14 +463,14 @@ fn every_refusal_at_start_is_an_error_that_harms_nothing() {
             let disk = whole.copy();
             disk.fail(call, skip, 1, io::ErrorKind::Other);
             let _ = open_from(&disk, 0);
-            disk.heal();
+            disk.clear_faults();
             assert_eq!(open(&disk.crash()).2[..100], expected(1..=100), "{call:?} after {skip}");
         }
     }
 }
 
 #[test]
-fn record_the_caller_cannot_take_stops_the_start() {
+fn record_rejected_by_the_caller_fails_recovery() {
     let disk = written(5);
     let visit = |seq, _: &[u8]| if seq == 4 { Err("unknown type 99".into()) } else { Ok(()) };
     let error = block_on(Log::open(disk, options(), 0, visit, |_, _| ())).err().unwrap();
@@ -493,7 +493,7 @@ fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
     let disk = written(5);
     let dir = PathBuf::from("/log");
     for name in ["new.0000000000000009", "spare.0000000000000001", "spare.0000000000000002", "lock", "notes.txt"] {
-        let file = block_on(disk.open(&dir.join(name), Open::Fresh, options().strategy)).unwrap();
+        let file = block_on(disk.open(&dir.join(name), OpenMode::Fresh, options().strategy)).unwrap();
         block_on(file.allocate(if name.starts_with("spare") { SEGMENT_LEN } else { 10 })).unwrap();
     }
     open(&disk);

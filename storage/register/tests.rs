@@ -30,7 +30,7 @@ fn number(found: Option<&[u8]>, upto: u64) -> u64 {
 }
 
 #[test]
-fn what_was_saved_is_there_again() {
+fn saved_value_survives_a_crash() {
     let disk = disk();
     let (register, found) = open(&disk).unwrap();
     assert_eq!((found, register.value()), (None, None));
@@ -87,7 +87,7 @@ fn every_crash_leaves_the_value_before_or_after() {
 }
 
 #[test]
-fn value_that_was_in_the_page_cache_only_is_synced_before_it_is_shown() {
+fn unsynced_value_is_synced_before_it_is_returned() {
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
@@ -102,7 +102,7 @@ fn value_that_was_in_the_page_cache_only_is_synced_before_it_is_shown() {
 }
 
 #[test]
-fn torn_at_any_byte_is_the_value_before() {
+fn save_torn_at_any_byte_leaves_the_previous_value() {
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
     for number in 1..=3 {
@@ -123,7 +123,7 @@ fn torn_at_any_byte_is_the_value_before() {
 }
 
 #[test]
-fn no_bit_can_flip_unseen() {
+fn every_bit_flip_is_detected() {
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
@@ -160,7 +160,7 @@ fn both_slots_damaged_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn slot_in_the_other_place_does_not_count() {
+fn slot_at_the_wrong_offset_is_ignored() {
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
@@ -212,7 +212,7 @@ fn failed_open_can_be_tried_again() {
             let disk = disk();
             disk.fail(call, skip, 1, ErrorKind::Other);
             let first = open(&disk);
-            disk.heal();
+            disk.clear_faults();
             let (register, found) = match first {
                 Ok(opened) => opened,
                 Err(RegisterError::Io { .. }) => open(&disk).unwrap(),

@@ -38,15 +38,15 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
 }
 
 #[test]
-fn sound_log_is_left_alone() {
+fn undamaged_log_is_left_unchanged() {
     let disk = written(10);
     let before = disk.recorded();
-    assert!(matches!(block_on(repair(&disk, &options(), 0)), Err(RepairError::Sound)));
+    assert!(matches!(block_on(repair(&disk, &options(), 0)), Err(RepairError::NotDamaged)));
     assert_eq!(disk.recorded(), before);
 }
 
 #[test]
-fn damage_in_the_last_segment_is_cut_and_kept_beside() {
+fn damage_in_the_last_segment_is_truncated_and_saved() {
     let disk = written(10);
     let whole = disk.bytes(&path(1)).unwrap();
     disk.corrupt(&path(1), |bytes| bytes[6000] ^= 1);
@@ -58,7 +58,7 @@ fn damage_in_the_last_segment_is_cut_and_kept_beside() {
 }
 
 #[test]
-fn damage_in_an_older_segment_takes_the_later_ones_aside() {
+fn damage_in_an_older_segment_sets_the_later_ones_aside() {
     let disk = written(400);
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let (report, last_seq) = repaired(&disk, 0);
@@ -69,13 +69,13 @@ fn damage_in_an_older_segment_takes_the_later_ones_aside() {
 #[test]
 fn missing_segment_ends_the_log_before_it() {
     let disk = written(400);
-    disk.vanish(&path(2));
+    disk.remove_unrecorded(&path(2));
     let (_, last_seq) = repaired(&disk, 0);
     assert!((50..200).contains(&last_seq), "{last_seq}");
 }
 
 #[test]
-fn lost_header_takes_its_segment_aside() {
+fn segment_with_a_lost_header_is_set_aside() {
     for index in [1, 2] {
         let disk = written(400);
         disk.corrupt(&path(index), |bytes| bytes[20] ^= 1);
@@ -85,7 +85,7 @@ fn lost_header_takes_its_segment_aside() {
 }
 
 #[test]
-fn log_behind_the_snapshot_begins_anew_after_it() {
+fn log_that_ends_before_the_snapshot_is_recreated_after_it() {
     let disk = written(10);
     let (report, last_seq) = repaired(&disk, 10_000);
     assert_eq!(last_seq, 10_000);
@@ -128,7 +128,7 @@ fn interrupted_repair_is_still_damaged_or_done() {
 }
 
 #[test]
-fn nothing_that_is_cut_is_lost_whenever_power_fails() {
+fn removed_data_survives_a_power_failure_at_any_point() {
     let disk = written(400);
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let disk = disk.copy();
@@ -157,7 +157,7 @@ fn nothing_that_is_cut_is_lost_whenever_power_fails() {
 }
 
 #[test]
-fn second_repair_keeps_what_the_first_one_kept() {
+fn second_repair_keeps_the_files_saved_by_the_first() {
     let disk = written(10);
     let mut kept: Vec<(PathBuf, Vec<u8>)> = Vec::new();
     let mut begun = HashSet::new();
@@ -165,7 +165,7 @@ fn second_repair_keeps_what_the_first_one_kept() {
         let newest = disk.paths().into_iter().rfind(|path| path.to_string_lossy().contains("/segment.")).unwrap();
         let used = disk.paths().into_iter().find(|path| path.to_string_lossy().contains("/segment.")).unwrap();
         if newest != used {
-            disk.vanish(&newest);
+            disk.remove_unrecorded(&newest);
         }
         disk.corrupt(&used, |bytes| bytes[20] ^= 1);
         assert!(begun.insert(used), "an index is never reused, so an old segment cannot replace a new one");

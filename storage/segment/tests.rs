@@ -3,39 +3,46 @@
 use super::*;
 
 fn head() -> Header {
-    Header { home: Home { salt: 3, index: 0xAB }, segment_len: 65536, prev_seq: 99, prev_end: 640, link: 5, cut: 0 }
+    Header {
+        home: SegmentId { salt: 3, index: 0xAB },
+        segment_len: 65536,
+        prev_seq: 99,
+        prev_end: 640,
+        link: 5,
+        cut: 0,
+    }
 }
 
 #[test]
-fn header_comes_back() {
+fn header_survives_a_round_trip() {
     let mut block = vec![0xFF; BLOCK];
     head().encode(&mut block);
-    assert_eq!(header(&block), Found::Header(head()));
+    assert_eq!(header(&block), HeaderStatus::Header(head()));
 }
 
 #[test]
-fn no_bit_of_a_header_can_flip_unseen() {
+fn every_bit_flip_in_a_header_is_detected() {
     let mut block = vec![0; BLOCK];
     head().encode(&mut block);
     for bit in 0..8 * HEADER_LEN {
         block[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(header(&block), Found::Damaged, "bit {bit}");
+        assert_eq!(header(&block), HeaderStatus::Damaged, "bit {bit}");
         block[bit / 8] ^= 1 << (bit % 8);
     }
 }
 
 #[test]
-fn what_is_no_header_is_told_apart() {
-    assert_eq!(header(&[]), Found::Empty);
-    assert_eq!(header(&[1; BLOCK - 1]), Found::Empty);
-    assert_eq!(header(&[0; BLOCK]), Found::Empty);
-    assert_eq!(header(&[1; BLOCK]), Found::Damaged);
+fn empty_damaged_and_newer_headers_are_distinguished() {
+    assert_eq!(header(&[]), HeaderStatus::Empty);
+    assert_eq!(header(&[1; BLOCK - 1]), HeaderStatus::Empty);
+    assert_eq!(header(&[0; BLOCK]), HeaderStatus::Empty);
+    assert_eq!(header(&[1; BLOCK]), HeaderStatus::Damaged);
     let mut newer = vec![0; BLOCK];
     head().encode(&mut newer);
     newer[8..12].copy_from_slice(&9u32.to_le_bytes());
     let crc = header_crc(&newer);
     newer[12..16].copy_from_slice(&crc.to_le_bytes());
-    assert_eq!(header(&newer), Found::Version(9));
+    assert_eq!(header(&newer), HeaderStatus::Version(9));
 }
 
 #[test]
@@ -81,10 +88,10 @@ fn walk_stops_where_nothing_was_written() {
 }
 
 #[test]
-fn walk_takes_nothing_from_another_log_or_segment_or_place() {
+fn walk_rejects_batches_of_another_log_segment_or_chain() {
     let (bytes, cursors) = image();
-    let other_log = Home { salt: 4, ..head().home };
-    let other_segment = Home { index: 0xAC, ..head().home };
+    let other_log = SegmentId { salt: 4, ..head().home };
+    let other_segment = SegmentId { index: 0xAC, ..head().home };
     assert_eq!(next(other_log, &bytes, &cursors[0], None), Next::Nothing);
     assert_eq!(next(other_segment, &bytes, &cursors[0], None), Next::Nothing);
     let other_chain = Cursor { chain: 9, ..cursors[0] };
@@ -92,7 +99,7 @@ fn walk_takes_nothing_from_another_log_or_segment_or_place() {
 }
 
 #[test]
-fn proof_is_found_behind_a_damage_but_not_at_the_last_batch() {
+fn proof_of_loss_is_found_for_every_batch_but_the_last() {
     let (bytes, cursors) = image();
     let proof = |at: usize, salt| {
         proof_of_loss(&bytes, salt, Position { index: head().home.index, offset: cursors[at].offset })
@@ -104,7 +111,7 @@ fn proof_is_found_behind_a_damage_but_not_at_the_last_batch() {
 }
 
 #[test]
-fn proof_is_found_wherever_it_stands_among_zeros() {
+fn proof_of_loss_is_found_at_any_offset_among_zeros() {
     let home = head().home;
     let damage = Position { index: home.index, offset: 8 };
     let batch = Batch {
@@ -125,7 +132,7 @@ fn proof_is_found_wherever_it_stands_among_zeros() {
 }
 
 #[test]
-fn any_bytes_are_walked_without_harm() {
+fn arbitrary_bytes_do_not_cause_a_panic() {
     let (bytes, cursors) = image();
     for at in 0..cursors[3].offset as usize + 8 {
         let mut damaged = bytes.clone();

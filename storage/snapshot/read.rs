@@ -37,7 +37,7 @@ struct Frame {
 }
 
 /// The offset and description of some damage.
-type Wrong = (usize, &'static str);
+type DamageAt = (usize, &'static str);
 
 impl<M: DiskMap> SnapshotReader<M> {
     /// Opens the snapshot at `path`, and verifies its header, trailer and footer.
@@ -55,7 +55,7 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// If the header, trailer or footer is damaged.
     pub fn new(bytes: M, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
         let frame = frame(&bytes);
-        all_read(&bytes, path)?;
+        check_readable(&bytes, path)?;
         let frame = frame.map_err(|wrong| damaged(path, wrong))?;
         let (path, chain) = (path.to_owned(), frame.header_crc);
         Ok(SnapshotReader { path, bytes, frame, chunk: 0, chain, payload_read: 0, finished: false })
@@ -107,11 +107,11 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// # Errors
     /// A page was lost. Anything derived from this and earlier pieces must be discarded.
     pub fn confirm(&self) -> Result<(), SnapshotError> {
-        all_read(&self.bytes, &self.path)
+        check_readable(&self.bytes, &self.path)
     }
 
     /// Verifies the next chunk. Returns the start and end of its payload, its CRC, and whether it is the last.
-    fn check_chunk(&self) -> Result<(usize, usize, u32, bool), Wrong> {
+    fn check_chunk(&self) -> Result<(usize, usize, u32, bool), DamageAt> {
         let at = BLOCK + self.chunk as usize * CHUNK_LEN;
         let limit = self.frame.trailer_at.min(at.saturating_add(CHUNK_LEN));
         let chunk = self.bytes.get(at..limit).filter(|chunk| chunk.len() >= CHUNK_HEADER_LEN);
@@ -141,19 +141,19 @@ impl<M: DiskMap> SnapshotReader<M> {
     }
 }
 
-fn all_read(map: &impl DiskMap, path: &Path) -> Result<(), SnapshotError> {
+fn check_readable(map: &impl DiskMap, path: &Path) -> Result<(), SnapshotError> {
     match map.lost() {
         None => Ok(()),
         Some(offset) => Err(SnapshotError::Damaged { path: path.to_owned(), offset, reason: UNREADABLE }),
     }
 }
 
-fn damaged(path: &Path, (offset, reason): Wrong) -> SnapshotError {
+fn damaged(path: &Path, (offset, reason): DamageAt) -> SnapshotError {
     SnapshotError::Damaged { path: path.to_owned(), offset: offset as u64, reason }
 }
 
 /// Reads header, footer and trailer. No length is used before it is checked against the file's.
-fn frame(bytes: &[u8]) -> Result<Frame, Wrong> {
+fn frame(bytes: &[u8]) -> Result<Frame, DamageAt> {
     let (seq, header_crc) = header(bytes)?;
     let footer_at = bytes.len().checked_sub(FOOTER_LEN).filter(|_| bytes.len() >= 2 * BLOCK);
     let footer_at = footer_at.ok_or((bytes.len(), "the file is too short"))?;
@@ -180,7 +180,7 @@ fn frame(bytes: &[u8]) -> Result<Frame, Wrong> {
     Ok(Frame { seq, header_crc, chain, payload_len, chunks, trailer_at, metadata_len })
 }
 
-fn header(bytes: &[u8]) -> Result<(u64, u32), Wrong> {
+fn header(bytes: &[u8]) -> Result<(u64, u32), DamageAt> {
     let header = bytes.get(..BLOCK).ok_or((bytes.len(), "the file is too short"))?;
     let crc = u32_at(header, 12);
     if &header[0..8] != MAGIC || crc != crc32fast::hash(&header[16..32]) {

@@ -14,7 +14,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{SnapshotReader, is_left_over, name, seq_of};
-use crate::disk::{Disk, join, or_gone};
+use crate::disk::{Disk, ignore_not_found, join};
 use crate::error::{PurgeError, SnapshotError, VisitError};
 
 /// The snapshots in one directory.
@@ -141,7 +141,7 @@ impl<D: Disk> Snapshots<D> {
     pub async fn purge(&mut self, keep: usize) -> Result<Option<u64>, PurgeError> {
         while self.seqs.len() > keep.max(1) {
             let path = self.path(self.seqs[0]);
-            let removed = or_gone(self.disk.remove_large(&path).await);
+            let removed = ignore_not_found(self.disk.remove_large(&path).await);
             removed.map_err(|source| PurgeError { doing: "remove", path, source })?;
             self.seqs.remove(0);
         }

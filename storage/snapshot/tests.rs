@@ -50,7 +50,7 @@ fn load(disk: &MemDisk) -> Result<Option<Loaded<Vec<u8>>>, SnapshotError> {
 }
 
 #[test]
-fn every_length_comes_back_with_its_metadata() {
+fn every_length_survives_a_round_trip_with_its_metadata() {
     let chunk = CHUNK_LEN - CHUNK_HEADER_LEN;
     for len in [0, 1, BLOCK, chunk - 1, chunk, chunk + 1, 3 * chunk, 3 * chunk + 4096, 5 * chunk - 16] {
         let disk = disk();
@@ -65,7 +65,7 @@ fn every_length_comes_back_with_its_metadata() {
 }
 
 #[test]
-fn no_bit_can_flip_unseen() {
+fn every_bit_flip_is_detected() {
     let disk = disk();
     block_on(write(&disk, 9, &payload(CHUNK_LEN + 5000))).unwrap();
     let path = dir().join(name(9));
@@ -81,7 +81,7 @@ fn no_bit_can_flip_unseen() {
 }
 
 #[test]
-fn no_length_but_its_own_is_accepted() {
+fn shortened_or_extended_file_is_rejected() {
     let disk = disk();
     block_on(write(&disk, 9, &payload(CHUNK_LEN + 5000))).unwrap();
     let path = dir().join(name(9));
@@ -109,7 +109,7 @@ fn unreadable_snapshot_falls_back_to_the_one_before() {
 }
 
 #[test]
-fn damage_behind_what_the_caller_reads_counts_too() {
+fn damage_in_chunks_that_the_caller_skips_is_detected() {
     let disk = disk();
     block_on(write(&disk, 10, b"ten")).unwrap();
     block_on(write(&disk, 20, &payload(2 * CHUNK_LEN))).unwrap();
@@ -130,7 +130,7 @@ fn no_readable_snapshot_is_an_error_and_none_at_all_is_not() {
 }
 
 #[test]
-fn snapshot_the_caller_cannot_take_is_passed_over() {
+fn snapshot_rejected_by_the_caller_is_skipped() {
     let disk = disk();
     block_on(write(&disk, 10, b"old")).unwrap();
     block_on(write(&disk, 20, b"new")).unwrap();
@@ -145,7 +145,7 @@ fn snapshot_the_caller_cannot_take_is_passed_over() {
 }
 
 #[test]
-fn renamed_snapshot_is_not_believed() {
+fn renamed_snapshot_is_rejected() {
     let disk = disk();
     block_on(write(&disk, 10, b"ten")).unwrap();
     block_on(write(&disk, 20, b"twenty")).unwrap();
@@ -154,7 +154,7 @@ fn renamed_snapshot_is_not_believed() {
 }
 
 #[test]
-fn trailer_of_another_snapshot_is_not_believed() {
+fn trailer_of_another_snapshot_is_rejected() {
     let image = |payload: &[u8]| {
         let disk = disk();
         block_on(write(&disk, 9, payload)).unwrap();
@@ -189,7 +189,7 @@ fn interrupted_write_is_removed_at_start() {
 }
 
 #[test]
-fn full_disk_gives_the_snapshot_up_and_leaves_nothing() {
+fn full_disk_abandons_the_snapshot_and_leaves_no_file() {
     let disk = disk();
     block_on(write(&disk, 10, b"ten")).unwrap();
     for free in [0, 1, BLOCK as u64, CHUNK_LEN as u64, 3 * CHUNK_LEN as u64] {
@@ -215,7 +215,7 @@ fn failed_sync_leaves_no_snapshot() {
 }
 
 #[test]
-fn retention_keeps_the_newest_and_says_what_the_log_must_keep() {
+fn purge_keeps_the_newest_and_returns_the_oldest_kept_seq() {
     let disk = disk();
     let mut snapshots = block_on(Snapshots::open(disk.clone(), &dir())).unwrap();
     assert_eq!(block_on(snapshots.purge(3)).unwrap(), None);
@@ -232,7 +232,7 @@ fn retention_keeps_the_newest_and_says_what_the_log_must_keep() {
 }
 
 #[test]
-fn a_purge_that_came_further_than_it_knew_does_not_stop_the_next() {
+fn purge_tolerates_a_snapshot_that_is_already_removed() {
     let disk = disk();
     let mut snapshots = block_on(Snapshots::open(disk.clone(), &dir())).unwrap();
     for seq in [10, 20] {
@@ -267,7 +267,7 @@ fn crash_images_hold_the_snapshot_whole_or_the_one_before() {
 }
 
 #[test]
-fn any_bytes_are_read_without_harm() {
+fn arbitrary_bytes_do_not_cause_a_panic() {
     let disk = disk();
     block_on(write(&disk, 9, &payload(5000))).unwrap();
     let image = disk.bytes(&dir().join(name(9))).unwrap();

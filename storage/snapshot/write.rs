@@ -6,7 +6,7 @@ use super::{
     CHUNK_HEADER_LEN, CHUNK_LAST, CHUNK_LEN, FOOTER_LEN, FOOTER_MAGIC, MAGIC, METADATA_LEN_MAX, TMP_SUFFIX,
     TRAILER_HEADER_LEN, TRAILER_MAGIC, VERSION, chunk_crc, name, trailer_blocks,
 };
-use crate::disk::{BLOCK, Disk, DiskFile, Open, Strategy, block_up, join, write_padded};
+use crate::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, block_up, join, write_padded};
 use crate::error::SnapshotError;
 
 /// A snapshot that is being written.
@@ -35,7 +35,8 @@ impl<D: Disk> SnapshotWriter<D> {
     pub async fn create(disk: D, dir: &Path, seq: u64) -> Result<SnapshotWriter<D>, SnapshotError> {
         let tmp = join(dir, &format!("{}{TMP_SUFFIX}", name(seq)));
         // Bypass the page cache, because gigabytes of dirty pages would delay every sync of the log.
-        let file = disk.open(&tmp, Open::Fresh, Strategy::Direct).await.map_err(SnapshotError::io("create", &tmp))?;
+        let file =
+            disk.open(&tmp, OpenMode::Fresh, Strategy::Direct).await.map_err(SnapshotError::io("create", &tmp))?;
         let mut header = [0; BLOCK];
         header[0..8].copy_from_slice(MAGIC);
         header[8..12].copy_from_slice(&VERSION.to_le_bytes());

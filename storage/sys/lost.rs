@@ -25,11 +25,11 @@ const MAPS_MAX: usize = 1 << 16;
 /// No page is lost.
 const NONE: usize = usize::MAX;
 
-static TABLE: [Place; MAPS_MAX] = [const { Place::free() }; MAPS_MAX];
+static TABLE: [MapEntry; MAPS_MAX] = [const { MapEntry::free() }; MAPS_MAX];
 
 /// The table entry of one map.
 #[derive(Debug)]
-struct Place {
+struct MapEntry {
     /// The start address of the map, or 0 if the entry is free.
     start: AtomicUsize,
     /// The address after its last byte, or 0 while the map is not registered.
@@ -38,16 +38,16 @@ struct Place {
     lost: AtomicUsize,
 }
 
-impl Place {
-    const fn free() -> Place {
-        Place { start: AtomicUsize::new(0), end: AtomicUsize::new(0), lost: AtomicUsize::new(0) }
+impl MapEntry {
+    const fn free() -> MapEntry {
+        MapEntry { start: AtomicUsize::new(0), end: AtomicUsize::new(0), lost: AtomicUsize::new(0) }
     }
 
     /// Returns whether the address is in this map.
     ///
     /// Another thread may be reassigning the entry. Reading `end` twice detects that, because `end` is cleared before
     /// `start`, and set after it.
-    fn holds(&self, address: usize) -> bool {
+    fn contains(&self, address: usize) -> bool {
         let end = self.end.load(Ordering::Acquire);
         let start = self.start.load(Ordering::Acquire);
         start <= address && address < end && self.end.load(Ordering::Acquire) == end
@@ -74,22 +74,22 @@ impl Place {
 
 /// The registration of a map with the SIGBUS handler. It must be dropped before the map is unmapped.
 #[derive(Debug)]
-pub struct Watch(&'static Place);
+pub struct MapRegistration(&'static MapEntry);
 
-impl Watch {
+impl MapRegistration {
     /// Registers the map that consists of these bytes.
-    pub fn over(map: &[u8]) -> io::Result<Watch> {
-        take_signal();
+    pub fn register(map: &[u8]) -> io::Result<MapRegistration> {
+        install_handler();
         let range = map.as_ptr_range();
         let (start, end) = (range.start.expose_provenance(), range.end.addr());
-        let take = |place: &&Place| {
+        let take = |place: &&MapEntry| {
             place.start.load(Ordering::Relaxed) == 0
                 && place.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed).is_ok()
         };
         let place = TABLE.iter().find(take).ok_or_else(|| io::Error::other("too many files are mapped"))?;
         place.lost.store(NONE, Ordering::Relaxed);
         place.end.store(end, Ordering::Release);
-        Ok(Watch(place))
+        Ok(MapRegistration(place))
     }
 
     /// Returns the offset of the first page that was accessed and could not be read. It covers all reads before this
@@ -102,7 +102,7 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
+impl Drop for MapRegistration {
     fn drop(&mut self) {
         self.0.end.store(0, Ordering::Release);
         self.0.start.store(0, Ordering::Release);
@@ -117,16 +117,16 @@ pub fn page_len() -> usize {
 }
 
 /// The data that the handler needs.
-struct Before {
+struct HandlerContext {
     /// The previous action for SIGBUS.
     action: libc::sigaction,
     page_len: usize,
 }
 
-static BEFORE: OnceLock<Before> = OnceLock::new();
+static HANDLER_CONTEXT: OnceLock<HandlerContext> = OnceLock::new();
 
 /// Installs the handler, once.
-fn take_signal() {
+fn install_handler() {
     static TAKEN: Once = Once::new();
     TAKEN.call_once(|| {
         // SAFETY:
@@ -137,7 +137,7 @@ fn take_signal() {
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             let known = libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut action);
-            BEFORE.get_or_init(|| Before { action, page_len: page_len() });
+            HANDLER_CONTEXT.get_or_init(|| HandlerContext { action, page_len: page_len() });
             let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = on_signal;
             let mut ours: libc::sigaction = std::mem::zeroed();
             ours.sa_sigaction = handler as usize;
@@ -151,10 +151,10 @@ fn take_signal() {
 extern "C" fn on_signal(_signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
     // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO, and for SIGBUS it has an address.
     let (code, address) = unsafe { ((*info).si_code, (*info).si_addr().addr()) };
-    let Some(before) = BEFORE.get() else { return };
+    let Some(before) = HANDLER_CONTEXT.get() else { return };
     // Signals with other codes were sent by a process, and have no address.
     let is_fault = code > 0;
-    let place = TABLE.iter().find(|place| is_fault && place.holds(address));
+    let place = TABLE.iter().find(|place| is_fault && place.contains(address));
     if place.is_some_and(|place| place.replace(address, before.page_len)) {
         return;
     }

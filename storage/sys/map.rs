@@ -10,14 +10,14 @@ use std::path::Path;
 use memmap2::{Advice, Mmap, MmapMut};
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::lost::{Watch, page_len};
+use super::lost::{MapRegistration, page_len};
 use crate::disk::{DiskMap, UNREADABLE};
 
 /// A read-only map of a whole file.
 #[derive(Debug)]
 pub struct ReadMap {
     /// Declared first so that it is dropped first: the map must outlive its registration.
-    watch: Watch,
+    registration: MapRegistration,
     map: Mmap,
 }
 
@@ -40,7 +40,7 @@ impl ReadMap {
         //   segments are pinned). The parsers bounds-check every length, so even a foreign writer or a lost page could
         //   only make a checksum fail.
         let map = unsafe { Mmap::map(file)? };
-        Ok(ReadMap { watch: Watch::over(&map)?, map })
+        Ok(ReadMap { registration: MapRegistration::register(&map)?, map })
     }
 
     /// Creates a map of `bytes` in which the pages at the offsets `losses` are unreadable, to simulate disk errors in
@@ -80,14 +80,14 @@ impl Deref for ReadMap {
 
 impl DiskMap for ReadMap {
     fn lost(&self) -> Option<u64> {
-        self.watch.lost()
+        self.registration.lost()
     }
 }
 
 /// A writable map of a whole file. Stores are written to the file.
 pub struct WriteMap {
     /// Dropped first, as in [`ReadMap`].
-    watch: Watch,
+    registration: MapRegistration,
     map: MmapMut,
 }
 
@@ -101,7 +101,7 @@ impl WriteMap {
         // - There is no aliasing: the log is the segment's only writer and the only owner of this map. Readers check
         //   bounds and checksums.
         let map = unsafe { MmapMut::map_mut(&file)? };
-        Ok(WriteMap { watch: Watch::over(&map)?, map })
+        Ok(WriteMap { registration: MapRegistration::register(&map)?, map })
     }
 
     /// Checks that all earlier stores have reached the file's pages.
@@ -109,7 +109,7 @@ impl WriteMap {
     /// # Errors
     /// A page was lost. Neither earlier nor later stores to it reach the file.
     pub fn check(&self) -> io::Result<()> {
-        match self.watch.lost() {
+        match self.registration.lost() {
             None => Ok(()),
             Some(offset) => Err(io::Error::other(format!("cannot write at byte {offset}: {UNREADABLE}"))),
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_reads_as_zeros_and_is_told() {
+    fn truncated_pages_read_as_zeros_and_are_reported() {
         let (dir, page_len) = (tempfile::tempdir().unwrap(), page_len());
         let path = file(&dir);
         let (map, other) = (ReadMap::open(&path).unwrap(), ReadMap::open(&path).unwrap());
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_reaches_no_file_is_told() {
+    fn a_store_to_a_lost_page_is_reported() {
         let (dir, page_len) = (tempfile::tempdir().unwrap(), page_len());
         let path = file(&dir);
         let mut map = WriteMap::open(&path).unwrap();

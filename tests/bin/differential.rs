@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use support::differential::report::describe;
-use support::differential::{Range, hunt};
+use support::differential::{Range, run_seeds};
 use support::server::Kind;
 
 fn main() -> ExitCode {
@@ -36,7 +36,7 @@ fn main() -> ExitCode {
         }
     }
     let mut failed = false;
-    hunt(&range, &kind, &|seed, found| match found {
+    run_seeds(&range, &kind, &|seed, found| match found {
         None => println!("seed {seed}: no divergence"),
         Some(divergence) => println!("{}", describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])),
     })

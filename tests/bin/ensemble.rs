@@ -28,13 +28,13 @@ fn main() -> ExitCode {
     }
 }
 
-struct Plan {
+struct FailoverOptions {
     run: Run,
     rounds: u64,
     tests: Vec<&'static str>,
 }
 
-fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions, String> {
     let (mut kinds, mut other) = ("zookeeper395,zookeeper395,zookeeper395".to_owned(), None);
     let (mut ringkeeper, mut tests) = (PathBuf::from("ringkeeper"), Vec::new());
     let (mut observers, mut seed, mut rounds) = (0, 1, 1);
@@ -64,10 +64,10 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
     if tests.is_empty() {
         tests = scenario::ALL.iter().map(|(name, _)| *name).collect();
     }
-    Ok(Plan { run, rounds, tests })
+    Ok(FailoverOptions { run, rounds, tests })
 }
 
-impl Plan {
+impl FailoverOptions {
     fn run(mut self) -> ExitCode {
         let kinds: Vec<String> = self.run.kinds.iter().map(Kind::to_string).collect();
         for _ in 0..self.rounds {

@@ -45,7 +45,7 @@ const WARM_UP: Duration = Duration::from_secs(5);
 /// The number of writes that each client must complete after the fault before a round ends.
 const WRITES_AFTER: usize = 50;
 
-struct Plan {
+struct FailoverOptions {
     ensembles: Vec<Vec<Kind>>,
     faults: Vec<Fault>,
     rounds: usize,
@@ -75,9 +75,9 @@ fn main() -> ExitCode {
     }
 }
 
-fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions, String> {
     let (mut ensembles, mut ringkeeper) = (Vec::new(), PathBuf::from("ringkeeper"));
-    let mut plan = Plan {
+    let mut plan = FailoverOptions {
         ensembles: Vec::new(),
         faults: Vec::new(),
         rounds: 5,
@@ -112,7 +112,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
     Ok(plan)
 }
 
-impl Plan {
+impl FailoverOptions {
     fn run(&self) {
         println!(
             "{} rounds, {} clients, tickTime {} ms, syncLimit {}; gaps in ms as min / median / max",
@@ -122,12 +122,12 @@ impl Plan {
             let names: Vec<String> = kinds.iter().map(Kind::to_string).collect();
             let settings = Settings::new().line("tickTime", self.tick_ms).line("syncLimit", self.sync_limit);
             let mut ensemble = Ensemble::start(kinds, settings);
-            let fleet = Fleet::start(&ensemble.addresses(), self.clients);
+            let fleet = Writers::start(&ensemble.addresses(), self.clients);
             thread::sleep(WARM_UP);
             for fault in &self.faults {
                 let gaps: Vec<Gap> = (0..self.rounds).map(|_| round(&mut ensemble, &fleet, *fault)).collect();
                 let of = |which: fn(&Gap) -> Duration| spread(gaps.iter().map(which).collect());
-                let (any, slowest) = (of(|gap| gap.of_all), of(|gap| gap.of_one));
+                let (any, slowest) = (of(|gap| gap.all_clients), of(|gap| gap.slowest_client));
                 println!("{}, {fault:?}: all clients {any}, the slowest client {slowest}", names.join(","));
             }
             fleet.finish();
@@ -137,13 +137,13 @@ impl Plan {
 
 /// The longest intervals without an acknowledged write around a fault.
 struct Gap {
-    of_all: Duration,
-    of_one: Duration,
+    all_clients: Duration,
+    slowest_client: Duration,
 }
 
-fn round(ensemble: &mut Ensemble, fleet: &Fleet, fault: Fault) -> Gap {
+fn round(ensemble: &mut Ensemble, fleet: &Writers, fault: Fault) -> Gap {
     let leader = ensemble.wait_for_leader();
-    fleet.forget();
+    fleet.clear_times();
     fleet.wait(WRITES_AFTER);
     match fault {
         Fault::Kill => ensemble.kill(leader),
@@ -153,7 +153,11 @@ fn round(ensemble: &mut Ensemble, fleet: &Fleet, fault: Fault) -> Gap {
     // A write that was in flight during the fault is counted too, but that is at most one of many per client.
     fleet.wait(WRITES_AFTER);
     let gap = fleet.gap();
-    eprintln!("{fault:?} of member {leader}: {} ms, {} ms", gap.of_all.as_millis(), gap.of_one.as_millis());
+    eprintln!(
+        "{fault:?} of member {leader}: {} ms, {} ms",
+        gap.all_clients.as_millis(),
+        gap.slowest_client.as_millis()
+    );
     match fault {
         Fault::Kill | Fault::End => ensemble.restart(leader),
         Fault::Stop => ensemble.cont(leader),
@@ -169,12 +173,12 @@ fn spread(mut gaps: Vec<Duration>) -> String {
 }
 
 /// A set of clients that write continuously.
-struct Fleet {
-    shared: Arc<Shared>,
+struct Writers {
+    shared: Arc<WriterState>,
     clients: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+struct WriterState {
     addresses: Vec<SocketAddr>,
     ending: AtomicBool,
     /// The number of acknowledged writes of each client.
@@ -183,9 +187,9 @@ struct Shared {
     times: Vec<Mutex<Vec<Instant>>>,
 }
 
-impl Fleet {
+impl Writers {
     fn start(addresses: &[SocketAddr], clients: usize) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WriterState {
             addresses: addresses.to_vec(),
             ending: AtomicBool::new(false),
             written: (0..clients).map(|_| AtomicUsize::new(0)).collect(),
@@ -212,7 +216,7 @@ impl Fleet {
         }
     }
 
-    fn forget(&self) {
+    fn clear_times(&self) {
         self.shared.times.iter().for_each(|times| times.lock().expect("the lock is not poisoned").clear());
     }
 
@@ -222,7 +226,10 @@ impl Fleet {
             self.shared.times.iter().map(|times| times.lock().expect("the lock is not poisoned").clone()).collect();
         let mut all: Vec<Instant> = each.iter().flatten().copied().collect();
         all.sort_unstable();
-        Gap { of_all: longest(&all), of_one: each.iter().map(|times| longest(times)).max().unwrap_or_default() }
+        Gap {
+            all_clients: longest(&all),
+            slowest_client: each.iter().map(|times| longest(times)).max().unwrap_or_default(),
+        }
     }
 
     fn finish(self) {
@@ -231,7 +238,7 @@ impl Fleet {
     }
 }
 
-impl Shared {
+impl WriterState {
     fn write(&self, index: usize) {
         let path = format!("/client{index}");
         let mut member = index % self.addresses.len();
@@ -260,7 +267,7 @@ impl Shared {
     fn connect(&self, member: usize, old: Option<&Session>) -> Option<Session> {
         let connection = Connection::try_open_within(self.addresses[member], CONNECT_LIMIT).ok()?;
         connection.set_limit(HANDSHAKE_LIMIT);
-        let handshake = old.map_or_else(Handshake::default, Session::again);
+        let handshake = old.map_or_else(Handshake::default, Session::resume_handshake);
         let mut session = Session::handshake_on(connection, &handshake).ok()?;
         // If the session expired during a fault, all further writes would fail, so abort the run.
         assert!(session.id() != 0, "a session expired");

@@ -4,12 +4,12 @@
 //! other bugs need not be avoided: either the responses agree (a container flag in create), or the decoder ignores the
 //! difference (the stray body of a rejected multiRead).
 
-use super::request::{Data, Op, Path, Request, Spoil};
+use super::request::{Corruption, Data, Op, Path, Request};
 use crate::wire::opcode;
 
 /// Returns whether this request may permanently break ZooKeeper.
-pub fn stops_the_original(request: &Request) -> bool {
-    by_op(&request.op, false) || by_spoil(request)
+pub fn breaks_zookeeper(request: &Request) -> bool {
+    by_op(&request.op, false) || by_corruption(request)
 }
 
 /// Returns whether ZooKeeper may delete the created znode if the session closes right afterwards, although it is not
@@ -44,15 +44,15 @@ fn by_op(op: &Op, inside_multi: bool) -> bool {
 
 /// Replacing one byte can turn a harmless request into one of the above, so similar requests are never corrupted that
 /// way.
-fn by_spoil(request: &Request) -> bool {
-    matches!(request.spoil, Spoil::Replace(..)) && near(&request.op)
+fn by_corruption(request: &Request) -> bool {
+    matches!(request.corruption, Corruption::Replace(..)) && resembles_defect(&request.op)
 }
 
-fn near(op: &Op) -> bool {
+fn resembles_defect(op: &Op) -> bool {
     match op {
         Op::CreateTtl { .. } => true,
         Op::Create { path, .. } | Op::Delete { path, .. } | Op::SetData { path, .. } => starts(path, b"/zookeeper"),
-        Op::Multi { ops, .. } => ops.iter().any(near),
+        Op::Multi { ops, .. } => ops.iter().any(resembles_defect),
         _ => false,
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use super::answer::{Frame, Value};
-use super::guess::Guess;
+use super::guess::TreeModel;
 use super::play::{Outcome, SLOTS};
-use super::request::{AclList, Data, Op, Path, Relative, Request, Spoil};
-use super::step::{Hello, LastZxid, Password, Plan, Profile, Step, Which};
+use super::request::{AclList, Corruption, Data, Op, Path, RelativeZxid, Request};
+use super::step::{HandshakeSpec, LastZxid, Password, Plan, Profile, SessionChoice, Step};
 use super::{defect, pool};
 use crate::random::Random;
 use crate::wire::{code, opcode};
@@ -19,9 +19,9 @@ const WATCHED_MAX: usize = 4;
 pub struct Generator {
     random: Random,
     profile: Profile,
-    guess: Guess,
+    guess: TreeModel,
     /// The tree model as it was before the current step.
-    before: Guess,
+    before: TreeModel,
     slot: usize,
     xid: i32,
     connected: usize,
@@ -61,8 +61,8 @@ impl Generator {
         Self {
             random,
             profile,
-            guess: Guess::new(),
-            before: Guess::new(),
+            guess: TreeModel::new(),
+            before: TreeModel::new(),
             slot: 0,
             xid: 0,
             connected: 0,
@@ -94,7 +94,7 @@ impl Generator {
             _ => None,
         });
         for (request, (err, body)) in step.requests().iter().zip(replies) {
-            if request.spoil == Spoil::No {
+            if request.corruption == Corruption::No {
                 self.learn_op(&request.op, err, body);
             }
         }
@@ -105,12 +105,12 @@ impl Generator {
         match (op, err) {
             (Op::Create { flags, .. } | Op::CreateTtl { flags, .. }, code::OK) => {
                 let owner = [1, 3].contains(flags).then_some(self.slot);
-                self.guess.is_there(&body.text("path").unwrap_or_default(), owner);
+                self.guess.mark_present(&body.text("path").unwrap_or_default(), owner);
             }
-            (Op::Create { .. } | Op::CreateTtl { .. }, code::NODE_EXISTS) => self.guess.is_there(&path, None),
+            (Op::Create { .. } | Op::CreateTtl { .. }, code::NODE_EXISTS) => self.guess.mark_present(&path, None),
             (Op::Create { .. } | Op::CreateTtl { .. }, code::NO_NODE) => {
                 let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-                self.guess.is_absent(parent);
+                self.guess.mark_absent(parent);
             }
             (Op::Delete { .. }, code::OK) => self.guess.deleted(&path),
             (Op::CloseSession, code::OK) => self.guess.closed(self.slot),
@@ -123,12 +123,12 @@ impl Generator {
                     }
                 }
             }
-            (_, code::NO_NODE) => self.guess.is_absent(&path),
+            (_, code::NO_NODE) => self.guess.mark_absent(&path),
             (_, code::OK) => {
                 let stat = body.field("stat");
                 let number = |name| stat.and_then(|stat| stat.number(name)).and_then(|n| i32::try_from(n).ok());
                 if let (Some(version), Some(acl_version)) = (number("version"), number("aversion")) {
-                    self.guess.is_there(&path, None);
+                    self.guess.mark_present(&path, None);
                     self.guess.versions(&path, version, acl_version);
                 }
             }
@@ -138,7 +138,7 @@ impl Generator {
 
     fn first_connect(&mut self, slot: usize) -> Step {
         let mut hello = self.hello();
-        hello.session = Which::New;
+        hello.session = SessionChoice::New;
         hello.password = Password::Right;
         hello.last_zxid = LastZxid::Zero;
         self.slot = slot;
@@ -166,7 +166,7 @@ impl Generator {
         let mut batch: Vec<Request> = Vec::new();
         for _ in 0..count {
             let request = self.request();
-            if !request.op.stands_alone() && !is_half_ephemeral(&request.op) && !self.races(&batch, &request) {
+            if !request.op.must_be_sent_alone() && !is_half_ephemeral(&request.op) && !self.races(&batch, &request) {
                 batch.push(request);
             }
         }
@@ -187,7 +187,7 @@ impl Generator {
         if self.random.chance(50) {
             return Vec::new();
         }
-        let alone = |op: &Op| op.stands_alone() || is_half_ephemeral(op);
+        let alone = |op: &Op| op.must_be_sent_alone() || is_half_ephemeral(op);
         self.batch().into_iter().filter(|request| !alone(&request.op)).collect()
     }
 
@@ -232,15 +232,15 @@ impl Generator {
         if requests.is_empty() { vec![self.plain(Op::Ping)] } else { requests }
     }
 
-    fn hello(&mut self) -> Hello {
+    fn hello(&mut self) -> HandshakeSpec {
         let r = &mut self.random;
         let session =
             // Far from the other slots' session ids: a wrong password makes ZooKeeper close their connections (defect
             // 8).
-            [Which::Own, Which::New, Which::Unknown(1_000_000)][r.weighted(&[80, 12, 8])];
+            [SessionChoice::Own, SessionChoice::New, SessionChoice::Unknown(1_000_000)][r.weighted(&[80, 12, 8])];
         let password = [Password::Right, Password::Wrong, Password::Short, Password::Null][r.weighted(&[88, 6, 3, 3])];
         let last_zxid = [LastZxid::Seen, LastZxid::Zero, LastZxid::TooHigh][r.weighted(&[80, 15, 5])];
-        Hello {
+        HandshakeSpec {
             session,
             password,
             last_zxid,
@@ -277,29 +277,29 @@ impl Generator {
     }
 
     fn plain(&mut self, op: Op) -> Request {
-        Request { xid: self.next_xid(), op, spoil: Spoil::No }
+        Request { xid: self.next_xid(), op, corruption: Corruption::No }
     }
 
     fn request(&mut self) -> Request {
         loop {
-            let request = Request { xid: self.next_xid(), op: self.op(), spoil: self.spoil() };
+            let request = Request { xid: self.next_xid(), op: self.op(), corruption: self.corruption() };
             // Not corrupted: an unknown opcode's body has no defined length, and auth is parsed by another part of the
             // server.
-            let whole = request.spoil == Spoil::No || !request.op.stands_alone();
-            if whole && !defect::stops_the_original(&request) {
+            let whole = request.corruption == Corruption::No || !request.op.must_be_sent_alone();
+            if whole && !defect::breaks_zookeeper(&request) {
                 return request;
             }
         }
     }
 
-    fn spoil(&mut self) -> Spoil {
+    fn corruption(&mut self) -> Corruption {
         match self.random.weighted(&[955, 18, 9, 18]) {
-            0 => Spoil::No,
-            1 => Spoil::Truncate(1 + self.random.below(30)),
-            2 => Spoil::Append(vec![0xab; 1 + self.random.below(5)]),
+            0 => Corruption::No,
+            1 => Corruption::Truncate(1 + self.random.below(30)),
+            2 => Corruption::Append(vec![0xab; 1 + self.random.below(5)]),
             _ => {
                 let byte = self.random.pick(&[0x00, 0xff, 0x7f, 0x80, 0x01, 0x2f]);
-                Spoil::Replace(self.random.below(4096), byte)
+                Corruption::Replace(self.random.below(4096), byte)
             }
         }
     }
@@ -563,10 +563,10 @@ impl Generator {
             lists[self.random.below(count)] = None;
         }
         let relative = match self.random.below(8) {
-            0 => Relative::Exactly(0),
-            1 => Relative::Exactly(i64::MAX),
-            2 => Relative::Exactly(-1),
-            _ => Relative::Seen(self.random.pick(&[0, 0, 1, 2, 5, 20])),
+            0 => RelativeZxid::Exactly(0),
+            1 => RelativeZxid::Exactly(i64::MAX),
+            2 => RelativeZxid::Exactly(-1),
+            _ => RelativeZxid::Seen(self.random.pick(&[0, 0, 1, 2, 5, 20])),
         };
         Op::SetWatches { relative, lists }
     }

@@ -25,9 +25,9 @@ struct Node {
 
 /// The expected contents of the tree.
 #[derive(Clone, Debug)]
-pub struct Guess(BTreeMap<String, Node>);
+pub struct TreeModel(BTreeMap<String, Node>);
 
-impl Guess {
+impl TreeModel {
     /// Creates the model of a new server's tree, which has only the root.
     pub fn new() -> Self {
         Self(BTreeMap::from([("/".to_owned(), Node::default())]))
@@ -78,12 +78,12 @@ impl Guess {
         let parent = self.0.get(&parent_of(path));
         let number = parent.map_or(0, |parent| parent.created);
         let path = if sequential { format!("{path}{number:010}") } else { path.to_owned() };
-        self.is_there(&path, owner);
+        self.mark_present(&path, owner);
         path
     }
 
     /// Records that a znode exists.
-    pub fn is_there(&mut self, path: &str, owner: Option<usize>) {
+    pub fn mark_present(&mut self, path: &str, owner: Option<usize>) {
         if self.0.contains_key(path) || !path.starts_with('/') {
             return;
         }
@@ -94,7 +94,7 @@ impl Guess {
     }
 
     /// Records that a znode and its descendants do not exist.
-    pub fn is_absent(&mut self, path: &str) {
+    pub fn mark_absent(&mut self, path: &str) {
         let below = format!("{path}/");
         let gone: Vec<String> = self.0.keys().filter(|key| *key == path || key.starts_with(&below)).cloned().collect();
         // Children sort after their parents.
@@ -132,7 +132,7 @@ impl Guess {
     }
 }
 
-impl Default for Guess {
+impl Default for TreeModel {
     fn default() -> Self {
         Self::new()
     }

@@ -43,7 +43,7 @@ pub struct Range {
 
 /// Runs every seed of `range` against ZooKeeper 3.9.5 and `kind`, shrinks each divergence, and returns the seeds that
 /// diverged. `told` is called as each seed finishes.
-pub fn hunt(range: &Range, kind: &Kind, told: &(dyn Fn(u64, Option<Box<Divergence>>) + Sync)) -> Vec<u64> {
+pub fn run_seeds(range: &Range, kind: &Kind, told: &(dyn Fn(u64, Option<Box<Divergence>>) + Sync)) -> Vec<u64> {
     let next = AtomicU64::new(range.first);
     let failed = Mutex::new(Vec::new());
     let kinds = [&Kind::ZooKeeper395, kind];

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 
 use super::answer::{self, Frame};
 use super::request::Request;
-use super::step::{Hello, LastZxid, Password, Step, Which};
-use crate::client::{Connection, Granted, Handshake, Received, Reply};
+use super::step::{HandshakeSpec, LastZxid, Password, SessionChoice, Step};
+use crate::client::{ConnectResponse, Connection, Handshake, Received, Reply};
 use crate::wire::{self, Writer, code, frame, opcode};
 
 /// The number of clients in a plan.
@@ -76,8 +76,8 @@ impl Player {
         if self.slots[slot].connection.is_some() {
             return;
         }
-        let mut hello = Hello {
-            session: Which::Own,
+        let mut hello = HandshakeSpec {
+            session: SessionChoice::Own,
             password: Password::Right,
             timeout_ms: 700_000,
             last_zxid: LastZxid::Seen,
@@ -89,12 +89,12 @@ impl Player {
             self.connect(slot, &hello, &[], frames);
         }
         if self.slots[slot].connection.is_none() {
-            hello.session = Which::New;
+            hello.session = SessionChoice::New;
             self.connect(slot, &hello, &[], frames);
         }
     }
 
-    fn connect(&mut self, slot: usize, hello: &Hello, requests: &[Request], frames: &mut Vec<Frame>) {
+    fn connect(&mut self, slot: usize, hello: &HandshakeSpec, requests: &[Request], frames: &mut Vec<Frame>) {
         let handshake = self.handshake(slot, hello);
         let mut old = self.slots[slot].connection.take();
         // ZooKeeper loses track of a session's new connection if it notices the old one closing only afterwards.
@@ -124,19 +124,19 @@ impl Player {
         entry.password = granted.password;
         entry.connection = Some(connection);
         entry.receive(requests, frames);
-        if let Some(mut old) = old.filter(|_| hello.session == Which::Own) {
+        if let Some(mut old) = old.filter(|_| hello.session == SessionChoice::Own) {
             frames.push(end(&mut old));
         }
     }
 
-    fn handshake(&self, slot: usize, hello: &Hello) -> Handshake {
+    fn handshake(&self, slot: usize, hello: &HandshakeSpec) -> Handshake {
         let entry = &self.slots[slot];
         let (session_id, right) = match hello.session {
-            Which::New => (0, vec![0; 16]),
+            SessionChoice::New => (0, vec![0; 16]),
             // A slot that never had a session asks for a new one.
-            Which::Own if entry.session == 0 => (0, vec![0; 16]),
-            Which::Own => (entry.session, entry.password.clone()),
-            Which::Unknown(more) => {
+            SessionChoice::Own if entry.session == 0 => (0, vec![0; 16]),
+            SessionChoice::Own => (entry.session, entry.password.clone()),
+            SessionChoice::Unknown(more) => {
                 let unknown = entry.session.wrapping_add(more);
                 (unknown, wire::session_password(unknown).to_vec())
             }
@@ -249,11 +249,11 @@ fn is_last(frame: &Frame) -> bool {
     }
 }
 
-fn first_frame(connection: &mut Connection, frames: &mut Vec<Frame>) -> Option<Granted> {
+fn first_frame(connection: &mut Connection, frames: &mut Vec<Frame>) -> Option<ConnectResponse> {
     match connection.receive() {
         Received::Frame(bytes) => {
             frames.push(Frame::Granted(answer::granted(&bytes)));
-            Granted::decode(&bytes)
+            ConnectResponse::decode(&bytes)
         }
         Received::Closed => {
             frames.push(Frame::Closed);

@@ -10,7 +10,7 @@ use super::compare::Mapping;
 use super::generate::Generator;
 use super::play::{Outcome, Player};
 use super::pool;
-use super::request::{Op, Request, Spoil};
+use super::request::{Corruption, Op, Request};
 use super::step::{Plan, Profile, Step};
 use crate::four_letter;
 use crate::server::{Kind, Server, Settings};
@@ -57,7 +57,7 @@ pub fn settings(profile: Profile) -> Settings {
 /// The first divergence.
 pub fn explore(seed: u64, operations: usize, kinds: [&Kind; 2]) -> Result<(), Box<Divergence>> {
     let mut generator = Generator::new(seed);
-    let mut pair = Pair::start(generator.plan(seed), kinds);
+    let mut pair = ServerPair::start(generator.plan(seed), kinds);
     let mut said = 0;
     while said < operations {
         let step = generator.next_step();
@@ -73,7 +73,7 @@ pub fn explore(seed: u64, operations: usize, kinds: [&Kind; 2]) -> Result<(), Bo
 /// # Errors
 /// The first divergence.
 pub fn replay(plan: &Plan, kinds: [&Kind; 2]) -> Result<(), Box<Divergence>> {
-    let mut pair = Pair::start(Plan { steps: Vec::new(), ..plan.clone() }, kinds);
+    let mut pair = ServerPair::start(Plan { steps: Vec::new(), ..plan.clone() }, kinds);
     for step in &plan.steps {
         pair.play(step.clone())?;
     }
@@ -81,28 +81,28 @@ pub fn replay(plan: &Plan, kinds: [&Kind; 2]) -> Result<(), Box<Divergence>> {
 }
 
 /// Two new servers and the steps that have been sent to both.
-struct Pair {
+struct ServerPair {
     servers: [Server; 2],
     players: [Player; 2],
     mapping: Mapping,
-    said: Plan,
+    sent: Plan,
 }
 
-impl Pair {
+impl ServerPair {
     fn start(said: Plan, kinds: [&Kind; 2]) -> Self {
         let servers = thread::scope(|scope| {
             let starting = kinds.map(|kind| scope.spawn(|| Server::start(kind, settings(said.profile))));
             starting.map(|handle| handle.join().expect("the server starts (see the log above)"))
         });
         let players = [Player::new(servers[0].address()), Player::new(servers[1].address())];
-        Self { servers, players, mapping: Mapping::default(), said }
+        Self { servers, players, mapping: Mapping::default(), sent: said }
     }
 
     /// Runs one step on both servers and returns the first server's outcome.
     fn play(&mut self, step: Step) -> Result<Outcome, Box<Divergence>> {
         let answers = [self.players[0].play(&step), self.players[1].play(&step)];
         let any_order = step.requests().iter().any(|request| request.op == Op::CloseSession);
-        self.said.steps.push(step);
+        self.sent.steps.push(step);
         match compare(&mut self.mapping, &answers, any_order) {
             Ok(()) => {
                 let [first, _] = answers;
@@ -117,7 +117,7 @@ impl Pair {
             return Err(self.divergence(format!("at the end: {problem}"), answers));
         }
         // ZooKeeper overwrites a quota's usage node in place without updating its data size gauge.
-        let quota = self.said.steps.iter().flat_map(Step::requests).any(|request| names_usage(&request.op));
+        let quota = self.sent.steps.iter().flat_map(Step::requests).any(|request| touches_quota_usage(&request.op));
         compare_gauges(&self.servers, if quota { &GAUGES[1..] } else { &GAUGES })
             .map_err(|problem| self.divergence(problem, [Vec::new(), Vec::new()]))
     }
@@ -129,7 +129,7 @@ impl Pair {
                 logs = format!("{logs}; a {:?} ended with {status}:\n{}", server.kind(), server.log_tail(30));
             }
         }
-        Box::new(Divergence { plan: self.said.clone(), problem: problem + &logs, answers })
+        Box::new(Divergence { plan: self.sent.clone(), problem: problem + &logs, answers })
     }
 }
 
@@ -145,7 +145,7 @@ fn compare(mapping: &mut Mapping, answers: &[Outcome; 2], any_order: bool) -> Re
 
 /// Walks both trees as super user and compares every node.
 fn compare_trees(players: &mut [Player; 2], mapping: &mut Mapping) -> Result<(), (String, [Outcome; 2])> {
-    let ask = |op: Op| Request { xid: FINAL_XID, op, spoil: Spoil::No };
+    let ask = |op: Op| Request { xid: FINAL_XID, op, corruption: Corruption::No };
     let auth = Op::Auth { kind: 0, scheme: Some("digest".to_owned()), data: pool::super_auth() };
     let mut queue = VecDeque::from([vec![ask(auth)]]);
     let node = |path: &[u8]| {
@@ -193,9 +193,9 @@ fn children(outcome: &Outcome) -> Vec<Vec<u8>> {
     sets.flatten().filter_map(|name| if let Value::Bytes(name) = name { name.clone() } else { None }).collect()
 }
 
-fn names_usage(op: &Op) -> bool {
+fn touches_quota_usage(op: &Op) -> bool {
     match op {
-        Op::Multi { ops, .. } => ops.iter().any(names_usage),
+        Op::Multi { ops, .. } => ops.iter().any(touches_quota_usage),
         op => op.path().is_some_and(|path| path.as_ref().is_some_and(|path| path.ends_with(b"zookeeper_stats"))),
     }
 }
@@ -258,8 +258,8 @@ fn step_text(step: &Step) -> String {
 fn requests_text(requests: &[Request]) -> String {
     let texts: Vec<String> = requests
         .iter()
-        .map(|request| match &request.spoil {
-            Spoil::No => format!("[{}] {}", request.xid, readable(&format!("{:?}", request.op))),
+        .map(|request| match &request.corruption {
+            Corruption::No => format!("[{}] {}", request.xid, readable(&format!("{:?}", request.op))),
             spoil => format!("[{}] {} {spoil:?}", request.xid, readable(&format!("{:?}", request.op))),
         })
         .collect();

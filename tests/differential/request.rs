@@ -23,7 +23,7 @@ pub type AclList = Option<Vec<Acl>>;
 
 /// The `relativeZxid` of a setWatches request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Relative {
+pub enum RelativeZxid {
     /// The last zxid that this session has seen, minus this amount.
     Seen(i64),
     /// This exact zxid.
@@ -100,7 +100,7 @@ pub enum Op {
     },
     /// setWatches (three lists) or setWatches2 (five).
     SetWatches {
-        relative: Relative,
+        relative: RelativeZxid,
         lists: Vec<Option<Vec<Path>>>,
     },
     Sasl {
@@ -141,7 +141,7 @@ pub enum Op {
 
 /// How a request body is corrupted before it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Spoil {
+pub enum Corruption {
     /// The body is unchanged.
     No,
     /// This many bytes are removed from the end.
@@ -160,7 +160,7 @@ pub struct Request {
     /// The operation.
     pub op: Op,
     /// How the body is corrupted.
-    pub spoil: Spoil,
+    pub corruption: Corruption,
 }
 
 impl Request {
@@ -172,11 +172,11 @@ impl Request {
     /// Encodes the body and applies the corruption.
     pub fn body(&self, last_zxid: i64) -> Vec<u8> {
         let mut body = self.op.encode(last_zxid);
-        match &self.spoil {
-            Spoil::No => {}
-            Spoil::Truncate(count) => body.truncate(body.len().saturating_sub(*count)),
-            Spoil::Append(more) => body.extend_from_slice(more),
-            Spoil::Replace(place, byte) => {
+        match &self.corruption {
+            Corruption::No => {}
+            Corruption::Truncate(count) => body.truncate(body.len().saturating_sub(*count)),
+            Corruption::Append(more) => body.extend_from_slice(more),
+            Corruption::Replace(place, byte) => {
                 let count = body.len();
                 if count > 0 {
                     body[place % count] = *byte;
@@ -262,7 +262,7 @@ impl Op {
 
     /// Returns whether the request must be sent alone, because a server may close the connection after the reply, or
     /// reply out of order.
-    pub fn stands_alone(&self) -> bool {
+    pub fn must_be_sent_alone(&self) -> bool {
         matches!(
             self,
             Self::Auth { .. } | Self::Sasl { .. } | Self::CloseSession | Self::Unknown { .. } | Self::Check { .. }
@@ -297,8 +297,8 @@ impl Op {
             Self::Auth { kind, scheme, data } => put(text(w.int(*kind), scheme), data).done(),
             Self::SetWatches { relative, lists } => {
                 let zxid = match relative {
-                    Relative::Seen(less) => last_zxid.saturating_sub(*less),
-                    Relative::Exactly(zxid) => *zxid,
+                    RelativeZxid::Seen(less) => last_zxid.saturating_sub(*less),
+                    RelativeZxid::Exactly(zxid) => *zxid,
                 };
                 lists.iter().fold(w.long(zxid), put_paths).done()
             }

@@ -39,7 +39,7 @@ pub enum Step {
         /// The client that sends the step.
         slot: usize,
         /// The handshake.
-        hello: Hello,
+        hello: HandshakeSpec,
         /// The requests pipelined after the handshake.
         requests: Vec<Request>,
     },
@@ -56,9 +56,9 @@ pub enum Step {
 
 /// A handshake in which the server-dependent values are symbolic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hello {
+pub struct HandshakeSpec {
     /// The session to request.
-    pub session: Which,
+    pub session: SessionChoice,
     /// The password that is sent.
     pub password: Password,
     /// The requested session timeout.
@@ -75,7 +75,7 @@ pub struct Hello {
 
 /// The session that a handshake requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum SessionChoice {
     /// A new session.
     New,
     /// The slot's current session.

@@ -10,14 +10,14 @@ use super::Ensemble;
 use crate::four_letter;
 
 /// The log message that starts a run of mismatches. Repetitions have no `Value:`, or have `Last value:`.
-const BEGINS: &str = "Digests are not matching. Value is Zxid. Value:";
+const MISMATCH_START: &str = "Digests are not matching. Value is Zxid. Value:";
 /// The thread that loads the data from disk at startup.
 const LOADER: &str = "[main]";
 /// Log messages after which a learner's tree may be ahead of the transactions it receives, because it is reloaded from
 /// the leader or from disk.
-const REBUILDS: [&str; 2] = ["Getting a snapshot from leader", "Truncating log to get in sync with the leader"];
+const REBUILD_START: [&str; 2] = ["Getting a snapshot from leader", "Truncating log to get in sync with the leader"];
 /// The log message after which the tree must match again.
-const COMPLETE: &str = "Learner received NEWLEADER message";
+const REBUILD_END: &str = "Learner received NEWLEADER message";
 /// The log message that marks a new term.
 const ELECTED: &str = "LEADER ELECTION TOOK";
 /// The name of the counter in `mntr`.
@@ -36,7 +36,7 @@ impl Ensemble {
     /// If a running Java member does not report the counter in time.
     pub fn digest_mismatch_counts(&self) -> Vec<u64> {
         let count = |index: usize| {
-            if !self.member(index).kind().is_java() || !self.runs(index) {
+            if !self.member(index).kind().is_java() || !self.is_running(index) {
                 return 0;
             }
             self.wait_for("count of mismatches", |ensemble| {
@@ -64,11 +64,11 @@ fn mismatches(log: &str) -> Vec<String> {
     let mut is_loading = false;
     let mut found = Vec::new();
     for line in log.lines() {
-        if REBUILDS.iter().any(|text| line.contains(text)) {
+        if REBUILD_START.iter().any(|text| line.contains(text)) {
             is_loading = true;
-        } else if line.contains(COMPLETE) || line.contains(ELECTED) {
+        } else if line.contains(REBUILD_END) || line.contains(ELECTED) {
             is_loading = false;
-        } else if line.contains(BEGINS) && !is_loading && !line.contains(LOADER) {
+        } else if line.contains(MISMATCH_START) && !is_loading && !line.contains(LOADER) {
             found.push(line.to_owned());
         }
     }
@@ -81,13 +81,13 @@ mod tests {
 
     #[test]
     fn a_mismatch_is_legal_only_while_the_tree_is_built() {
-        let begins = |zxid: u32| format!("WARN DataTree - Message:{BEGINS}{zxid}\n");
+        let begins = |zxid: u32| format!("WARN DataTree - Message:{MISMATCH_START}{zxid}\n");
         let log = format!(
             "[main] {}{}INFO Learner - {} 0x1\n{}Message: Digests are not matching. Value is Zxid. Last value:2\n\
-             INFO Learner - {COMPLETE}\n{}",
+             INFO Learner - {REBUILD_END}\n{}",
             begins(0),
             begins(1),
-            REBUILDS[0],
+            REBUILD_START[0],
             begins(2),
             begins(3)
         );

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_dump_is_read() {
+    fn dump_output_is_parsed() {
         let text = "SessionTracker dump:\nGlobal Sessions(1):\n0x7\t30000ms\nephemeral nodes dump:\n\
                     Sessions with Ephemerals (1):\n0x7:\n\t/a\n\t/b\nConnections dump:\n0x8:\n\tx\n";
         let expected = BTreeMap::from([(7, BTreeSet::from(["/a".to_owned(), "/b".to_owned()]))]);

@@ -15,12 +15,12 @@ const FOOTER_LEN: usize = 16;
 
 /// Returns whether to fix the input that was mutated with `seed`. One in eight keeps its broken checksums, so that
 /// those are tested too.
-pub fn wanted(seed: u32) -> bool {
+pub fn should_fix(seed: u32) -> bool {
     !seed.is_multiple_of(8)
 }
 
 /// Fixes the checksums of a snapshot file's header, chunks, trailer and footer.
-pub fn snapshot_file(bytes: &mut [u8]) {
+pub fn fix_snapshot_file(bytes: &mut [u8]) {
     let Some(header) = bytes.get_mut(..BLOCK) else { return };
     put(header, 12, crc(0, &[&header[16..32]]));
     let mut chain = u32_at(header, 12);

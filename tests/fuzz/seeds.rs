@@ -18,7 +18,7 @@ use proto::record::{
     MultiReadRequest, MultiRequest, MultiResponse, MultiResult, PASSWORD_LEN, ReconfigRequest, Request, SaslRequest,
     SetAclRequest, SetDataRequest, SetDataResponse, SetWatches2, Stat,
 };
-use storage::record::{BATCH_HEADER_LEN, Batch, Home, Position, encode_record, record_len};
+use storage::record::{BATCH_HEADER_LEN, Batch, Position, SegmentId, encode_record, record_len};
 use storage::segment::{BATCHES_AT, Header};
 use storage::snapshot::SnapshotWriter;
 use storage::{Disk, MemDisk, Register};
@@ -315,7 +315,7 @@ fn dictionary() -> String {
 
 /// Returns a segment of three batches with two records each. The target also accepts batches without a segment header.
 fn segment() -> Vec<u8> {
-    let home = Home { salt: 3, index: 1 };
+    let home = SegmentId { salt: 3, index: 1 };
     let mut bytes = vec![0; BATCHES_AT as usize];
     Header { home, segment_len: 65536, prev_seq: 0, prev_end: 0, link: 5, cut: 0 }.encode(&mut bytes);
     let mut chain = 5;

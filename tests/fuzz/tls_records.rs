@@ -7,12 +7,12 @@
 
 use std::sync::{Arc, LazyLock};
 
-use net::tls::{Opened, Session};
+use net::tls::{Decrypted, Session};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, ServerConfig};
 use tls::store::{self, Store};
-use tls::verify::{Clients, Servers};
+use tls::verify::{ClientVerifier, ServerVerifier};
 
 use crate::null_cipher::{TAG, TLS12, TLS13};
 
@@ -93,16 +93,16 @@ impl Side {
     /// Decrypts up to the first record that has data, like a connection that writes between two reads.
     fn receive(&mut self, count: usize, outgoing: &mut Vec<u8>) -> bool {
         self.received.extend(self.in_flight.drain(..count.min(self.in_flight.len())));
-        let (used, opened) = self.session.open(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
+        let (used, opened) = self.session.decrypt(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
         self.received.drain(..used);
-        let has_data = opened == Ok(Opened::Bytes);
+        let has_data = opened == Ok(Decrypted::Bytes);
         self.failure = opened.err();
         has_data
     }
 
     fn write(&mut self, count: u8, outgoing: &mut Vec<u8>) {
         let plain: Vec<u8> = (0..count).collect();
-        if self.session.seal(&plain, &mut self.received, outgoing).is_ok() {
+        if self.session.encrypt(&plain, &mut self.received, outgoing).is_ok() {
             self.written.extend(plain);
         }
     }
@@ -128,7 +128,7 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
             RECEIVE => _ = side.receive(count.into(), &mut other.in_flight),
             WRITE if !side.session.is_handshaking() => side.write(count, &mut other.in_flight),
             CLOSE if !side.session.is_handshaking() => {
-                _ = side.session.seal_end(&mut side.received, &mut other.in_flight);
+                _ = side.session.send_close_notify(&mut side.received, &mut other.in_flight);
             }
             FORGE => {
                 if let [kind, payload @ ..] = forged() {
@@ -159,12 +159,12 @@ fn configs(options: u8) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
         .with_protocol_versions(&[suite.version()])
         .expect("it has a suite")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers::new(chain, &provider, false)))
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(chain, &provider, false)))
         .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&identity));
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[suite.version()])
         .expect("it has a suite")
-        .with_client_cert_verifier(Arc::new(Clients::new(chain, &provider, true)))
+        .with_client_cert_verifier(Arc::new(ClientVerifier::new(chain, &provider, true)))
         .with_cert_resolver(identity);
     client.max_fragment_size = (options & FRAGMENT != 0).then_some(32);
     server.max_fragment_size = client.max_fragment_size;
@@ -194,7 +194,7 @@ mod tests {
 
     /// rustls limits the size of a message, but not the headers and padding of the records that carry it.
     #[test]
-    fn a_message_in_tiny_records_is_held_only_up_to_a_bound() {
+    fn buffering_of_a_message_in_tiny_records_is_bounded() {
         let failure_after = |records| {
             // Forged records go to the front: this header of a 60 KiB message arrives first.
             let message = [forge(SERVER, &[22, 0, TAG]).repeat(records), forge(SERVER, &[22, 24, 0, 240, 0, TAG])];

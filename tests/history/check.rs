@@ -24,7 +24,7 @@ const SHOWN_MAX: usize = 30;
 
 /// The optional guarantees that an ensemble must provide under the faults of a scenario.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Promises {
+pub struct Guarantees {
     /// A read after a sync sees every write acknowledged before the sync. ZooKeeper does not guarantee this. A leader
     /// resumed after SIGSTOP answers without consulting a quorum. Also, any leader handles its own clients' sync as a
     /// read, which can overtake a commit that a follower has already applied.
@@ -33,18 +33,18 @@ pub struct Promises {
 
 /// Returns a description of each violation. `end` is the members' final state, read while the load's sessions were
 /// open.
-pub fn judge(history: &History, end: &Dump, promises: Promises) -> Vec<String> {
-    let case = Case::new(history, end);
+pub fn violations(history: &History, end: &Dump, promises: Guarantees) -> Vec<String> {
+    let case = HistoryIndex::new(history, end);
     let mut broken = Vec::new();
     broken.extend(order::real_time(&case));
     broken.extend(order::one_txn_one_zxid(&case));
-    broken.extend(order::numbers_rise(&case));
-    broken.extend(nodes::versions_count(&case));
+    broken.extend(order::sequence_numbers_increase(&case));
+    broken.extend(nodes::versions_match_writes(&case));
     broken.extend(nodes::data_has_one_origin(&case));
     broken.extend(nodes::end_is_explained(&case));
-    broken.extend(sessions::replies_rise(&case));
-    broken.extend(sessions::reads_keep_up(&case));
-    broken.extend(sessions::ephemerals_live_as_sessions(&case));
+    broken.extend(sessions::reply_zxids_are_monotonic(&case));
+    broken.extend(sessions::reads_are_not_stale(&case));
+    broken.extend(sessions::ephemerals_match_sessions(&case));
     if promises.sync_is_strict {
         broken.extend(sessions::syncs_catch_up(&case));
     }
@@ -57,8 +57,8 @@ pub fn judge(history: &History, end: &Dump, promises: Promises) -> Vec<String> {
 ///
 /// # Panics
 /// If it has any. The message lists them.
-pub fn assert_kept(history: &History, end: &Dump, promises: Promises) {
-    let broken = judge(history, end, promises);
+pub fn assert_consistent(history: &History, end: &Dump, promises: Guarantees) {
+    let broken = violations(history, end, promises);
     let shown: Vec<_> = broken.iter().take(SHOWN_MAX).map(String::as_str).collect();
     assert!(
         broken.is_empty(),
@@ -70,7 +70,7 @@ pub fn assert_kept(history: &History, end: &Dump, promises: Promises) {
 }
 
 /// A history and the final state, with the writes indexed by path.
-struct Case<'a> {
+struct HistoryIndex<'a> {
     history: &'a History,
     end: &'a Dump,
     /// For each path, the acknowledged creates and sets, in zxid order.
@@ -90,10 +90,10 @@ struct Removal {
     upto: i64,
 }
 
-impl<'a> Case<'a> {
+impl<'a> HistoryIndex<'a> {
     fn new(history: &'a History, end: &'a Dump) -> Self {
         let mut case = Self { history, end, puts: BTreeMap::new(), removals: BTreeMap::new(), lost: BTreeMap::new() };
-        let seen = Seen::new(history);
+        let seen = SeenZxids::new(history);
         for call in &history.calls {
             match (&call.request, &call.answer) {
                 (Request::Get { .. } | Request::Close, _) | (_, Answer::Refused { .. }) => {}
@@ -140,9 +140,9 @@ impl<'a> Case<'a> {
 }
 
 /// The highest zxid that any client had seen in a reply, over time.
-struct Seen(Vec<(Duration, i64)>);
+struct SeenZxids(Vec<(Duration, i64)>);
 
-impl Seen {
+impl SeenZxids {
     fn new(history: &History) -> Self {
         let mut replies: Vec<(Duration, i64)> =
             history.calls.iter().filter_map(|call| call.zxid().map(|zxid| (call.returned, zxid))).collect();
@@ -168,7 +168,7 @@ impl Seen {
 fn written(request: &Request) -> Vec<&str> {
     match request {
         Request::Create { path, .. } | Request::Set { path, .. } => vec![path],
-        Request::Both { paths, .. } => paths.iter().map(String::as_str).collect(),
+        Request::SetBoth { paths, .. } => paths.iter().map(String::as_str).collect(),
         Request::Delete { .. } | Request::Get { .. } | Request::Close => Vec::new(),
     }
 }
@@ -176,7 +176,7 @@ fn written(request: &Request) -> Vec<&str> {
 /// Returns the data that a request writes.
 fn data_of(request: &Request) -> Option<&str> {
     match request {
-        Request::Create { data, .. } | Request::Set { data, .. } | Request::Both { data, .. } => Some(data),
+        Request::Create { data, .. } | Request::Set { data, .. } | Request::SetBoth { data, .. } => Some(data),
         Request::Delete { .. } | Request::Get { .. } | Request::Close => None,
     }
 }

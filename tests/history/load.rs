@@ -21,7 +21,7 @@ use crate::wire::{Reader, Stat, Writer, code, opcode};
 const KEYS: usize = 8;
 /// How long a client waits for a reply before it tries another member. A timeout is a legal outcome, so the value does
 /// not affect correctness.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Long enough for any election and restart on a loaded machine.
 const SESSION_TIMEOUT_MS: i32 = 90_000;
 /// How long a client keeps looking for a member that accepts it. Only a hang reaches this.
@@ -51,7 +51,7 @@ impl Load {
         // Each load has its own znodes, because its history does not include the writes of other loads.
         static LOADS: AtomicUsize = AtomicUsize::new(0);
         let root = format!("/load{}", LOADS.fetch_add(1, Ordering::Relaxed));
-        let (mut first, _) = search(addresses, 0, None);
+        let (mut first, _) = connect_to_any(addresses, 0, None);
         for folder in ["", "/key", "/sequential", "/ephemeral"] {
             let path = format!("{root}{folder}");
             first.create(&path, b"", 0).unwrap_or_else(|code| panic!("create {path}: {code}"));
@@ -133,7 +133,7 @@ impl Client {
         ending: Arc<AtomicBool>,
     ) -> Self {
         let member = index % addresses.len();
-        let (session, member) = search(&addresses, member, None);
+        let (session, member) = connect_to_any(&addresses, member, None);
         let random = Random::new(seed ^ (index as u64) << 32);
         let (ephemerals, calls, expired) = Default::default();
         Self { index, root, addresses, random, origin, ending, session, member, next: 0, ephemerals, calls, expired }
@@ -176,7 +176,7 @@ impl Client {
             },
             3 => Request::Create { path, data, is_ephemeral: false, is_sequential: false },
             4 => Request::Delete { path },
-            5 => Request::Both { paths: [path, format!("{root}/key/{}", (place + step) % KEYS)], data },
+            5 => Request::SetBoth { paths: [path, format!("{root}/key/{}", (place + step) % KEYS)], data },
             6 => Request::Get { path, is_synced: false },
             7 => Request::Get { path, is_synced: true },
             _ => self.choose_ephemeral(data),
@@ -228,12 +228,12 @@ impl Client {
 
     fn begin_session(&mut self) {
         self.ephemerals.clear();
-        (self.session, self.member) = search(&self.addresses, self.member, None);
+        (self.session, self.member) = connect_to_any(&self.addresses, self.member, None);
     }
 
     fn reconnect(&mut self) {
         let next = (self.member + 1) % self.addresses.len();
-        let (session, member) = search(&self.addresses, next, Some(&self.session));
+        let (session, member) = connect_to_any(&self.addresses, next, Some(&self.session));
         if session.id() == 0 {
             // The session may instead have been closed by a request whose reply was lost. The checker handles that.
             self.expired.push(self.session.id());
@@ -246,12 +246,12 @@ impl Client {
 
 /// Tries the members in turn, starting at `first`, until one accepts the handshake. When resuming `old`, the returned
 /// session has id 0 if it has expired.
-fn search(addresses: &[SocketAddr], first: usize, old: Option<&Session>) -> (Session, usize) {
+fn connect_to_any(addresses: &[SocketAddr], first: usize, old: Option<&Session>) -> (Session, usize) {
     let fresh = || Handshake { timeout_ms: SESSION_TIMEOUT_MS, ..Handshake::default() };
-    let (handshake, deadline) = (old.map_or_else(fresh, Session::again), Instant::now() + SEARCH_LIMIT);
+    let (handshake, deadline) = (old.map_or_else(fresh, Session::resume_handshake), Instant::now() + SEARCH_LIMIT);
     for attempt in 0.. {
         let member = (first + attempt) % addresses.len();
-        match Session::handshake_within(addresses[member], &handshake, PATIENCE) {
+        match Session::handshake_within(addresses[member], &handshake, REPLY_TIMEOUT) {
             Ok(session) if old.is_some() || session.id() != 0 => return (session, member),
             _ => assert!(Instant::now() < deadline, "no member accepted the client within {SEARCH_LIMIT:?}"),
         }
@@ -270,7 +270,7 @@ fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
         }
         Request::Set { path, data, version } => (opcode::SET_DATA, set_data(path, data, *version)),
         Request::Delete { path } => (opcode::DELETE, Writer::new().string(path).int(-1).done()),
-        Request::Both { paths, data } => {
+        Request::SetBoth { paths, data } => {
             let mut body = Writer::new();
             for path in paths {
                 body = body.int(opcode::SET_DATA).byte(0).int(-1).raw(&set_data(path, data, -1));
@@ -294,7 +294,7 @@ fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
         return Ok(Answer::Refused { zxid, code: reply.err });
     }
     let (nodes, data) =
-        understand(request, &reply.body).unwrap_or_else(|| panic!("cannot decode the reply to {request:?}"));
+        decode_reply(request, &reply.body).unwrap_or_else(|| panic!("cannot decode the reply to {request:?}"));
     Ok(match nodes {
         Outcome::Nodes(nodes) => Answer::Done { zxid, nodes, data },
         Outcome::Refused(code) => Answer::Refused { zxid, code },
@@ -307,13 +307,13 @@ enum Outcome {
     Refused(i32),
 }
 
-fn understand(request: &Request, body: &[u8]) -> Option<(Outcome, Option<String>)> {
+fn decode_reply(request: &Request, body: &[u8]) -> Option<(Outcome, Option<String>)> {
     let mut reader = Reader::new(body);
     let nodes = match request {
         Request::Create { .. } => vec![(reader.string()?, Stat::read(&mut reader)?)],
         Request::Set { path, .. } => vec![(path.clone(), Stat::read(&mut reader)?)],
         Request::Delete { .. } | Request::Close => Vec::new(),
-        Request::Both { paths, .. } => return both(paths, &mut reader).map(|outcome| (outcome, None)),
+        Request::SetBoth { paths, .. } => return decode_multi(paths, &mut reader).map(|outcome| (outcome, None)),
         Request::Get { path, .. } => {
             let data = reader.buffer()?.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
             let stat = Stat::read(&mut reader)?;
@@ -323,7 +323,7 @@ fn understand(request: &Request, body: &[u8]) -> Option<(Outcome, Option<String>
     Some((Outcome::Nodes(nodes), None))
 }
 
-fn both(paths: &[String; 2], reader: &mut Reader<'_>) -> Option<Outcome> {
+fn decode_multi(paths: &[String; 2], reader: &mut Reader<'_>) -> Option<Outcome> {
     let (mut nodes, mut refused) = (Vec::new(), None);
     for path in paths {
         let (op, _done, _code) = (reader.int()?, reader.byte()?, reader.int()?);
@@ -351,11 +351,11 @@ impl Sessions {
     /// If a session has expired, or the member does not serve.
     pub fn close(self, address: SocketAddr) {
         for session in self.0 {
-            let (mut moved, _) = search(&[address], 0, Some(&session));
+            let (mut moved, _) = connect_to_any(&[address], 0, Some(&session));
             assert_eq!(moved.id(), session.id(), "the session expired before it could be closed");
             // A leader change may close the connection first. Then retry, unless the session turns out to be closed.
             while moved.id() != 0 && moved.try_call(opcode::CLOSE_SESSION, &[]).is_err() {
-                (moved, _) = search(&[address], 0, Some(&session));
+                (moved, _) = connect_to_any(&[address], 0, Some(&session));
             }
         }
     }

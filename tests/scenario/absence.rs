@@ -8,10 +8,10 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::sync::Sync;
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::history::load::Load;
 
 /// The number of writes during a short absence.
@@ -25,15 +25,15 @@ const STOPPED_FOR: Duration = Duration::from_secs(5);
 pub fn short(run: &Run) {
     // Make the leader keep every transaction in memory, so that it has all that a killed follower lacks.
     let mut ensemble = run.start(Settings::new().line("commitLogCount", 1_000_000));
-    each_leads(&mut ensemble, run, Promises { sync_is_strict: true }, |ensemble, load, follower| {
-        let step = Step::begin("short absence");
+    each_leads(&mut ensemble, run, Guarantees { sync_is_strict: true }, |ensemble, load, follower| {
+        let step = StepTimer::begin("short absence");
         ensemble.kill(follower);
         load.wait_for_writes(SHORT);
         ensemble.restart(follower);
         ensemble.check_first_sync(follower, &[Sync::Diff]);
         load.wait_for_writes(SHORT);
         drop(step);
-        let _step = Step::begin("wiped");
+        let _step = StepTimer::begin("wiped");
         ensemble.kill(follower);
         ensemble.wipe(follower);
         load.wait_for_writes(SHORT);
@@ -50,8 +50,8 @@ pub fn short(run: &Run) {
 pub fn long(run: &Run) {
     let settings = Settings::new().line("snapCount", 300).line("commitLogCount", 500);
     let mut ensemble = run.start(settings);
-    each_leads(&mut ensemble, run, Promises { sync_is_strict: true }, |ensemble, load, follower| {
-        let _step = Step::begin("long absence");
+    each_leads(&mut ensemble, run, Guarantees { sync_is_strict: true }, |ensemble, load, follower| {
+        let _step = StepTimer::begin("long absence");
         ensemble.kill(follower);
         load.wait_for_writes(LONG);
         ensemble.restart(follower);
@@ -64,11 +64,11 @@ pub fn long(run: &Run) {
 /// Stops a follower until the others consider it failed, and resumes it. Then does the same to the leader.
 pub fn stopped(run: &Run) {
     let mut ensemble = run.start(Settings::new());
-    each_leads(&mut ensemble, run, Promises::default(), |ensemble, load, follower| {
-        let step = Step::begin("a stopped follower");
+    each_leads(&mut ensemble, run, Guarantees::default(), |ensemble, load, follower| {
+        let step = StepTimer::begin("a stopped follower");
         stop_for_long(ensemble, load, follower);
         drop(step);
-        let _step = Step::begin("a stopped leader");
+        let _step = StepTimer::begin("a stopped leader");
         let leader = ensemble.wait_for_leader();
         stop_for_long(ensemble, load, leader);
     });
@@ -86,10 +86,10 @@ fn stop_for_long(ensemble: &mut Ensemble, load: &Load, index: usize) {
 
 /// Makes each voter the leader in turn, starts a new load, and calls `away` on the next member (a follower or
 /// observer).
-fn each_leads(ensemble: &mut Ensemble, run: &Run, promises: Promises, away: impl Fn(&mut Ensemble, &Load, usize)) {
+fn each_leads(ensemble: &mut Ensemble, run: &Run, promises: Guarantees, away: impl Fn(&mut Ensemble, &Load, usize)) {
     for leader in 0..ensemble.voters() {
         println!("  member {leader} leads");
-        let step = Step::begin("elect the chosen leader");
+        let step = StepTimer::begin("elect the chosen leader");
         ensemble.make_leader(leader);
         drop(step);
         let load = load(ensemble, run);

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::history::load::Load;
 
 /// The number of writes during each fault, and after it.
@@ -25,15 +25,15 @@ pub fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new().disks_that_stall());
     let load = load(&ensemble, run);
     let leader = ensemble.wait_for_agreement();
-    stand_still(&ensemble, &load, (leader + 1) % ensemble.voters());
-    stand_still(&ensemble, &load, ensemble.wait_for_agreement());
+    stall(&ensemble, &load, (leader + 1) % ensemble.voters());
+    stall(&ensemble, &load, ensemble.wait_for_agreement());
     slow_down(&ensemble, &load, ensemble.wait_for_agreement());
-    conclude(&mut ensemble, load, Promises::default());
+    conclude(&mut ensemble, load, Guarantees::default());
 }
 
-fn stand_still(ensemble: &Ensemble, load: &Load, index: usize) {
+fn stall(ensemble: &Ensemble, load: &Load, index: usize) {
     let leads = ensemble.wait_for_agreement() == index;
-    let step = Step::begin(if leads { "the leader's disk is stalled" } else { "a follower's disk is stalled" });
+    let step = StepTimer::begin(if leads { "the leader's disk is stalled" } else { "a follower's disk is stalled" });
     let stall = ensemble.stall_disk(index);
     load.wait_for_writes(WRITES);
     if leads && !ensemble.member(index).kind().is_java() {
@@ -43,13 +43,13 @@ fn stand_still(ensemble: &Ensemble, load: &Load, index: usize) {
     }
     drop(stall);
     drop(step);
-    let _step = Step::begin("the disk resumes");
+    let _step = StepTimer::begin("the disk resumes");
     ensemble.wait_for_agreement();
     load.wait_for_writes(WRITES);
 }
 
 fn slow_down(ensemble: &Ensemble, load: &Load, index: usize) {
-    let _step = Step::begin("the leader's disk is slow");
+    let _step = StepTimer::begin("the leader's disk is slow");
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

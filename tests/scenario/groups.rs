@@ -4,9 +4,9 @@
 //! Invariant: the number of members does not matter. The last two can serve without all the others, and the others
 //! cannot serve without them.
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 
 /// The number of writes with each quorum.
 const WRITES: usize = 50;
@@ -25,27 +25,27 @@ pub fn run(run: &Run) {
     let load = load(&ensemble, run);
     load.wait_for_writes(WRITES);
     let (group, last) = ((0..voters - 2).collect::<Vec<usize>>(), [voters - 2, voters - 1]);
-    let step = Step::begin("the last two are a quorum");
+    let step = StepTimer::begin("the last two are a quorum");
     without(&mut ensemble, &group, |ensemble| {
         ensemble.wait_for_leader();
         load.wait_for_writes(WRITES);
     });
     drop(step);
-    let step = Step::begin("one group is not a quorum");
+    let step = StepTimer::begin("one group is not a quorum");
     without(&mut ensemble, &last, |ensemble| {
         ensemble.wait_for("end of service", |ensemble| {
             (0..ensemble.size()).all(|index| ensemble.mode(index).is_none()).then_some(())
         });
     });
     drop(step);
-    let step = Step::begin("the first member alone carries its group");
+    let step = StepTimer::begin("the first member alone carries its group");
     let light: Vec<usize> = (1..voters - 1).collect();
     without(&mut ensemble, &light, |ensemble| {
         ensemble.wait_for_leader();
         load.wait_for_writes(WRITES);
     });
     drop(step);
-    conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
 }
 
 /// Kills `members`, runs `then`, and restarts them.

@@ -5,9 +5,9 @@
 //!
 //! Invariant: under every cut, a quorum of members can still communicate in both directions.
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::history::load::Load;
 use crate::network::{self, Network};
 use crate::random::Random;
@@ -24,44 +24,44 @@ struct Cut {
     /// Returns the links to cut, given the leader and the other members.
     links: fn(usize, &[usize]) -> Vec<Links>,
     /// Returns the member that cannot serve during the cut, given the leader and the first other member.
-    loser: fn(usize, usize) -> Option<usize>,
+    isolated: fn(usize, usize) -> Option<usize>,
 }
 
 const CUTS: [Cut; 7] = [
     Cut {
         what: "the leader is isolated",
         links: |leader, others| both(&[leader], others),
-        loser: |leader, _| Some(leader),
+        isolated: |leader, _| Some(leader),
     },
     Cut {
         what: "all packets from the leader are dropped",
         links: |leader, others| vec![(vec![leader], others.to_vec())],
-        loser: |leader, _| Some(leader),
+        isolated: |leader, _| Some(leader),
     },
     Cut {
         what: "all packets to the leader are dropped",
         links: |leader, others| vec![(others.to_vec(), vec![leader])],
-        loser: |leader, _| Some(leader),
+        isolated: |leader, _| Some(leader),
     },
     Cut {
         what: "the leader and one follower are partitioned",
         links: |leader, others| both(&[leader], &others[..1]),
-        loser: |_, other| Some(other),
+        isolated: |_, other| Some(other),
     },
     Cut {
         what: "packets from the leader to one follower are dropped",
         links: |leader, others| vec![(vec![leader], vec![others[0]])],
-        loser: |_, other| Some(other),
+        isolated: |_, other| Some(other),
     },
     Cut {
         what: "packets from one follower to the leader are dropped",
         links: |leader, others| vec![(vec![others[0]], vec![leader])],
-        loser: |_, other| Some(other),
+        isolated: |_, other| Some(other),
     },
     Cut {
         what: "two followers are partitioned",
         links: |_, others| both(&others[..1], &others[1..2]),
-        loser: |_, _| None,
+        isolated: |_, _| None,
     },
 ];
 
@@ -76,22 +76,22 @@ pub fn run(run: &Run) {
         let load = load(&ensemble, run);
         let (mut random, mut left) = (Random::new(run.seed), CUTS.to_vec());
         while !left.is_empty() {
-            go_through(left.swap_remove(random.below(left.len())), &ensemble, network, &load);
+            run_cut(left.swap_remove(random.below(left.len())), &ensemble, network, &load);
         }
-        conclude(&mut ensemble, load, Promises::default());
+        conclude(&mut ensemble, load, Guarantees::default());
     });
 }
 
-fn go_through(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
+fn run_cut(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
     let leader = ensemble.wait_for_agreement();
     let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
-    let step = Step::begin(cut.what);
+    let step = StepTimer::begin(cut.what);
     for (senders, receivers) in (cut.links)(leader, &others) {
         for sender in senders {
             receivers.iter().for_each(|receiver| network.cut(sender, *receiver));
         }
     }
-    if let Some(loser) = (cut.loser)(leader, others[0]) {
+    if let Some(loser) = (cut.isolated)(leader, others[0]) {
         ensemble.wait_for("end of service on the partitioned member", |ensemble| {
             ensemble.mode(loser).is_none().then_some(())
         });
@@ -99,7 +99,7 @@ fn go_through(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
     load.wait_for_writes(WRITES);
     drop(step);
     network.heal();
-    let _step = Step::begin("agreement");
+    let _step = StepTimer::begin("agreement");
     let next = ensemble.wait_for_agreement();
     load.wait_for_writes(WRITES);
     println!("  leader before: member {leader}, after: member {next}");

@@ -3,15 +3,15 @@
 //!
 //! Invariant: no client loses its session, and every member reports the requested membership.
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::wire::{Reader, Writer, opcode};
 
 /// The number of writes between two reconfigurations.
 const WRITES: usize = 50;
 /// Retryable errors: no quorum of the new members is in sync yet, or another reconfiguration is in progress.
-const NOT_YET: [i32; 2] = [-13, -14];
+const RETRYABLE_ERRORS: [i32; 2] = [-13, -14];
 
 /// Runs the scenario.
 pub fn run(run: &Run) {
@@ -24,19 +24,19 @@ pub fn run(run: &Run) {
     for index in followers.chain([leader]).collect::<Vec<_>>() {
         let helper = (index + 1) % ensemble.voters();
         let sid = (index + 1).to_string();
-        let step = Step::begin(if index == leader { "the first leader leaves" } else { "a member leaves" });
-        let left = change(&ensemble, helper, None, Some(&sid));
+        let step = StepTimer::begin(if index == leader { "the first leader leaves" } else { "a member leaves" });
+        let left = reconfigure(&ensemble, helper, None, Some(&sid));
         assert!(!left.contains(&format!("server.{sid}=")), "{left}");
         ensemble.wait_for("leader among the remaining members", |ensemble| {
             ensemble.leader().filter(|leads| *leads != index)
         });
         load.wait_for_writes(WRITES);
         drop(step);
-        let _step = Step::begin("the member rejoins without data");
+        let _step = StepTimer::begin("the member rejoins without data");
         ensemble.kill(index);
         ensemble.wipe(index);
         ensemble.restart(index);
-        let joined = change(&ensemble, helper, Some(&ensemble.line(index)), None);
+        let joined = reconfigure(&ensemble, helper, Some(&ensemble.line(index)), None);
         assert!(joined.contains(&format!("server.{sid}=")), "{joined}");
         load.wait_for_writes(WRITES);
         for member in 0..ensemble.size() {
@@ -46,11 +46,11 @@ pub fn run(run: &Run) {
             });
         }
     }
-    conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
 }
 
 /// Retries a reconfiguration until it succeeds, and returns the new configuration.
-fn change(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: Option<&str>) -> String {
+fn reconfigure(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: Option<&str>) -> String {
     let text = |text: Option<&str>| text.map(str::as_bytes).map(<[u8]>::to_vec);
     let (joining, leaving) = (text(joining), text(leaving));
     let body = Writer::new().buffer(joining.as_deref()).buffer(leaving.as_deref()).buffer(None).long(-1).done();
@@ -59,7 +59,12 @@ fn change(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: O
         // The reply can be lost if the leader removes itself. Repeating the request is harmless.
         let reply = session.try_call(opcode::RECONFIG, &body).ok()?;
         if reply.err != 0 {
-            assert!(NOT_YET.contains(&reply.err), "reconfig failed with error {}\n{}", reply.err, ensemble.logs());
+            assert!(
+                RETRYABLE_ERRORS.contains(&reply.err),
+                "reconfig failed with error {}\n{}",
+                reply.err,
+                ensemble.logs()
+            );
             return None;
         }
         // The session is not closed, because a leader that removes itself closes the connection.

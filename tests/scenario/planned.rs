@@ -3,11 +3,11 @@
 //! Invariant: clients of other members keep their sessions. If all members are Ringkeeper, they also keep their
 //! connections.
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::client::Session;
 use crate::ensemble::{Ensemble, Settings};
 use crate::four_letter;
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::wire::{Writer, opcode};
 
 /// The number of writes between two leader changes.
@@ -15,9 +15,9 @@ const WRITES: usize = 50;
 /// The number of leader changes.
 const CHANGES: usize = 3;
 /// An initial zxid counter that a Ringkeeper leader exhausts quickly. Ringkeeper hands over at 0xf0000000.
-const OUR_END: u64 = 0xefff_ff00;
+const RINGKEEPER_INITIAL_COUNTER: u64 = 0xefff_ff00;
 /// The equivalent for a Java leader, which uses the counter's full range.
-const JAVA_END: u64 = 0xffff_ff00;
+const JAVA_INITIAL_COUNTER: u64 = 0xffff_ff00;
 
 /// Sends SIGTERM to successive leaders.
 pub fn stopped(run: &Run) {
@@ -29,21 +29,21 @@ pub fn stopped(run: &Run) {
         let leader = ensemble.wait_for_leader();
         let others = (0..ensemble.size()).filter(|index| *index != leader);
         let held: Vec<Session> = others.map(|index| ensemble.session(index)).collect();
-        let step = Step::begin("the leader stops");
+        let step = StepTimer::begin("the leader stops");
         ensemble.terminate(leader);
         for session in held {
-            outlives(&ensemble, session);
+            assert_survives(&ensemble, session);
         }
         drop(step);
         load.wait_for_writes(WRITES);
-        let _step = Step::begin("the old leader rejoins");
+        let _step = StepTimer::begin("the old leader rejoins");
         ensemble.restart(leader);
     }
-    conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
 }
 
 /// Checks that a session survived the leader change. If all members are Ringkeeper, its connection must survive too.
-fn outlives(ensemble: &Ensemble, mut session: Session) {
+fn assert_survives(ensemble: &Ensemble, mut session: Session) {
     if has_java(ensemble) {
         return ensemble.moved(&session, ensemble.wait_for_leader()).close();
     }
@@ -56,7 +56,7 @@ fn outlives(ensemble: &Ensemble, mut session: Session) {
 /// Starts each epoch near the end of its counter range, so that successive leaders exhaust it.
 pub fn epoch_ends(run: &Run) {
     let ours = run.kinds.iter().position(|kind| !kind.is_java());
-    let first = if ours.is_some() { OUR_END } else { JAVA_END };
+    let first = if ours.is_some() { RINGKEEPER_INITIAL_COUNTER } else { JAVA_INITIAL_COUNTER };
     let mut ensemble = run.start(Settings::new().property("zookeeper.testingonly.initialZxid", first));
     if has_java(&ensemble)
         && let Some(ours) = ours.filter(|index| *index < ensemble.voters())
@@ -67,12 +67,12 @@ pub fn epoch_ends(run: &Run) {
     let before = epoch(&ensemble);
     // In a mixed ensemble, the next leader may be a Java member, whose limit is much further away.
     let changes = if ours.is_some() && has_java(&ensemble) { 1 } else { CHANGES as i64 };
-    let step = Step::begin("zxid counters run out");
+    let step = StepTimer::begin("zxid counters run out");
     while epoch(&ensemble) < before + changes {
         load.wait_for_writes(WRITES);
     }
     drop(step);
-    conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
 }
 
 /// Returns the epoch of the leader's last applied transaction. Uses `srvr`, because a session's connection may close at

@@ -3,9 +3,9 @@
 //!
 //! Invariant: a quorum always has all the data, because a member is replaced only after the previous one serves again.
 
-use super::{Run, Step, Witness, conclude, load};
+use super::{Run, StepTimer, Witness, conclude, load};
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::server::Kind;
 
 /// The number of writes between two replacements.
@@ -17,12 +17,12 @@ pub fn run(run: &Run) {
     let mut held = ensemble.session(0);
     held.create("/held", b"", 1).expect("the znode does not exist yet");
     let load = load(&ensemble, run);
-    let witness = Witness::call(run, &ensemble);
+    let witness = Witness::start(run, &ensemble);
     let forth: Vec<Kind> = vec![run.other.clone(); ensemble.size()];
     for kinds in [&forth, &run.kinds] {
         for (index, kind) in kinds.iter().enumerate() {
             println!("  member {index}: {} -> {kind}", ensemble.member(index).kind());
-            let _step = Step::begin("replaced");
+            let _step = StepTimer::begin("replaced");
             ensemble.replace(index, kind);
             load.wait_for_writes(WRITES);
             held = visit_all(&ensemble, held);
@@ -33,7 +33,7 @@ pub fn run(run: &Run) {
     println!("  final leader: member {leader}");
     held.delete("/held", -1).expect("the ephemeral znode still exists");
     held.close();
-    conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
 }
 
 /// Moves the held session to every member in turn, and checks that its ephemeral znode exists there.

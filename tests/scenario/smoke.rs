@@ -1,10 +1,10 @@
 //! Basic ensemble checks: every member serves, sessions can move between members, and the ensemble survives losing its
 //! leader.
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::client::Session;
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::wire::code;
 
 /// The number of writes between faults.
@@ -12,7 +12,7 @@ const WRITES: usize = 100;
 
 /// Runs the scenario.
 pub fn run(run: &Run) {
-    let step = Step::begin("start");
+    let step = StepTimer::begin("start");
     let mut ensemble = run.start(Settings::new());
     drop(step);
     serve_through_all(&ensemble);
@@ -21,17 +21,17 @@ pub fn run(run: &Run) {
     load.wait_for_writes(WRITES);
     let leader = ensemble.wait_for_leader();
     ensemble.kill(leader);
-    let step = Step::begin("the others elect a new leader");
+    let step = StepTimer::begin("the others elect a new leader");
     let next = ensemble.wait_for_leader();
     assert_ne!(next, leader, "the killed member cannot be the leader");
     load.wait_for_writes(WRITES);
     drop(step);
-    let step = Step::begin("the old leader rejoins");
+    let step = StepTimer::begin("the old leader rejoins");
     ensemble.restart(leader);
     load.wait_for_writes(WRITES);
     drop(step);
-    let _step = Step::begin("compare");
-    conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+    let _step = StepTimer::begin("compare");
+    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
 }
 
 /// Checks that a write through any member can be read through every member after a sync.

@@ -10,10 +10,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Run, Step, conclude, load};
+use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::sync::Sync;
 use crate::ensemble::{Ensemble, Settings};
-use crate::history::check::Promises;
+use crate::history::check::Guarantees;
 use crate::wire::{Writer, opcode};
 
 /// How long the client waits for a reply that cannot arrive.
@@ -26,7 +26,7 @@ pub fn run(run: &Run) {
     for leader in 0..ensemble.voters() {
         for writes_between in [false, true] {
             println!("  member {leader} leads, {} between", if writes_between { "writes" } else { "nothing" });
-            let step = Step::begin("elect the chosen leader");
+            let step = StepTimer::begin("elect the chosen leader");
             ensemble.make_leader(leader);
             drop(step);
             let path = format!("/unseen-{leader}-{writes_between}");
@@ -36,13 +36,13 @@ pub fn run(run: &Run) {
             others.iter().for_each(|index| ensemble.kill(*index));
             others.iter().for_each(|index| ensemble.spawn(*index));
             others.iter().for_each(|index| ensemble.wait_until_serving(*index));
-            let _step = Step::begin("the old leader rejoins");
+            let _step = StepTimer::begin("the old leader rejoins");
             if writes_between {
                 let load = load(&ensemble, run);
                 load.wait_for_writes(50);
                 ensemble.restart(leader);
                 load.wait_for_writes(50);
-                conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+                conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
             } else {
                 ensemble.restart(leader);
                 ensemble.check_first_sync(leader, &[Sync::Trunc, Sync::Snap]);
@@ -67,7 +67,7 @@ pub fn undecided(run: &Run) {
         load.wait_for_writes(50);
         ensemble.restart(leader);
         load.wait_for_writes(50);
-        conclude(&mut ensemble, load, Promises { sync_is_strict: true });
+        conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
         let is_there = ensemble.check_equal().nodes.contains_key(&path);
         println!("  {path} is {}", if is_there { "everywhere" } else { "nowhere" });
     }
@@ -81,17 +81,17 @@ fn log_alone(ensemble: &mut Ensemble, leader: usize, path: &str) {
     client.send(opcode::CREATE, &Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done());
     assert!(client.receive_reply().is_err(), "one of {} voters committed a write alone", ensemble.voters());
     let data_dir = ensemble.member(leader).data_dir();
-    ensemble.wait_for("record in the leader's log", |_| holds(&data_dir, path.as_bytes()).then_some(()));
+    ensemble.wait_for("record in the leader's log", |_| contains_bytes(&data_dir, path.as_bytes()).then_some(()));
     ensemble.kill(leader);
 }
 
 /// Returns whether any file under `folder` contains `bytes`.
-fn holds(folder: &Path, bytes: &[u8]) -> bool {
+fn contains_bytes(folder: &Path, bytes: &[u8]) -> bool {
     let entries = fs::read_dir(folder).expect("a member's directory is readable");
     entries.flatten().any(|entry| {
         let path = entry.path();
         if path.is_dir() {
-            return holds(&path, bytes);
+            return contains_bytes(&path, bytes);
         }
         // A running member may delete the file at any time.
         fs::read(&path).is_ok_and(|content| content.windows(bytes.len()).any(|window| window == bytes))

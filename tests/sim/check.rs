@@ -24,7 +24,7 @@ use crate::network::NodeId;
 use crate::schedule::Micros;
 use history::History;
 use leadership::Leadership;
-use promises::{Memory, Promises};
+use promises::{DurableState, Promises};
 use sessions::Sessions;
 use state::State;
 
@@ -39,7 +39,7 @@ pub type Path = u32;
 
 /// The id of a client's write, used to match a transaction with its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Write {
+pub struct WriteId {
     /// The client's session.
     pub session: Session,
     /// The request's xid.
@@ -86,7 +86,7 @@ pub struct Txn {
     /// The digest of the tree after the transaction.
     pub tree: u64,
     /// The client write that caused it, if any.
-    pub write: Option<Write>,
+    pub write: Option<WriteId>,
     /// The transaction's effect.
     pub change: Change,
 }
@@ -115,16 +115,16 @@ pub enum Answer {
     /// The write was rejected, or a sync completed.
     Refused,
     /// The write that set the znode's value. `None` if the znode does not exist, in which case no watch is set.
-    Value(Option<Write>),
+    Value(Option<WriteId>),
     /// The zxid at which the znode's value was set. `None` if the znode does not exist; a watch is set even then.
-    Since(Option<Zxid>),
+    ModifiedAt(Option<Zxid>),
 }
 
 /// An event that the checks observe.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Seen {
+pub enum CheckEvent {
     /// A member became the leader of an epoch: a quorum has adopted its history.
-    Leads {
+    BecameLeader {
         /// The member.
         member: NodeId,
         /// The epoch.
@@ -169,7 +169,7 @@ pub enum Seen {
         zxid: Zxid,
     },
     /// A member has an epoch's initial history and has started to persist the epoch.
-    Takes {
+    AdoptsEpoch {
         /// The member.
         member: NodeId,
         /// The epoch.
@@ -180,18 +180,18 @@ pub enum Seen {
         is_state_new: bool,
     },
     /// The leader told a member to truncate its log.
-    Cut {
+    Truncates {
         /// The member.
         member: NodeId,
         /// The last transaction that is kept.
         zxid: Zxid,
     },
     /// A member recovered from its disk at startup.
-    Remembers {
+    Recovered {
         /// The member.
         member: NodeId,
         /// What it found on disk.
-        memory: Memory,
+        memory: DurableState,
     },
     /// All sessions and ephemerals in a member's tree.
     Inventory {
@@ -250,7 +250,7 @@ pub struct Checks {
     /// What each member has promised and acknowledged.
     pub promises: Promises,
     /// The `Inventory` events, which `finish` compares with the history.
-    inventories: Vec<Seen>,
+    inventories: Vec<CheckEvent>,
 }
 
 impl Checks {
@@ -258,34 +258,34 @@ impl Checks {
     ///
     /// # Errors
     /// If the event violates a guarantee.
-    pub fn see(&mut self, at: Micros, seen: Seen) -> Result<(), String> {
+    pub fn observe(&mut self, at: Micros, seen: CheckEvent) -> Result<(), String> {
         match seen {
-            Seen::Leads { member, epoch } => self.leadership.leads(at, member, epoch),
-            Seen::Applied { member, txn } => self.history.applied(member, txn),
-            Seen::Installed { member, zxid, tree } => self.history.installed(member, zxid, tree),
-            Seen::Restarted { member, is_wiped } => {
+            CheckEvent::BecameLeader { member, epoch } => self.leadership.leads(at, member, epoch),
+            CheckEvent::Applied { member, txn } => self.history.applied(member, txn),
+            CheckEvent::Installed { member, zxid, tree } => self.history.installed(member, zxid, tree),
+            CheckEvent::Restarted { member, is_wiped } => {
                 self.history.restarted(member);
                 if is_wiped {
                     self.promises.wiped(member);
                 }
                 Ok(())
             }
-            Seen::Promised { member, epoch } => self.promises.promises(member, epoch, &self.history),
-            Seen::Acknowledged { member, zxid } => self.promises.acknowledges(member, zxid),
-            Seen::Takes { member, epoch, zxid, is_state_new } => {
-                self.promises.takes(member, epoch, zxid, is_state_new);
+            CheckEvent::Promised { member, epoch } => self.promises.promises(member, epoch, &self.history),
+            CheckEvent::Acknowledged { member, zxid } => self.promises.acknowledges(member, zxid),
+            CheckEvent::AdoptsEpoch { member, epoch, zxid, is_state_new } => {
+                self.promises.adopts_epoch(member, epoch, zxid, is_state_new);
                 Ok(())
             }
-            Seen::Cut { member, zxid } => self.promises.cuts(member, zxid),
-            Seen::Remembers { member, memory } => self.promises.remembers(member, memory, &self.history),
-            Seen::Inventory { .. } => {
+            CheckEvent::Truncates { member, zxid } => self.promises.truncates(member, zxid),
+            CheckEvent::Recovered { member, memory } => self.promises.recovered(member, memory, &self.history),
+            CheckEvent::Inventory { .. } => {
                 self.inventories.push(seen);
                 Ok(())
             }
-            Seen::Invoked { session, xid, call } => self.sessions.invoked(session, xid, call),
-            Seen::Replied { session, xid, zxid, answer } => self.sessions.replied(session, xid, zxid, answer),
-            Seen::Notified { session, path } => self.sessions.notified(session, path),
-            Seen::Disconnected { session } => {
+            CheckEvent::Invoked { session, xid, call } => self.sessions.invoked(session, xid, call),
+            CheckEvent::Replied { session, xid, zxid, answer } => self.sessions.replied(session, xid, zxid, answer),
+            CheckEvent::Notified { session, path } => self.sessions.notified(session, path),
+            CheckEvent::Disconnected { session } => {
                 self.sessions.disconnected(session);
                 Ok(())
             }
@@ -301,7 +301,7 @@ impl Checks {
         self.history.finish(self.sessions.acknowledged())?;
         self.sessions.finish(&state)?;
         for seen in &self.inventories {
-            let Seen::Inventory { member, zxid, sessions, ephemerals } = seen else {
+            let CheckEvent::Inventory { member, zxid, sessions, ephemerals } = seen else {
                 unreachable!("only inventory events are stored here")
             };
             state.check_inventory(*member, *zxid, sessions, ephemerals)?;

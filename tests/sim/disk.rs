@@ -21,7 +21,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use storage::MemDisk;
-use storage::disk::{Disk, DiskFile, Entry, Open, Strategy, Wait};
+use storage::disk::{Disk, DiskFile, Entry, OpenMode, Strategy, Wait};
 use storage::mem::MemFile;
 use support::random::Random;
 
@@ -30,10 +30,10 @@ use crate::schedule::Micros;
 /// The normal latency of an operation that makes data durable, in microseconds: the minimum and the random spread.
 const SYNC_US: (Micros, Micros) = (60, 240);
 /// The normal latency of any other operation: the minimum and the random spread.
-const TOUCH_US: (Micros, Micros) = (4, 16);
+const OTHER_US: (Micros, Micros) = (4, 16);
 
 /// The maximum latency of any operation. A kernel gives up on a disk that hangs for longer.
-const STUCK_US: Micros = 3_000_000;
+const LATENCY_MAX_US: Micros = 3_000_000;
 
 /// A node's disk. Clones refer to the same disk.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ struct Served {
 }
 
 /// An operation's position in the queue, and then its exclusive use of the disk. Dropping it releases both.
-struct Turn {
+struct QueueSlot {
     queue: Rc<RefCell<Queue>>,
     ticket: u64,
 }
@@ -118,11 +118,11 @@ impl SimDisk {
         }
     }
 
-    async fn turn(&self) -> Turn {
+    async fn turn(&self) -> QueueSlot {
         let turn = {
             let queue = &mut *self.queue.borrow_mut();
             queue.next_ticket += 1;
-            Turn { queue: Rc::clone(&self.queue), ticket: queue.next_ticket }
+            QueueSlot { queue: Rc::clone(&self.queue), ticket: queue.next_ticket }
         };
         poll_fn(|context| turn.queue.borrow_mut().poll_turn(turn.ticket, context)).await;
         turn
@@ -145,7 +145,7 @@ impl Queue {
     }
 }
 
-impl Turn {
+impl QueueSlot {
     /// Waits for the operation's latency to elapse.
     async fn served(&self, (least, spread): (Micros, Micros)) {
         {
@@ -155,7 +155,7 @@ impl Turn {
             // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
             let hiccup = if queue.random.chance(1) { 50 } else { 1 };
             // Cap the latency, so that an operation does not outlast a slow-disk fault by much.
-            queue.begun = Some((self.ticket, (time * queue.slowness * hiccup).min(STUCK_US)));
+            queue.begun = Some((self.ticket, (time * queue.slowness * hiccup).min(LATENCY_MAX_US)));
         }
         poll_fn(|context| {
             let served = &mut self.queue.borrow_mut().served;
@@ -171,7 +171,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for QueueSlot {
     fn drop(&mut self) {
         let queue = &mut *self.queue.borrow_mut();
         queue.waiting.retain(|(waiting, _)| *waiting != self.ticket);
@@ -187,7 +187,7 @@ impl Drop for Turn {
 }
 
 /// Returns the result of an in-memory disk operation, which is always ready immediately.
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+fn expect_ready<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => unreachable!("the in-memory disk of a simulated disk never blocks"),
@@ -200,49 +200,49 @@ impl Disk for SimDisk {
 
     async fn create_dir(&self, dir: &Path) -> io::Result<()> {
         let turn = self.turn().await;
-        let result = at_once(self.mem.create_dir(dir));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.mem.create_dir(dir));
+        turn.served(OTHER_US).await;
         result
     }
 
     async fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
         let turn = self.turn().await;
-        turn.served(TOUCH_US).await;
-        at_once(self.mem.list(dir))
+        turn.served(OTHER_US).await;
+        expect_ready(self.mem.list(dir))
     }
 
-    async fn open(&self, path: &Path, open: Open, strategy: Strategy) -> io::Result<SimFile> {
+    async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<SimFile> {
         let turn = self.turn().await;
-        let result = at_once(self.mem.open(path, open, strategy));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.mem.open(path, open, strategy));
+        turn.served(OTHER_US).await;
         Ok(SimFile { disk: self.clone(), file: result? })
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let turn = self.turn().await;
-        let result = at_once(self.mem.rename(from, to));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.mem.rename(from, to));
+        turn.served(OTHER_US).await;
         result
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let turn = self.turn().await;
-        let result = at_once(self.mem.remove(path));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.mem.remove(path));
+        turn.served(OTHER_US).await;
         result
     }
 
     async fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         let turn = self.turn().await;
-        let result = at_once(self.mem.remove_dir(dir));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.mem.remove_dir(dir));
+        turn.served(OTHER_US).await;
         result
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let turn = self.turn().await;
         turn.served(SYNC_US).await;
-        at_once(self.mem.sync_dir(dir))
+        expect_ready(self.mem.sync_dir(dir))
     }
 
     /// Returns immediately. Other operations get their turn in the queue without this pause.
@@ -268,30 +268,30 @@ impl DiskFile for SimFile {
 
     async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
         let turn = self.disk.turn().await;
-        let result = at_once(self.file.write(buffer, len, offset));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.file.write(buffer, len, offset));
+        turn.served(OTHER_US).await;
         result
     }
 
     async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
         let turn = self.disk.turn().await;
-        let result = at_once(self.file.write(buffer, len, offset));
+        let result = expect_ready(self.file.write(buffer, len, offset));
         turn.served(SYNC_US).await;
         result?;
-        at_once(self.file.sync())
+        expect_ready(self.file.sync())
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let turn = self.disk.turn().await;
-        let result = at_once(self.file.allocate(len));
-        turn.served(TOUCH_US).await;
+        let result = expect_ready(self.file.allocate(len));
+        turn.served(OTHER_US).await;
         result
     }
 
     async fn sync(&self) -> io::Result<()> {
         let turn = self.disk.turn().await;
         turn.served(SYNC_US).await;
-        at_once(self.file.sync())
+        expect_ready(self.file.sync())
     }
 
     async fn close(self) -> io::Result<()> {

@@ -3,7 +3,7 @@
 //! The world begins and ends each fault at its planned time.
 //!
 //! Invariant: every fault has ended by `quiet_from`, so any later failure is a bug in the code under test. The plan
-//! does not depend on the run, so one fault can be removed without changing the others (`Plan::without`).
+//! does not depend on the run, so one fault can be removed without changing the others (`FaultPlan::without`).
 //!
 //! Membership changes are not faults. Clients request them like any other operation.
 
@@ -16,7 +16,7 @@ use std::fmt;
 use crate::network::{NodeId, NodeSet, contains};
 use crate::schedule::{MILLI, Micros};
 
-pub use draw::Shape;
+pub use draw::PlanLimits;
 
 /// The mix of faults in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub enum Crash {
 
 /// The exact point at which a planned crash happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum When {
+pub enum CrashPoint {
     /// As soon as the fault begins.
     Now,
     /// During the nth disk operation from the beginning of the fault.
@@ -110,7 +110,7 @@ pub enum Fault {
         /// The kind of crash.
         how: Crash,
         /// The exact point of the crash.
-        when: When,
+        when: CrashPoint,
     },
     /// A process is paused while its connections stay open (SIGSTOP).
     Pause {
@@ -223,10 +223,12 @@ impl fmt::Display for Fault {
                     Crash::Wiped => "power failure and disk wipe",
                 };
                 match when {
-                    When::Now => write!(f, "n{node}: {how}"),
-                    When::AtOperation(count) => write!(f, "n{node}: {how} {count} disk operations from now"),
-                    When::MidTurn(count) => write!(f, "n{node}: {how} in the middle of a turn, after {count} outputs"),
-                    When::Aimed(count) => {
+                    CrashPoint::Now => write!(f, "n{node}: {how}"),
+                    CrashPoint::AtOperation(count) => write!(f, "n{node}: {how} {count} disk operations from now"),
+                    CrashPoint::MidTurn(count) => {
+                        write!(f, "n{node}: {how} in the middle of a turn, after {count} outputs")
+                    }
+                    CrashPoint::Aimed(count) => {
                         write!(f, "n{node}: {how} {count} disk operations into the next critical disk update")
                     }
                 }
@@ -249,7 +251,7 @@ impl fmt::Display for Fault {
 
 /// A fault with its start and end time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     /// The start time.
     pub begin: Micros,
     /// The end time.
@@ -258,7 +260,7 @@ pub struct Planned {
     pub fault: Fault,
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |at: Micros| format!("{}.{:03}", at / MILLI, at % MILLI);
         write!(f, "{:>10} .. {:>10}  {}", ms(self.begin), ms(self.end), self.fault)
@@ -267,14 +269,14 @@ impl fmt::Display for Planned {
 
 /// All faults of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct FaultPlan {
     /// The faults, ordered by start time.
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
     /// The time by which all faults have ended.
     pub quiet_from: Micros,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Returns a copy of the plan without the fault at `index`. `quiet_from` is unchanged.
     #[must_use]
     pub fn without(&self, index: usize) -> Self {
@@ -284,7 +286,7 @@ impl Plan {
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for FaultPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.faults.iter().try_for_each(|planned| writeln!(f, "{planned}"))
     }

@@ -23,48 +23,48 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use client::flaw::Flaw;
+use client::flaw::InjectedClientBug;
 use sim::ensemble::trial::EnsembleTrial;
 use sim::ensemble::users::trial::RecipeTrial;
-use sim::ensemble::users::{Mistake, Recipe};
+use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
 use sim::paxos::Bug;
 use sim::paxos::trial::PaxosTrial;
-use sim::run::{Failure, Range, Trial, hunt};
+use sim::run::{Failure, Range, Trial, run_seeds};
 use sim::story::Detail;
 
 /// The number of trace lines printed for a failing seed. The failure is at the end of the trace.
 const TAIL_LINES: usize = 120;
 
 /// The command-line options.
-struct Wish {
+struct SimOptions {
     range: Range,
     profile: Profile,
     /// The trace detail for a single seed. With many seeds, only the failing seed's trace is printed.
     detail: Detail,
-    is_one: bool,
+    is_single_seed: bool,
     protocol: &'static str,
     /// The injected bug: `bug` for Paxos members, `mistake` for recipe clients.
     bug: Option<Bug>,
-    mistake: Option<Mistake>,
+    mistake: Option<ClientBug>,
     /// If set, only this recipe is used.
     recipe: Option<Recipe>,
 }
 
 /// The bugs that can be injected into recipe clients, by name.
-const MISTAKES: [(&str, Mistake); 3] = [
-    ("NoFencing", Mistake::NoFencing),
-    ("RepeatsBlindly", Mistake::Session(Flaw::RepeatsBlindly)),
-    ("WatchesTheParent", Mistake::Session(Flaw::WatchesTheParent)),
+const CLIENT_BUGS: [(&str, ClientBug); 3] = [
+    ("NoFencing", ClientBug::NoFencing),
+    ("RepeatsBlindly", ClientBug::Session(InjectedClientBug::RepeatsBlindly)),
+    ("WatchesTheParent", ClientBug::Session(InjectedClientBug::WatchesTheParent)),
 ];
 
 fn main() -> ExitCode {
     let range = Range { first: 1, seeds: 1, jobs: 2 };
-    let mut wish = Wish {
+    let mut wish = SimOptions {
         range,
         profile: Profile::Chaos,
         detail: Detail::Notes,
-        is_one: true,
+        is_single_seed: true,
         protocol: "zab",
         bug: None,
         mistake: None,
@@ -81,11 +81,11 @@ fn main() -> ExitCode {
             ("--recipe", _, name) if Recipe::ALL.iter().any(|recipe| format!("{recipe:?}") == name) => {
                 wish.recipe = Recipe::ALL.into_iter().find(|recipe| format!("{recipe:?}") == name);
             }
-            ("--bug", _, name) if MISTAKES.iter().any(|(known, _)| *known == name) => {
-                wish.mistake = MISTAKES.iter().find(|(known, _)| *known == name).map(|(_, mistake)| *mistake);
+            ("--bug", _, name) if CLIENT_BUGS.iter().any(|(known, _)| *known == name) => {
+                wish.mistake = CLIENT_BUGS.iter().find(|(known, _)| *known == name).map(|(_, mistake)| *mistake);
             }
             ("--seed", Ok(number), _) => wish.range.first = number,
-            ("--seeds", Ok(number), _) => (wish.range.seeds, wish.is_one) = (number, false),
+            ("--seeds", Ok(number), _) => (wish.range.seeds, wish.is_single_seed) = (number, false),
             ("--jobs", Ok(number), _) => wish.range.jobs = number as usize,
             ("--story", _, "none") => wish.detail = Detail::Nothing,
             ("--story", _, "notes") => wish.detail = Detail::Notes,
@@ -109,27 +109,27 @@ fn main() -> ExitCode {
     }
 }
 
-fn play(trial: &impl Trial, wish: &Wish) -> ExitCode {
-    if wish.is_one { tell(trial, wish) } else { search(trial, wish) }
+fn play(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
+    if wish.is_single_seed { run_one_seed(trial, wish) } else { run_many_seeds(trial, wish) }
 }
 
 /// Runs one seed and prints its trace.
-fn tell(trial: &impl Trial, wish: &Wish) -> ExitCode {
+fn run_one_seed(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
     let seed = wish.range.first;
     let plan = trial.plan(seed);
     println!("faults of seed {seed}, {}:\n{plan}", wish.profile.name());
     let outcome = trial.play(seed, plan, wish.detail);
-    println!("{}", outcome.story);
-    let verdict = outcome.verdict.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
-    let (events, fingerprint) = (outcome.story.events(), outcome.story.fingerprint());
+    println!("{}", outcome.trace);
+    let verdict = outcome.result.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
+    let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
     println!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
-    if outcome.verdict.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if outcome.result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs a range of seeds and reports the first failure.
-fn search(trial: &impl Trial, wish: &Wish) -> ExitCode {
+fn run_many_seeds(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
     let begun = Instant::now();
-    let summary = hunt(trial, &wish.range);
+    let summary = run_seeds(trial, &wish.range);
     let seconds = begun.elapsed().as_secs_f64();
     let (played, events) = (summary.played, summary.events);
     let profile = wish.profile.name();
@@ -139,15 +139,15 @@ fn search(trial: &impl Trial, wish: &Wish) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn report(failure: &Failure, wish: &Wish) {
-    let Failure { seed, message, plan, dropped, story } = failure;
+fn report(failure: &Failure, wish: &SimOptions) {
+    let Failure { seed, message, plan, dropped, trace: story } = failure;
     if let Some(story) = story.as_ref().filter(|_| wish.detail > Detail::Nothing) {
         story.tail(TAIL_LINES).for_each(|line| println!("{line}"));
     }
     println!("\nFAILED: {message}");
     println!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
     let mistake =
-        MISTAKES.iter().find(|(_, mistake)| Some(*mistake) == wish.mistake).map(|(name, _)| (*name).to_owned());
+        CLIENT_BUGS.iter().find(|(_, mistake)| Some(*mistake) == wish.mistake).map(|(name, _)| (*name).to_owned());
     let bug =
         wish.bug.map(|bug| format!("{bug:?}")).or(mistake).map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let bug = bug + &wish.recipe.map_or_else(String::new, |recipe| format!(" --recipe {recipe:?}"));

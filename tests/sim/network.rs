@@ -22,7 +22,7 @@ pub fn contains(set: NodeSet, node: NodeId) -> bool {
 
 /// The behaviour of the network in the absence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Quality {
+pub struct NetworkQuality {
     /// The minimum latency of a packet.
     pub latency_min_us: Micros,
     /// The maximum random latency that is normally added.
@@ -35,10 +35,10 @@ pub struct Quality {
     /// The percentage of datagrams that are lost.
     pub loss_percent: usize,
     /// The percentage of datagrams that are duplicated.
-    pub twice_percent: usize,
+    pub duplicate_percent: usize,
 }
 
-impl Quality {
+impl NetworkQuality {
     /// A reliable local network.
     pub const LOCAL: Self = Self {
         latency_min_us: 40,
@@ -46,7 +46,7 @@ impl Quality {
         spike_percent: 1,
         spike_doublings: 5,
         loss_percent: 0,
-        twice_percent: 0,
+        duplicate_percent: 0,
     };
     /// A network that loses, duplicates and reorders datagrams.
     pub const ROUGH: Self = Self {
@@ -55,7 +55,7 @@ impl Quality {
         spike_percent: 2,
         spike_doublings: 6,
         loss_percent: 5,
-        twice_percent: 5,
+        duplicate_percent: 5,
     };
     /// An extremely unreliable network, which a datagram-based protocol must still tolerate.
     pub const WILD: Self = Self {
@@ -64,7 +64,7 @@ impl Quality {
         spike_percent: 70,
         spike_doublings: 6,
         loss_percent: 10,
-        twice_percent: 25,
+        duplicate_percent: 25,
     };
 }
 
@@ -72,7 +72,7 @@ impl Quality {
 #[derive(Debug)]
 pub struct Network {
     nodes: usize,
-    quality: Quality,
+    quality: NetworkQuality,
     /// The number of active faults that cut each direction, indexed by `from * nodes + to`.
     cuts: Vec<u16>,
     /// The additional latency of each direction, with the same index.
@@ -84,7 +84,7 @@ pub struct Network {
 
 impl Network {
     /// Creates a fully connected network.
-    pub fn new(nodes: usize, quality: Quality, random: Random) -> Self {
+    pub fn new(nodes: usize, quality: NetworkQuality, random: Random) -> Self {
         let pairs = nodes * nodes;
         Self { nodes, quality, cuts: vec![0; pairs], extra_us: vec![0; pairs], extra_loss_percent: 0, random }
     }
@@ -147,7 +147,7 @@ impl Network {
     }
 
     /// Draws the delay of each copy of a datagram that is sent now. Zero, one or two copies arrive.
-    pub fn fates(&mut self, from: NodeId, to: NodeId) -> [Option<Micros>; 2] {
+    pub fn datagram_delays(&mut self, from: NodeId, to: NodeId) -> [Option<Micros>; 2] {
         if self.is_cut(from, to) {
             return [None, None];
         }
@@ -156,7 +156,7 @@ impl Network {
         }
         let loss = (self.quality.loss_percent + self.extra_loss_percent).min(100);
         let first = (!self.random.chance(loss)).then(|| self.latency(from, to));
-        let second = self.random.chance(self.quality.twice_percent).then(|| self.latency(from, to));
+        let second = self.random.chance(self.quality.duplicate_percent).then(|| self.latency(from, to));
         [first, second]
     }
 }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn overlapping_cuts_are_healed_one_by_one() {
-        let mut network = Network::new(3, Quality::LOCAL, Random::new(1));
+        let mut network = Network::new(3, NetworkQuality::LOCAL, Random::new(1));
         network.cut(0b001, 0b111);
         network.cut(0b011, 0b100);
         assert!(network.is_cut(0, 1) && !network.is_cut(1, 0) && network.is_cut(1, 2));
@@ -179,12 +179,12 @@ mod tests {
 
     #[test]
     fn a_datagram_may_be_lost_or_come_twice() {
-        let mut network = Network::new(2, Quality::ROUGH, Random::new(7));
-        let arrived: Vec<usize> = (0..2000).map(|_| network.fates(0, 1).iter().flatten().count()).collect();
+        let mut network = Network::new(2, NetworkQuality::ROUGH, Random::new(7));
+        let arrived: Vec<usize> = (0..2000).map(|_| network.datagram_delays(0, 1).iter().flatten().count()).collect();
         for count in 0..3 {
             assert!(arrived.contains(&count), "no datagram arrived {count} times");
         }
         network.cut(1, 2);
-        assert_eq!(network.fates(0, 1), [None, None]);
+        assert_eq!(network.datagram_delays(0, 1), [None, None]);
     }
 }

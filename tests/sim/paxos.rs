@@ -161,7 +161,7 @@ pub struct Paxos<Q> {
 struct Attempt {
     ballot: Ballot,
     /// The value that this member prefers.
-    wish: Value,
+    preferred: Value,
     /// The members that have promised or, once `value` is set, accepted.
     votes: BTreeSet<Member>,
     /// The value with the highest ballot among the promises received.
@@ -208,9 +208,9 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         self.round_seen = round;
         self.record.round = round;
         self.persist(out);
-        self.attempt = Some(Attempt { ballot, wish, votes: BTreeSet::new(), accepted: None, value: None });
+        self.attempt = Some(Attempt { ballot, preferred: wish, votes: BTreeSet::new(), accepted: None, value: None });
         for index in 0..self.members.len() {
-            self.say(self.members[index], Message::Prepare(ballot), out);
+            self.send_when_durable(self.members[index], Message::Prepare(ballot), out);
         }
     }
 
@@ -246,19 +246,19 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     fn on_prepare(&mut self, from: Member, ballot: Ballot, out: &mut Vec<Action>) {
         self.round_seen = self.round_seen.max(ballot.round);
         if ballot < self.record.promised && self.bug != Bug::PromiseBelow {
-            return self.say(from, Message::Refuse { ballot, promised: self.record.promised }, out);
+            return self.send_when_durable(from, Message::Refuse { ballot, promised: self.record.promised }, out);
         }
         if ballot != self.record.promised {
             self.record.promised = ballot;
             self.persist(out);
         }
-        self.say(from, Message::Promise(ballot, self.record.accepted), out);
+        self.send_when_durable(from, Message::Promise(ballot, self.record.accepted), out);
     }
 
     fn on_accept(&mut self, from: Member, ballot: Ballot, value: Value, out: &mut Vec<Action>) {
         self.round_seen = self.round_seen.max(ballot.round);
         if ballot < self.record.promised && self.bug != Bug::AcceptBelowPromise {
-            return self.say(from, Message::Refuse { ballot, promised: self.record.promised }, out);
+            return self.send_when_durable(from, Message::Refuse { ballot, promised: self.record.promised }, out);
         }
         if self.record.accepted != Some((ballot, value)) {
             // Accepting implies a promise, which matters if this acceptor missed the Prepare.
@@ -266,7 +266,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             self.record.accepted = Some((ballot, value));
             self.persist(out);
         }
-        self.say(from, Message::Accepted(ballot), out);
+        self.send_when_durable(from, Message::Accepted(ballot), out);
     }
 
     fn on_promise(&mut self, from: Member, ballot: Ballot, told: Option<(Ballot, Value)>, out: &mut Vec<Action>) {
@@ -283,11 +283,11 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             return;
         }
         let bound = attempt.accepted.filter(|_| self.bug != Bug::IgnoreAcceptedValue);
-        let value = bound.map_or(attempt.wish, |(_, value)| value);
+        let value = bound.map_or(attempt.preferred, |(_, value)| value);
         attempt.value = Some(value);
         attempt.votes.clear();
         for index in 0..self.members.len() {
-            self.say(self.members[index], Message::Accept(ballot, value), out);
+            self.send_when_durable(self.members[index], Message::Accept(ballot, value), out);
         }
     }
 
@@ -317,7 +317,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     }
 
     /// Sends a message once the current record is durable.
-    fn say(&mut self, to: Member, message: Message, out: &mut Vec<Action>) {
+    fn send_when_durable(&mut self, to: Member, message: Message, out: &mut Vec<Action>) {
         let is_answer = matches!(message, Message::Promise(..) | Message::Accepted(_));
         if self.version <= self.durable || (is_answer && self.bug == Bug::AckBeforeDisk) {
             out.push(Action::Send(to, message));

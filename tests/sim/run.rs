@@ -10,8 +10,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use crate::faults::Plan;
-use crate::story::{Detail, Story};
+use crate::faults::FaultPlan;
+use crate::story::{Detail, Trace};
 
 /// The maximum number of runs spent on shrinking a plan.
 const SHRINK_PLAYS_MAX: usize = 200;
@@ -19,19 +19,19 @@ const SHRINK_PLAYS_MAX: usize = 200;
 /// A simulation to run: a protocol with its nodes and its checker.
 pub trait Trial: Sync {
     /// Returns the fault plan of a seed.
-    fn plan(&self, seed: u64) -> Plan;
+    fn plan(&self, seed: u64) -> FaultPlan;
 
     /// Runs one seed with the given plan.
-    fn play(&self, seed: u64, plan: Plan, detail: Detail) -> Outcome;
+    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome;
 }
 
 /// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     /// The violation that the checker found, if any.
-    pub verdict: Result<(), String>,
+    pub result: Result<(), String>,
     /// The trace of the run.
-    pub story: Story,
+    pub trace: Trace,
 }
 
 /// The seeds to run.
@@ -53,11 +53,11 @@ pub struct Failure {
     /// A description of the violation.
     pub message: String,
     /// The shrunk plan that still reproduces the failure.
-    pub plan: Plan,
+    pub plan: FaultPlan,
     /// The number of faults that shrinking removed.
     pub dropped: usize,
     /// The full trace of the run with the shrunk plan, or `None` if the run panicked.
-    pub story: Option<Story>,
+    pub trace: Option<Trace>,
 }
 
 /// The result of running a range of seeds.
@@ -72,7 +72,7 @@ pub struct Summary {
 }
 
 /// Runs seeds until one fails or the range is exhausted.
-pub fn hunt(trial: &impl Trial, range: &Range) -> Summary {
+pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
     let next = AtomicU64::new(range.first);
     let lowest = AtomicU64::new(u64::MAX);
     let events = AtomicU64::new(0);
@@ -103,9 +103,9 @@ pub fn hunt(trial: &impl Trial, range: &Range) -> Summary {
 }
 
 /// Runs one seed and converts a panic into an error. The trace of a run that panicked is lost.
-fn play(trial: &impl Trial, seed: u64, plan: Plan, detail: Detail) -> (Result<(), String>, Option<Story>) {
+fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> (Result<(), String>, Option<Trace>) {
     match catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))) {
-        Ok(outcome) => (outcome.verdict, Some(outcome.story)),
+        Ok(outcome) => (outcome.result, Some(outcome.trace)),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -132,5 +132,5 @@ fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     }
     let (verdict, story) = play(trial, seed, plan.clone(), Detail::Messages);
     let message = verdict.expect_err("a run is deterministic, so it fails again");
-    Failure { seed, message, dropped: planned - plan.faults.len(), plan, story }
+    Failure { seed, message, dropped: planned - plan.faults.len(), plan, trace: story }
 }

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_orders_what_happens_at_once() {
+    fn the_seed_orders_simultaneous_events() {
         let order = |seed| {
             let mut schedule = Schedule::new(Random::new(seed));
             (0..8).for_each(|number| schedule.after(7, number));

@@ -28,14 +28,14 @@ const LINES_MAX: usize = 100_000;
 
 /// The trace of one run.
 #[derive(Debug)]
-pub struct Story {
+pub struct Trace {
     detail: Detail,
     lines: VecDeque<String>,
     fingerprint: Fingerprint,
     events: u64,
 }
 
-impl Story {
+impl Trace {
     /// Creates an empty trace.
     pub fn new(detail: Detail) -> Self {
         Self { detail, lines: VecDeque::new(), fingerprint: Fingerprint(0), events: 0 }
@@ -81,7 +81,7 @@ impl Story {
     }
 }
 
-impl fmt::Display for Story {
+impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))
     }
@@ -129,9 +129,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_events_shows_in_the_fingerprint() {
+    fn the_fingerprint_depends_on_event_order() {
         let story = |events: [u64; 2]| {
-            let mut story = Story::new(Detail::Nothing);
+            let mut story = Trace::new(Detail::Nothing);
             events.iter().for_each(|event| story.mark(1, event));
             story.fingerprint()
         };
@@ -140,8 +140,8 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_made_for_readers_only() {
-        let mut story = Story::new(Detail::Notes);
+    fn lines_are_formatted_only_when_recorded() {
+        let mut story = Trace::new(Detail::Notes);
         story.note(Detail::Messages, 1, None, || unreachable!("this level of detail is not recorded"));
         story.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
         assert_eq!(story.to_string(), "     12.345  n3  votes\n");

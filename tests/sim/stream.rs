@@ -30,7 +30,7 @@ pub struct StreamId(pub u64);
 
 /// Why a connection ended, as one side sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Close {
+pub enum CloseCause {
     /// The peer closed the connection after sending all its data.
     Eof,
     /// The peer or a middlebox reset the connection.
@@ -64,7 +64,7 @@ pub enum StreamEvent {
     /// This side's kernel gives up on unacknowledged bytes, if the stall with this number is still ongoing.
     GiveUp(StreamId, Side, u32),
     /// This side learns that the connection has ended, either from the peer or from a middlebox.
-    End(StreamId, Side, Close, Via),
+    End(StreamId, Side, CloseCause, Via),
 }
 
 /// The source of a notice that a connection has ended.
@@ -73,7 +73,7 @@ pub enum Via {
     /// The peer. The notice is lost if the link is cut.
     Wire,
     /// A middlebox that resets connections. The notice always arrives.
-    Nowhere,
+    Middlebox,
 }
 
 /// One side of a connection.
@@ -96,7 +96,7 @@ impl Side {
 
 /// A notice to a node about one of its connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum StreamNotice {
     /// An incoming connection was accepted.
     Accepted {
         /// The node that connected.
@@ -111,7 +111,7 @@ pub enum Told {
     /// All sent data has arrived, after the backlog had filled the window.
     Drained,
     /// The connection has ended. No further notices follow.
-    Closed(Close),
+    Closed(CloseCause),
 }
 
 /// The state of a machine, as it affects incoming packets.
@@ -144,7 +144,7 @@ pub struct Outcome {
     /// The events to schedule, with their delays.
     pub later: Vec<(Micros, StreamEvent)>,
     /// The notices to deliver now, in order.
-    pub told: Vec<(NodeId, StreamId, Told)>,
+    pub notices: Vec<(NodeId, StreamId, StreamNotice)>,
 }
 
 #[derive(Debug)]
@@ -290,7 +290,7 @@ impl Streams {
                 let late = self.random.chance(20);
                 let most = if late { 30 * SECOND } else { 300 * MILLI };
                 let delay = self.random.bits() % most;
-                self.outcome.later.push((delay, StreamEvent::End(conn, side, Close::Reset, Via::Nowhere)));
+                self.outcome.later.push((delay, StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox)));
             }
         }
     }
@@ -314,18 +314,18 @@ impl Streams {
             StreamEvent::SynAck(conn) => self.on_syn_ack(network, conn),
             StreamEvent::DialTimeout(conn) => {
                 if self.conns[conn.0 as usize].is_dialing {
-                    self.end(conn, Side::Dialer, Close::TimedOut);
+                    self.end(conn, Side::Dialer, CloseCause::TimedOut);
                 }
             }
             StreamEvent::Pump(conn, side) => self.on_pump(network, now, conn, side),
             StreamEvent::GiveUp(conn, side, stall) => {
                 if self.conns[conn.0 as usize].flows[side as usize].is_stalled(stall) {
-                    self.end(conn, side, Close::TimedOut);
+                    self.end(conn, side, CloseCause::TimedOut);
                 }
             }
             StreamEvent::End(conn, side, why, via) => {
                 let [to, from] = self.nodes_from(conn, side);
-                if via == Via::Nowhere || !network.is_cut(from, to) {
+                if via == Via::Middlebox || !network.is_cut(from, to) {
                     self.end(conn, side, why);
                 }
             }
@@ -356,12 +356,12 @@ impl Streams {
         let latency = network.latency(to, from);
         let host = &self.hosts[to];
         let Some(process) = host.process.filter(|_| host.ports.contains(&port)) else {
-            let event = StreamEvent::End(conn, Side::Dialer, Close::Refused, Via::Wire);
+            let event = StreamEvent::End(conn, Side::Dialer, CloseCause::Refused, Via::Wire);
             self.outcome.later.push((latency, event));
             return;
         };
         self.conns[conn.0 as usize].ends[1] = End { node: to, process, is_open: true };
-        self.outcome.told.push((to, conn, Told::Accepted { from, port }));
+        self.outcome.notices.push((to, conn, StreamNotice::Accepted { from, port }));
         self.outcome.later.push((latency, StreamEvent::SynAck(conn)));
     }
 
@@ -374,7 +374,7 @@ impl Streams {
         }
         let entry = &mut self.conns[conn.0 as usize];
         if std::mem::take(&mut entry.is_dialing) {
-            self.outcome.told.push((from, conn, Told::Opened));
+            self.outcome.notices.push((from, conn, StreamNotice::Opened));
         } else if !entry.ends[0].is_open && !self.hosts[from].is_off {
             // The dialer has closed its side in the meantime, so its kernel sends a reset.
             self.reset_other(network, conn, Side::Dialer);
@@ -418,13 +418,13 @@ impl Streams {
         }
         let source_is_open = entry.ends[side as usize].is_open;
         if !bytes.is_empty() {
-            self.outcome.told.push((to, conn, Told::Bytes(bytes)));
+            self.outcome.notices.push((to, conn, StreamNotice::Bytes(bytes)));
         }
         if was_drained && source_is_open {
-            self.outcome.told.push((from, conn, Told::Drained));
+            self.outcome.notices.push((from, conn, StreamNotice::Drained));
         }
         if is_end {
-            self.end(conn, side.other(), Close::Eof);
+            self.end(conn, side.other(), CloseCause::Eof);
         }
     }
 
@@ -432,11 +432,11 @@ impl Streams {
     fn reset_other(&mut self, network: &mut Network, conn: StreamId, side: Side) {
         let [from, to] = self.nodes_from(conn, side);
         let latency = network.latency(from, to);
-        self.outcome.later.push((latency, StreamEvent::End(conn, side.other(), Close::Reset, Via::Wire)));
+        self.outcome.later.push((latency, StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire)));
     }
 
     /// Notifies a side that the connection has ended. Its undelivered data is discarded.
-    fn end(&mut self, conn: StreamId, side: Side, why: Close) {
+    fn end(&mut self, conn: StreamId, side: Side, why: CloseCause) {
         let entry = &mut self.conns[conn.0 as usize];
         let end = &mut entry.ends[side as usize];
         if !end.is_open {
@@ -445,7 +445,7 @@ impl Streams {
         end.is_open = false;
         entry.is_dialing &= side != Side::Dialer;
         entry.flows[side as usize].clear();
-        self.outcome.told.push((end.node, conn, Told::Closed(why)));
+        self.outcome.notices.push((end.node, conn, StreamNotice::Closed(why)));
         self.tidy(conn);
     }
 

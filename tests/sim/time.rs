@@ -6,7 +6,7 @@
 use crate::schedule::Micros;
 
 /// The wall clock at the start of every run, in milliseconds since 1970. A date in 2023 gives values of realistic size.
-const CALENDAR_BEGIN_MS: i64 = 1_700_000_000_000;
+const WALL_START_MS: i64 = 1_700_000_000_000;
 /// The denominator of a drift in parts per million.
 const MILLION: i128 = 1_000_000;
 
@@ -36,7 +36,7 @@ impl Clock {
     /// Returns the wall clock in milliseconds since 1970.
     pub fn wall_ms(&self, now: Micros) -> i64 {
         let passed = scale(now, MILLION + i128::from(self.drift_ppm), MILLION) / 1000;
-        CALENDAR_BEGIN_MS + passed as i64 + self.wall_offset_ms
+        WALL_START_MS + passed as i64 + self.wall_offset_ms
     }
 
     /// Converts a delay on this clock to true time. The result is at least one microsecond, so that time advances even
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_steady_clock_ignores_the_calendar() {
+    fn the_steady_clock_ignores_wall_clock_jumps() {
         let mut clock = Clock::new(0, 50, 0);
         let wall = clock.wall_ms(5_000);
         clock.jump(-3_600_000);

@@ -21,11 +21,11 @@ use storage::MemDisk;
 use support::random::Random;
 
 use crate::disk::SimDisk;
-use crate::faults::{Crash, Plan};
-use crate::network::{Network, NodeId, Quality};
+use crate::faults::{Crash, FaultPlan};
+use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
-use crate::story::{Detail, Story};
-use crate::stream::{Close, Host, StreamEvent, StreamId, Streams, Told};
+use crate::story::{Detail, Trace};
+use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Streams};
 use crate::time::Clock;
 
 pub use context::Context;
@@ -93,14 +93,14 @@ pub enum Event<M> {
         /// The connection.
         conn: StreamId,
         /// The cause.
-        why: Close,
+        why: CloseCause,
     },
     /// A disk operation has completed. The node should run its tasks.
     Disk,
 }
 
 /// Evaluates the nodes' reports and detects violations.
-pub trait Judge<N: Node> {
+pub trait Checker<N: Node> {
     /// Handles a report from a node.
     ///
     /// # Errors
@@ -119,7 +119,7 @@ pub trait Judge<N: Node> {
 
 /// The parameters of a world.
 #[derive(Debug)]
-pub struct Frame<S> {
+pub struct WorldConfig<S> {
     /// The seed for all randomness.
     pub seed: u64,
     /// The configuration for the nodes.
@@ -127,16 +127,16 @@ pub struct Frame<S> {
     /// The number of nodes.
     pub nodes: usize,
     /// The quality of the network.
-    pub quality: Quality,
+    pub quality: NetworkQuality,
     /// The faults to inject.
-    pub plan: Plan,
+    pub plan: FaultPlan,
     /// How much of the trace is recorded.
     pub detail: Detail,
 }
 
 /// An entry in the world's event queue.
 #[derive(Debug)]
-enum Happening<M> {
+enum ScheduledEvent<M> {
     Boot(NodeId),
     Timer { node: NodeId, process: u32, token: u64 },
     Datagram { from: NodeId, to: NodeId, message: M },
@@ -147,7 +147,7 @@ enum Happening<M> {
 }
 
 /// A simulated machine.
-struct Slot<N: Node> {
+struct Machine<N: Node> {
     /// The running process, if there is one.
     node: Option<N>,
     /// The number of the process, which increases with each boot.
@@ -172,29 +172,29 @@ struct Slot<N: Node> {
 /// A set of simulated machines with their network, disks, clocks and faults.
 pub struct World<N: Node> {
     setup: N::Setup,
-    schedule: Schedule<Happening<N::Datagram>>,
+    schedule: Schedule<ScheduledEvent<N::Datagram>>,
     network: Network,
     streams: Streams,
-    slots: Vec<Slot<N>>,
-    plan: Plan,
+    machines: Vec<Machine<N>>,
+    plan: FaultPlan,
     /// For each fault in the plan, whether it currently keeps a node down. This is set from the crash until the fault
     /// ends.
-    felled: Vec<bool>,
-    story: Story,
+    has_struck: Vec<bool>,
+    trace: Trace,
     random: Random,
     outputs: Vec<Output<N>>,
-    reports: VecDeque<(NodeId, Word<N>)>,
+    reports: VecDeque<(NodeId, CheckerInput<N>)>,
 }
 
 /// An input for the checker.
-enum Word<N: Node> {
+enum CheckerInput<N: Node> {
     Report(N::Report),
     Crash(Crash),
 }
 
 impl<N: Node> World<N> {
     /// Creates a world at time zero. The nodes boot within the first few milliseconds.
-    pub fn new(frame: Frame<N::Setup>) -> Self {
+    pub fn new(frame: WorldConfig<N::Setup>) -> Self {
         let mut root = Random::new(frame.seed);
         let mut split = || Random::new(root.bits());
         let mut random = split();
@@ -202,16 +202,16 @@ impl<N: Node> World<N> {
         let network = Network::new(frame.nodes, frame.quality, split());
         let streams = Streams::new(frame.nodes, split());
         for (index, planned) in frame.plan.faults.iter().enumerate() {
-            schedule.after(planned.begin, Happening::FaultBegins(index));
+            schedule.after(planned.begin, ScheduledEvent::FaultBegins(index));
             if !planned.fault.is_instant() {
-                schedule.after(planned.end, Happening::FaultEnds(index));
+                schedule.after(planned.end, ScheduledEvent::FaultEnds(index));
             }
         }
         let slots = (0..frame.nodes)
             .map(|node| {
-                schedule.after(random.bits() % (5 * MILLI), Happening::Boot(node));
+                schedule.after(random.bits() % (5 * MILLI), ScheduledEvent::Boot(node));
                 let drift_ppm = random.below(401) as i64 - 200;
-                Slot {
+                Machine {
                     node: None,
                     process: 0,
                     down: 0,
@@ -232,10 +232,10 @@ impl<N: Node> World<N> {
             schedule,
             network,
             streams,
-            slots,
-            felled: vec![false; frame.plan.faults.len()],
+            machines: slots,
+            has_struck: vec![false; frame.plan.faults.len()],
             plan: frame.plan,
-            story: Story::new(frame.detail),
+            trace: Trace::new(frame.detail),
             random,
             outputs: Vec::new(),
             reports: VecDeque::new(),
@@ -246,15 +246,15 @@ impl<N: Node> World<N> {
     ///
     /// # Errors
     /// If the checker finds a violation, or is not done within `bound` after the last fault.
-    pub fn run(&mut self, judge: &mut impl Judge<N>, bound: Micros) -> Result<(), String> {
+    pub fn run(&mut self, judge: &mut impl Checker<N>, bound: Micros) -> Result<(), String> {
         let quiet_from = self.plan.quiet_from;
         while let Some(happening) = self.schedule.pop(quiet_from + bound) {
-            self.happen(happening);
+            self.dispatch(happening);
             self.settle();
             while let Some((node, word)) = self.reports.pop_front() {
                 match word {
-                    Word::Report(report) => judge.on_report(self.schedule.now(), node, report)?,
-                    Word::Crash(how) => judge.on_crash(self.schedule.now(), node, how),
+                    CheckerInput::Report(report) => judge.on_report(self.schedule.now(), node, report)?,
+                    CheckerInput::Crash(how) => judge.on_crash(self.schedule.now(), node, how),
                 }
             }
             if self.schedule.now() >= quiet_from && judge.is_done() {
@@ -265,18 +265,18 @@ impl<N: Node> World<N> {
     }
 
     /// Returns the trace so far.
-    pub fn story(&self) -> &Story {
-        &self.story
+    pub fn trace(&self) -> &Trace {
+        &self.trace
     }
 
     /// Consumes the world and returns its trace.
-    pub fn into_story(self) -> Story {
-        self.story
+    pub fn into_trace(self) -> Trace {
+        self.trace
     }
 
     /// Returns the process on a machine, if one is running.
     pub fn node(&self, node: NodeId) -> Option<&N> {
-        self.slots[node].node.as_ref()
+        self.machines[node].node.as_ref()
     }
 
     /// Returns the true time since the start.
@@ -284,29 +284,29 @@ impl<N: Node> World<N> {
         self.schedule.now()
     }
 
-    fn happen(&mut self, happening: Happening<N::Datagram>) {
+    fn dispatch(&mut self, happening: ScheduledEvent<N::Datagram>) {
         match happening {
-            Happening::Boot(node) => self.boot(node),
-            Happening::Timer { node, process, token } => {
-                if self.slots[node].process == process {
-                    self.tell(node, Event::Timer { token });
+            ScheduledEvent::Boot(node) => self.boot(node),
+            ScheduledEvent::Timer { node, process, token } => {
+                if self.machines[node].process == process {
+                    self.deliver(node, Event::Timer { token });
                 }
             }
-            Happening::Datagram { from, to, message } => {
+            ScheduledEvent::Datagram { from, to, message } => {
                 // A datagram in flight is lost if the link has been cut in the meantime.
                 if !self.network.is_cut(from, to) {
-                    self.tell(to, Event::Datagram { from, message });
+                    self.deliver(to, Event::Datagram { from, message });
                 }
             }
-            Happening::Stream(event) => self.streams.on_event(&mut self.network, self.schedule.now(), event),
-            Happening::Disk { node, process, ticket } => {
-                if self.slots[node].process == process {
-                    self.slots[node].disk.finish(ticket);
-                    self.tell(node, Event::Disk);
+            ScheduledEvent::Stream(event) => self.streams.on_event(&mut self.network, self.schedule.now(), event),
+            ScheduledEvent::Disk { node, process, ticket } => {
+                if self.machines[node].process == process {
+                    self.machines[node].disk.finish(ticket);
+                    self.deliver(node, Event::Disk);
                 }
             }
-            Happening::FaultBegins(index) => self.fault_begins(index),
-            Happening::FaultEnds(index) => self.fault_ends(index),
+            ScheduledEvent::FaultBegins(index) => self.fault_begins(index),
+            ScheduledEvent::FaultEnds(index) => self.fault_ends(index),
         }
     }
 
@@ -314,29 +314,29 @@ impl<N: Node> World<N> {
     fn settle(&mut self) {
         loop {
             let outcome = self.streams.outcome();
-            if outcome.later.is_empty() && outcome.told.is_empty() {
+            if outcome.later.is_empty() && outcome.notices.is_empty() {
                 return;
             }
             let outcome = std::mem::take(outcome);
             for (delay, event) in outcome.later {
-                self.schedule.after(delay, Happening::Stream(event));
+                self.schedule.after(delay, ScheduledEvent::Stream(event));
             }
-            for (node, conn, told) in outcome.told {
+            for (node, conn, told) in outcome.notices {
                 let event = match told {
-                    Told::Accepted { from, port } => Event::Accepted { conn, from, port },
-                    Told::Opened => Event::Opened { conn },
-                    Told::Bytes(bytes) => Event::Bytes { conn, bytes },
-                    Told::Drained => Event::Drained { conn },
-                    Told::Closed(why) => Event::Closed { conn, why },
+                    StreamNotice::Accepted { from, port } => Event::Accepted { conn, from, port },
+                    StreamNotice::Opened => Event::Opened { conn },
+                    StreamNotice::Bytes(bytes) => Event::Bytes { conn, bytes },
+                    StreamNotice::Drained => Event::Drained { conn },
+                    StreamNotice::Closed(why) => Event::Closed { conn, why },
                 };
-                self.tell(node, event);
+                self.deliver(node, event);
             }
         }
     }
 
     /// Delivers an event to a node, or queues it if the node is paused.
-    fn tell(&mut self, node: NodeId, event: Event<N::Datagram>) {
-        let slot = &mut self.slots[node];
+    fn deliver(&mut self, node: NodeId, event: Event<N::Datagram>) {
+        let slot = &mut self.machines[node];
         if slot.node.is_none() {
             return;
         }
@@ -352,8 +352,8 @@ impl<N: Node> World<N> {
 
     fn turn(&mut self, node: NodeId, event: Event<N::Datagram>) {
         let now = self.schedule.now();
-        self.story.mark(now, &(node, &event));
-        self.story.note(Detail::Messages, now, Some(node), || describe(&event));
+        self.trace.mark(now, &(node, &event));
+        self.trace.note(Detail::Messages, now, Some(node), || describe(&event));
         self.in_context(node, |process, _, context| {
             process.as_mut().expect("events are only delivered to running nodes").on_event(event, context);
         });
@@ -362,7 +362,7 @@ impl<N: Node> World<N> {
     /// Runs one turn of a node and applies its outputs.
     fn in_context(&mut self, node: NodeId, turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>)) {
         assert!(self.outputs.is_empty(), "turns must not be nested");
-        let slot = &mut self.slots[node];
+        let slot = &mut self.machines[node];
         let now = self.schedule.now();
         let mut context = Context {
             id: node,
@@ -372,7 +372,7 @@ impl<N: Node> World<N> {
             disk: &slot.disk,
             streams: &self.streams,
             outputs: &mut self.outputs,
-            wants_notes: self.story.wants(Detail::Notes),
+            wants_notes: self.trace.wants(Detail::Notes),
             is_quiet: now >= self.plan.quiet_from,
             dialed: 0,
         };
@@ -381,7 +381,7 @@ impl<N: Node> World<N> {
     }
 
     fn boot(&mut self, node: NodeId) {
-        let slot = &mut self.slots[node];
+        let slot = &mut self.machines[node];
         if slot.node.is_some() || slot.down > 0 {
             return;
         }
@@ -389,8 +389,8 @@ impl<N: Node> World<N> {
         let process = slot.process;
         *self.streams.host_mut(node) = Host { process: Some(process), ..Host::default() };
         self.streams.resume();
-        self.story.mark(self.schedule.now(), &(node, process));
-        self.story.note(Detail::Notes, self.schedule.now(), Some(node), || format!("boots ({process})"));
+        self.trace.mark(self.schedule.now(), &(node, process));
+        self.trace.note(Detail::Notes, self.schedule.now(), Some(node), || format!("boots ({process})"));
         self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
     }
 
@@ -398,7 +398,7 @@ impl<N: Node> World<N> {
     fn carry_out(&mut self, node: NodeId) {
         let mut outputs = std::mem::take(&mut self.outputs);
         let mut crash = None;
-        if let Some((fault, words)) = self.slots[node].mid_turn.filter(|_| !outputs.is_empty()) {
+        if let Some((fault, words)) = self.machines[node].mid_turn.filter(|_| !outputs.is_empty()) {
             // Keep all reports, because the changes in memory, and possibly on disk, have already happened.
             let mut place = 0;
             outputs.retain(|output| {
@@ -412,20 +412,20 @@ impl<N: Node> World<N> {
             exits |= self.carry_out_one(node, output);
         }
         self.outputs = outputs;
-        let slot = &mut self.slots[node];
+        let slot = &mut self.machines[node];
         if let Some((ticket, delay)) = slot.disk.take_begun() {
-            self.schedule.after(delay, Happening::Disk { node, process: slot.process, ticket });
+            self.schedule.after(delay, ScheduledEvent::Disk { node, process: slot.process, ticket });
         }
         if let Some((fault, _)) = slot.at_operation.filter(|(_, operation)| slot.disk.operations() >= *operation) {
             crash = Some(fault);
         }
         if let Some(fault) = crash {
-            self.strike(fault);
+            self.trigger_crash(fault);
         } else if exits {
             self.crash(node, Crash::Process);
             // A supervisor restarts the process.
             let pause = 500 * MILLI + self.random.bits() % SECOND;
-            self.schedule.after(pause, Happening::Boot(node));
+            self.schedule.after(pause, ScheduledEvent::Boot(node));
         }
     }
 
@@ -434,23 +434,23 @@ impl<N: Node> World<N> {
         let now = self.schedule.now();
         match output {
             Output::Timer { delay, token } => {
-                let delay = self.slots[node].clock.true_time(delay);
-                self.schedule.after(delay, Happening::Timer { node, process: self.slots[node].process, token });
+                let delay = self.machines[node].clock.true_time(delay);
+                self.schedule.after(delay, ScheduledEvent::Timer { node, process: self.machines[node].process, token });
             }
             Output::Datagram { to, message } => {
-                let [first, second] = self.network.fates(node, to);
+                let [first, second] = self.network.datagram_delays(node, to);
                 if let Some(delay) = second {
-                    self.schedule.after(delay, Happening::Datagram { from: node, to, message: message.clone() });
+                    self.schedule.after(delay, ScheduledEvent::Datagram { from: node, to, message: message.clone() });
                 }
                 if let Some(delay) = first {
-                    self.schedule.after(delay, Happening::Datagram { from: node, to, message });
+                    self.schedule.after(delay, ScheduledEvent::Datagram { from: node, to, message });
                 }
             }
             Output::Listen { port } => {
                 self.streams.host_mut(node).ports.insert(port);
             }
             Output::Dial { conn, to, port, timeout } => {
-                let timeout = self.slots[node].clock.true_time(timeout);
+                let timeout = self.machines[node].clock.true_time(timeout);
                 let dialed = self.streams.dial(&mut self.network, node, to, port, timeout);
                 assert_eq!(dialed, conn, "connections are numbered in the order of dialing");
             }
@@ -458,19 +458,19 @@ impl<N: Node> World<N> {
             Output::Close { conn } => self.streams.close(&mut self.network, now, node, conn),
             Output::Abort { conn } => self.streams.abort(&mut self.network, node, conn),
             Output::Report(report) => {
-                self.story.mark(now, &(node, &report));
-                self.story.note(Detail::Notes, now, Some(node), || format!("{report:?}"));
-                self.reports.push_back((node, Word::Report(report)));
+                self.trace.mark(now, &(node, &report));
+                self.trace.note(Detail::Notes, now, Some(node), || format!("{report:?}"));
+                self.reports.push_back((node, CheckerInput::Report(report)));
             }
-            Output::Delicate => {
-                let slot = &mut self.slots[node];
+            Output::CriticalUpdate => {
+                let slot = &mut self.machines[node];
                 if let Some((fault, count)) = slot.aimed.take() {
                     slot.at_operation = Some((fault, slot.disk.operations() + count));
                 }
             }
-            Output::Note(line) => self.story.note(Detail::Notes, now, Some(node), || line),
+            Output::Note(line) => self.trace.note(Detail::Notes, now, Some(node), || line),
             Output::Exit { why } => {
-                self.story.note(Detail::Notes, now, Some(node), || format!("exits: {why}"));
+                self.trace.note(Detail::Notes, now, Some(node), || format!("exits: {why}"));
                 return true;
             }
         }

@@ -50,33 +50,33 @@ pub fn exchange(address: SocketAddr, request: &[u8]) -> (u16, String, Vec<u8>) {
 fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
     let settings =
-        Settings::new().operators(admin).line("DigestAuthenticationProvider.superDigest", "super:nobodys-business");
+        Settings::new().admin_port(admin).line("DigestAuthenticationProvider.superDigest", "super:nobodys-business");
     (Server::start(kind, settings), admin)
 }
 
 /// Starts a server that does not limit the rate of snapshots and restores.
 fn start_unlimited(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
-    let settings = Settings::new().operators(admin).property("zookeeper.admin.rateLimiterIntervalInMS", 0);
+    let settings = Settings::new().admin_port(admin).property("zookeeper.admin.rateLimiterIntervalInMS", 0);
     (Server::start(kind, settings), admin)
 }
 
 /// Collects in `found` the fields of ZooKeeper's JSON that ours lacks or has with a different type.
-fn lacks(java: &Value, ours: &Value, at: &str, found: &mut Vec<String>) {
+fn collect_differences(java: &Value, ours: &Value, at: &str, found: &mut Vec<String>) {
     match (java, ours) {
         (Value::Object(java), Value::Object(ours)) => {
             // Numeric keys are session ids and times, which differ between the servers.
             for (key, java) in java.iter().filter(|(key, _)| key.parse::<i64>().is_err()) {
                 let at = format!("{at}/{key}");
                 match ours.get(key) {
-                    Some(ours) => lacks(java, ours, &at, found),
+                    Some(ours) => collect_differences(java, ours, &at, found),
                     None => found.push(at),
                 }
             }
         }
         (Value::Array(java), Value::Array(ours)) => {
             if let Some((java, ours)) = java.first().zip(ours.first()) {
-                lacks(java, ours, at, found);
+                collect_differences(java, ours, at, found);
             } else if java.len() != ours.len() {
                 found.push(format!("{at}: {} elements instead of {}", ours.len(), java.len()));
             }
@@ -90,10 +90,10 @@ fn lacks(java: &Value, ours: &Value, at: &str, found: &mut Vec<String>) {
 }
 
 /// Commands whose field names are specific to a JVM.
-const OF_THE_JVM: [&str; 3] = ["environment", "system_properties", "monitor"];
+const JVM_COMMANDS: [&str; 3] = ["environment", "system_properties", "monitor"];
 
 #[test]
-fn commands_answer_field_by_field_as_zookeepers() {
+fn command_responses_have_the_same_fields_as_zookeepers() {
     let servers = [start(&Kind::ZooKeeper395), start(&under_test())];
     let _sessions = servers.each_ref().map(|(server, _)| {
         let mut session = Session::open(server.address());
@@ -108,13 +108,14 @@ fn commands_answer_field_by_field_as_zookeepers() {
     assert!(names.len() > 25, "{list}");
     assert_eq!(get(ours, "/commands").1.trim(), list.trim());
     let mut found = Vec::new();
-    for name in names.into_iter().filter(|name| !["snapshot", "restore"].contains(name) && !OF_THE_JVM.contains(name)) {
+    for name in names.into_iter().filter(|name| !["snapshot", "restore"].contains(name) && !JVM_COMMANDS.contains(name))
+    {
         let answers = [java, ours].map(|address| {
             let (status, body) = get(address, &format!("/commands/{name}?traceMask=7"));
             assert_eq!(status, 200, "{name}");
             serde_json::from_str::<Value>(&body).unwrap_or_else(|error| panic!("{name}: {error}: {body}"))
         });
-        lacks(&answers[0], &answers[1], name, &mut found);
+        collect_differences(&answers[0], &answers[1], name, &mut found);
     }
     assert_eq!(found, [""; 0]);
     assert!(get(ours, "/commands/nonsense").1.contains("Unknown command: nonsense"));
@@ -128,7 +129,7 @@ fn header(head: &str, name: &str) -> Option<String> {
 }
 
 #[test]
-fn a_snapshot_is_given_to_whom_zookeeper_gives_it() {
+fn snapshot_authorization_matches_zookeeper() {
     let servers = [start(&Kind::ZooKeeper395), start(&under_test())];
     let [java, ours] = servers.each_ref().map(|(server, admin)| {
         Session::open(server.address()).create("/e", b"", 0).expect("it serves");
@@ -153,7 +154,7 @@ fn a_snapshot_is_given_to_whom_zookeeper_gives_it() {
 }
 
 #[test]
-fn a_snapshot_that_is_sent_becomes_the_data() {
+fn restoring_an_uploaded_snapshot_replaces_the_tree() {
     let (server, admin) = start(&under_test());
     let mut session = Session::open(server.address());
     session.create("/a", b"", 0).expect("it serves");
@@ -241,7 +242,7 @@ fn zookeeper_restores_our_snapshot_at_its_zxid() {
 }
 
 #[test]
-fn metrics_are_what_prometheus_reads_and_health_what_orchestrators_ask() {
+fn metrics_are_in_prometheus_format_and_health_probes_respond() {
     let (server, admin) = start(&under_test());
     let mut session = Session::open(server.address());
     session.create("/zookeeper/quota/a", b"", 0).expect("it serves");

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::tls::settings::{self as tls, Contents};
+use ::tls::settings::{self as tls, StoreContents};
 use Level::{Data, Public, Root, Status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -99,7 +99,7 @@ impl Caller {
         defines.push(Define::parse("secureClientPort=1"));
         let stores =
             config::load(None, &defines).expect("the stores are valid").config.local.tls.expect("TLS is on").stores;
-        let anonymous = Contents { identities: Vec::new(), trusted: stores.contents.trusted.clone() };
+        let anonymous = StoreContents { identities: Vec::new(), trusted: stores.contents.trusted.clone() };
         let contents = if name.is_some() { &*stores.contents } else { &anonymous };
         Caller { tls: Some(tls::client(contents, &stores.rules, false).expect("the key is valid").into()), ..self }
     }
@@ -149,7 +149,7 @@ fn exchange(mut stream: impl Read + Write, request: &str) -> String {
 }
 
 fn base(admin: SocketAddr) -> Settings {
-    Settings::new().operators(admin).line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST).logged()
+    Settings::new().admin_port(admin).line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST).logged()
 }
 
 fn with_stores(settings: Settings, authority: &Authority, prefix: &str) -> Settings {
@@ -335,7 +335,7 @@ fn the_metrics_port_has_only_public_routes() {
 }
 
 #[test]
-fn an_exposed_admin_port_is_warned_of_while_the_root_is_open() {
+fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
     const WARNING: &str = "is reachable from other hosts";
     let admin = free_address();
     let server = start(base(admin).line("admin.serverAddress", "0.0.0.0"));
@@ -393,7 +393,7 @@ fn digest(password: &str) -> String {
 #[test]
 fn the_short_super_digest_key_works_and_stays_secret() {
     let (admin, hash) = (free_address(), digest("super:secret"));
-    let server = start(Settings::new().operators(admin).line("superDigest", &hash));
+    let server = start(Settings::new().admin_port(admin).line("superDigest", &hash));
     cli(&server, &["create", "/closed", "", "digest:other:x:cdrwa"]);
     cli(&server, &["--auth", "digest:super:secret", "get", "/closed"]);
     for route in ["GET /commands/icfg", "GET /page/settings"] {

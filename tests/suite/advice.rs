@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use support::command::{Finished, run, without_habits};
+use support::command::{Finished, run, without_host_env};
 use support::server::free_address;
 use tempfile::TempDir;
 
@@ -50,7 +50,7 @@ fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
 }
 
 /// Runs the binary without capabilities, so that file permissions apply even to root.
-fn without_rights(words: &[&str], zoo_cfg: &Path) -> Finished {
+fn run_unprivileged(words: &[&str], zoo_cfg: &Path) -> Finished {
     let mut command = Command::new("setpriv");
     command.args(["--bounding-set=-all", "--inh-caps=-all", env!("CARGO_BIN_EXE_ringkeeper")]);
     run(command.args(words).arg(zoo_cfg), LIMIT)
@@ -66,40 +66,40 @@ fn paste(command: &str) -> Finished {
 }
 
 /// Returns the owner and permissions of everything under `folder`.
-fn rights(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
+fn permissions(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
     below(folder, |metadata| (metadata.uid(), metadata.mode()))
 }
 
 /// For a missing directory directly under `/`, the suggestion used to be `sudo chown -R $(id -un) /`.
 #[test]
-fn a_directory_that_cannot_be_made_is_made_by_the_printed_command_and_nothing_else_changes() {
+fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     let folder = folder();
     let closed = folder.path().join("closed");
     fs::create_dir_all(closed.join("others")).expect("ours");
     fs::set_permissions(&closed, Permissions::from_mode(0o555)).expect("ours");
     let data_dir = closed.join(NASTY);
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
-    let before = rights(&closed);
+    let before = permissions(&closed);
 
-    let refused = without_rights(&["check-config"], &zoo_cfg);
+    let refused = run_unprivileged(&["check-config"], &zoo_cfg);
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
-    let said = without_rights(&["server"], &zoo_cfg);
+    let said = run_unprivileged(&["server"], &zoo_cfg);
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
     let (wrong, command) = said.stderr.rsplit_once("; to mend it: ").expect("a command");
     assert!(wrong.contains("is not writable for user"), "{wrong}");
     assert!(refused.stderr.contains(command.trim()), "check-config must suggest the same command: {}", refused.stderr);
 
     paste(command).expect_success("the suggested command (needs root)");
-    let mut after = rights(&closed);
+    let mut after = permissions(&closed);
     assert!(after.remove(&data_dir).is_some(), "the data directory must exist now");
     assert_eq!(after, before);
-    without_rights(&["check-config"], &zoo_cfg).expect_success("check-config");
+    run_unprivileged(&["check-config"], &zoo_cfg).expect_success("check-config");
     fs::set_permissions(&closed, Permissions::from_mode(0o755)).expect("ours");
 }
 
 /// The files were left by a server that once ran as another user.
 #[test]
-fn files_of_another_user_are_handed_over_and_the_rest_of_the_directory_is_left_alone() {
+fn the_printed_command_changes_the_owner_of_server_files_only() {
     let folder = folder();
     let data_dir = folder.path().join(NASTY);
     let own = data_dir.join("version-2/ringkeeper");
@@ -111,17 +111,17 @@ fn files_of_another_user_are_handed_over_and_the_rest_of_the_directory_is_left_a
         assert!(given.is_ok_and(|status| status.success()), "it needs root");
     }
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
-    let said = without_rights(&["server"], &zoo_cfg);
+    let said = run_unprivileged(&["server"], &zoo_cfg);
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
     let (_, command) = said.stderr.rsplit_once("; to mend it: ").expect("a command");
     paste(command).expect_success("the suggested command");
     let owner = |path: &Path| fs::metadata(path).expect("it is there").uid();
     assert_eq!((owner(&lock), owner(&data_dir.join("myid"))), (0, 65_534));
-    without_rights(&["check-config"], &zoo_cfg).expect_success("check-config");
+    run_unprivileged(&["check-config"], &zoo_cfg).expect_success("check-config");
 }
 
 #[test]
-fn a_link_to_nowhere_is_named_with_where_it_leads() {
+fn a_dangling_symlink_is_reported_with_its_target() {
     let folder = folder();
     let link = folder.path().join("data");
     symlink("/nowhere/disk", &link).expect("ours");
@@ -137,7 +137,7 @@ fn a_link_to_nowhere_is_named_with_where_it_leads() {
 /// This test does not change the host. The unit file is only checked by `systemd-analyze verify`, and all directories
 /// are temporary.
 #[test]
-fn a_profile_names_paths_as_shells_and_systemd_read_them() {
+fn a_profile_quotes_paths_for_shells_and_systemd() {
     let folder = folder();
     let home = folder.path().join(NASTY);
     fs::create_dir(&home).expect("ours");
@@ -167,7 +167,7 @@ fn a_profile_names_paths_as_shells_and_systemd_read_them() {
     assert!(text.contains(&format!(" \"{started}/ring keeper\" server -Da=$$b \"{started}/zoo.cfg\"\n")), "{text}");
     let mut verify = Command::new("systemd-analyze");
     // Not every host that runs tests has systemd.
-    if let Ok(told) = without_habits(verify.args(["verify", "--man=no"]).arg(&unit)).output() {
+    if let Ok(told) = without_host_env(verify.args(["verify", "--man=no"]).arg(&unit)).output() {
         let told = String::from_utf8_lossy(&told.stderr).into_owned();
         assert!(!told.contains("ringkeeper.service"), "{told}\n{text}");
     }

@@ -75,16 +75,16 @@ pub fn is_read(name: &str) -> bool {
 }
 
 /// A server's role and addresses.
-struct Asked {
+struct MonitoredServer {
     role: &'static str,
     clients: SocketAddr,
-    operators: SocketAddr,
+    admin: SocketAddr,
 }
 
-impl Asked {
+impl MonitoredServer {
     fn answer(&self, question: &str) -> String {
         if question.starts_with('/') {
-            let (status, body) = admin::get(self.operators, question);
+            let (status, body) = admin::get(self.admin, question);
             assert_eq!(status, 200, "{question}: {body}");
             return body;
         }
@@ -147,7 +147,7 @@ fn pattern(text: &str) -> Regex {
 
 impl Reader {
     /// Returns the problems that this tool would have with the server's response.
-    fn complaints(&self, asked: &Asked) -> Vec<String> {
+    fn problems(&self, asked: &MonitoredServer) -> Vec<String> {
         let answer = asked.answer(&self.asks);
         let mut complaints = Vec::new();
         if self.form.as_ref().is_some_and(|form| !pattern(form).is_match(&answer)) {
@@ -192,17 +192,21 @@ impl Reader {
 #[test]
 fn monitoring_made_for_zookeeper_finds_what_it_reads() {
     let (kind, operators) = (under_test(), free_address());
-    let alone = Server::start(&kind, server::Settings::new().operators(operators));
-    let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], Settings::new().observers(1).operators());
-    let mut everybody = vec![Asked { role: "standalone", clients: alone.address(), operators }];
+    let alone = Server::start(&kind, server::Settings::new().admin_port(operators));
+    let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], Settings::new().observers(1).admin_port());
+    let mut everybody = vec![MonitoredServer { role: "standalone", clients: alone.address(), admin: operators }];
     for (mode, role) in [(Mode::Leader, "leader"), (Mode::Follower, "follower"), (Mode::Observer, "observer")] {
         let member = |ensemble: &Ensemble| (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode));
         let index = ensemble.wait_for(role, member);
-        everybody.push(Asked { role, clients: ensemble.address(index), operators: ensemble.operators_address(index) });
+        everybody.push(MonitoredServer {
+            role,
+            clients: ensemble.address(index),
+            admin: ensemble.admin_address(index),
+        });
     }
     // Some tools read the servers' per-client statistics.
     let _sessions: Vec<Session> = everybody.iter().map(|asked| Session::open(asked.clients)).collect();
-    let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.complaints(asked));
+    let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.problems(asked));
     let complaints: Vec<String> = everybody.iter().flat_map(complaints_at).collect();
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 

@@ -20,7 +20,7 @@ fn settings(kind: &Kind) -> Settings {
 }
 
 /// Sends every kind of audited request from an authenticated client.
-fn act(server: &Server) {
+fn send_audited_requests(server: &Server) {
     let mut session = Session::open(server.address());
     let bob = Writer::new().int(0).string("digest").buffer(Some(b"bob:secret")).done();
     assert!(session.call(opcode::AUTH, &bob).is_ok());
@@ -69,11 +69,11 @@ fn events(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn lines_are_those_of_zookeeper() {
+fn audit_lines_match_zookeeper() {
     let (ours, theirs) = (under_test(), Kind::ZooKeeper395);
     let [said, expected] = [&ours, &theirs].map(|kind| {
         let mut server = Server::start(kind, settings(kind));
-        act(&server);
+        send_audited_requests(&server);
         until("both ephemerals are gone", || server.log().matches("OnSessionClose").count() == 2);
         server.terminate();
         events(&server.log())

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use support::client::Session;
-use support::command::{Finished, without_habits};
+use support::command::{Finished, without_host_env};
 use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings, free_address};
@@ -65,7 +65,7 @@ pub fn restore_elsewhere(backups: &Path, at: &str, lines: &str) -> Finished {
 }
 
 /// Runs a `cli` command on a backup.
-pub fn look(backups: &Path, words: &str) -> Finished {
+pub fn cli_on_backup(backups: &Path, words: &str) -> Finished {
     let dir = backups.display().to_string();
     ringkeeper(&["cli", "--backup", &dir].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), None)
 }
@@ -95,7 +95,7 @@ fn each_state_of_a_backup_can_be_restored() {
     let second = backup(admin, &backups).expect_success("a backup");
     assert!(!second.stdout.contains("snapshot") && second.stderr.is_empty(), "{}{}", second.stdout, second.stderr);
     let newest = dump(&server);
-    let look = |words: &str| look(&backups, words);
+    let look = |words: &str| cli_on_backup(&backups, words);
     assert_eq!(look("get /later").stdout, "2\n");
     assert_eq!(look(&format!("get /later @{at}")).stdout, "1\n");
     assert_eq!(look(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
@@ -110,12 +110,12 @@ fn each_state_of_a_backup_can_be_restored() {
     let third = backup(admin, &backups).expect_success("a backup");
     assert!(third.stderr.contains("a new timeline begins"), "{}", third.stderr);
     assert_eq!(restore(&mut server, &backups, "newest").difference(&other), None);
-    let last = newest.difference(&restore(&mut server, &backups, &second_last(&second)));
+    let last = newest.difference(&restore(&mut server, &backups, &reached_zxid(&second)));
     assert_eq!(last, None, "the previous timeline must still be restorable");
 }
 
 /// Returns the zxid that the command reports having reached.
-fn second_last(finished: &Finished) -> String {
+fn reached_zxid(finished: &Finished) -> String {
     let last = finished.stdout.lines().find_map(|line| line.strip_prefix("reached    zxid "));
     last.expect("the output has the zxid").to_owned()
 }
@@ -127,7 +127,7 @@ impl Following {
     pub fn start(servers: impl ToString, dir: &Path) -> Following {
         let mut command = Command::new(binary());
         command.args(["backup", "--follow", "--server", &servers.to_string()]).arg(dir);
-        Following(without_habits(&mut command).stderr(Stdio::null()).spawn().expect("it is there"))
+        Following(without_host_env(&mut command).stderr(Stdio::null()).spawn().expect("it is there"))
     }
 }
 
@@ -141,9 +141,8 @@ impl Drop for Following {
 #[test]
 fn an_ensemble_is_restored_member_by_member() {
     let kinds = [under_test(), under_test(), under_test()];
-    let mut ensemble = Ensemble::start(&kinds, ensemble::Settings::new().operators().property(EXTENDED_TYPES, true));
-    let (backups, operators) =
-        (TempDir::new().expect("a temporary directory can be made"), ensemble.operators_address(0));
+    let mut ensemble = Ensemble::start(&kinds, ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true));
+    let (backups, operators) = (TempDir::new().expect("a temporary directory can be made"), ensemble.admin_address(0));
     let following = Following::start(operators, backups.path());
     fill(&mut long_session(ensemble.address(1)));
     ensemble.kill(0);
@@ -177,14 +176,14 @@ fn an_ensemble_is_restored_member_by_member() {
     drop(following);
     let continued = backup(operators, backups.path()).expect_success("a backup of the restored ensemble");
     assert!(!continued.stderr.contains("shares no node"), "{}", continued.stderr);
-    assert_eq!(second_last(&continued), at);
+    assert_eq!(reached_zxid(&continued), at);
     assert_eq!(ensemble.check_equal().difference(&before), None);
     ensemble.session(0).create("/later", b"", 0).expect("the restored ensemble accepts writes");
 }
 
 /// ZooKeeper can use a timeline as its data directory, and its own snapshots can be backed up.
 #[test]
-fn a_zookeeper_can_be_copied_and_goes_on_with_a_copy() {
+fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
     let (mut server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
     fill(&mut long_session(server.address()));
@@ -196,7 +195,7 @@ fn a_zookeeper_can_be_copied_and_goes_on_with_a_copy() {
     fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
     let timeline = fs::read_dir(&backups).expect("there").flatten().find(|entry| entry.path().is_dir()).expect("one");
     fs::rename(timeline.path().join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
-    server.become_kind(&Kind::ZooKeeper395);
+    server.set_kind(&Kind::ZooKeeper395);
     server.restart();
     assert_eq!(dump(&server).difference(&before), None);
 
@@ -205,12 +204,12 @@ fn a_zookeeper_can_be_copied_and_goes_on_with_a_copy() {
     assert!(copied.stdout.contains("snapshot"), "{}", copied.stdout);
     ringkeeper(&["verify"], Some(&java)).expect_success("verify");
     server.kill();
-    server.become_kind(&under_test());
+    server.set_kind(&under_test());
     assert_eq!(restore(&mut server, &java, "newest").difference(&before), None);
 }
 
 #[test]
-fn a_backup_is_for_those_who_may_do_everything() {
+fn a_backup_requires_all_permissions_on_the_root() {
     let (server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
     let body = support::wire::Writer::new()
@@ -251,12 +250,17 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     session.create("/a", b"1", 0).expect("it serves");
     backup(admin, &backups).expect_success("a backup");
     let idle = now();
-    let last = second_last(&backup(admin, &backups).expect_success("a backup"));
-    assert_eq!(look(&backups, &format!("get /a @{idle}")).stdout, "1\n", "the server confirmed that nothing happened");
+    let last = reached_zxid(&backup(admin, &backups).expect_success("a backup"));
+    assert_eq!(
+        cli_on_backup(&backups, &format!("get /a @{idle}")).stdout,
+        "1\n",
+        "the server confirmed that nothing happened"
+    );
     session.set("/a", b"2", -1).expect("it serves");
     let missed = now();
     let check_refused = |reason: &str| {
-        for refused in [look(&backups, &format!("get /a @{missed}")), restore_elsewhere(&backups, &missed, "")] {
+        for refused in [cli_on_backup(&backups, &format!("get /a @{missed}")), restore_elsewhere(&backups, &missed, "")]
+        {
             let is_explained = refused.stderr.contains(reason) && refused.stderr.contains(&format!("--at {last} "));
             assert!(!refused.status.success() && is_explained, "{}{}", refused.stdout, refused.stderr);
         }
@@ -266,7 +270,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     restore(&mut server, &backups, "newest");
     backup(admin, &backups).expect_success("a backup");
     check_refused("in a gap");
-    assert_eq!(look(&backups, &format!("get /a @{idle}")).stdout, "1\n");
+    assert_eq!(cli_on_backup(&backups, &format!("get /a @{idle}")).stdout, "1\n");
     let between = restore_elsewhere(&backups, "0xffff", "");
     assert!(!between.status.success() && between.stderr.contains("in a gap"), "{}", between.stderr);
 }
@@ -321,13 +325,13 @@ pub fn unpack_saved_backup(dir: &Path) -> PathBuf {
 #[test]
 fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
     let admin = free_address();
-    let mut server = Server::prepare(&under_test(), Settings::new().operators(admin));
+    let mut server = Server::prepare(&under_test(), Settings::new().admin_port(admin));
     let backups = unpack_saved_backup(server.directory());
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
     assert!(verified.stdout.contains("zxid 0x19 to 0x105\n"), "{}", verified.stdout);
     assert!(restore_elsewhere(&backups, "newest", "").expect_success("restore").stdout.contains("nodes      245\n"));
-    assert_eq!(look(&backups, "get /step @0x19").stdout, "one\n");
-    assert_eq!(look(&backups, "get /step @2026-12-25T20:49:58Z").stdout, "two\n");
+    assert_eq!(cli_on_backup(&backups, "get /step @0x19").stdout, "one\n");
+    assert_eq!(cli_on_backup(&backups, "get /step @2026-12-25T20:49:58Z").stdout, "two\n");
 
     server.restart();
     long_session(server.address()).set("/step", b"four", -1).expect("it serves");
@@ -345,8 +349,8 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
 fn a_backup_of_an_empty_server_is_continued() {
     let (server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
-    assert_eq!(second_last(&backup(admin, &backups).expect_success("a backup")), "0x0");
+    assert_eq!(reached_zxid(&backup(admin, &backups).expect_success("a backup")), "0x0");
     Session::open(server.address()).create("/a", b"1", 0).expect("it serves");
     assert_eq!(backup(admin, &backups).expect_success("a backup").stderr, "");
-    assert_eq!(look(&backups, "get /a").stdout, "1\n");
+    assert_eq!(cli_on_backup(&backups, "get /a").stdout, "1\n");
 }

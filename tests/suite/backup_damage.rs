@@ -10,7 +10,7 @@ use support::server::Server;
 use tempfile::TempDir;
 
 use crate::backup::{
-    Following, backup, look, paths_below, restore, restore_elsewhere, start, unpack_saved_backup, zxid,
+    Following, backup, cli_on_backup, paths_below, restore, restore_elsewhere, start, unpack_saved_backup, zxid,
 };
 use crate::commands::ringkeeper;
 use crate::reaping::until;
@@ -163,7 +163,7 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
 }
 
 #[test]
-fn a_missing_timeline_is_an_error_until_it_is_given_up() {
+fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
     let fixture = Fixture::new();
     for index in 0..2 {
         let copy = fixture.copy();
@@ -210,7 +210,7 @@ fn a_log_that_is_removed_under_a_following_backup_is_fetched_again() {
     let mut session = long_session(fixture.server.address());
     for path in ["/before", "/after"] {
         session.create(path, b"", 0).expect("it serves");
-        until("the backup has the node", || look(&fixture.backups, &format!("get {path}")).status.success());
+        until("the backup has the node", || cli_on_backup(&fixture.backups, &format!("get {path}")).status.success());
         fs::remove_file(named(&fixture.backups, "log.").pop().expect("there is one")).expect("it is ours");
     }
     let second = backup(fixture.admin, &fixture.backups);
@@ -232,7 +232,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     fixture.assert_restores(copy.path(), "pruned");
 
     // This simulates a following backup, which checked the files before they were damaged.
-    let store = backup::store::Store::open(&fixture.backups).expect("no backup runs");
+    let store = backup::store::BackupStore::open(&fixture.backups).expect("no backup runs");
     let before = paths_below(&fixture.backups);
     Damage::FlippedBit.apply(&named(&fixture.backups, "snapshot.").pop().expect("there is one"));
     assert!(store.prune(std::time::SystemTime::now()).is_err());
@@ -292,7 +292,7 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup");
     let restored = restore_elsewhere(&fixture.backups, "newest", "").expect_success("restore");
     assert!(restored.stderr.contains("an older one reaches"), "{}", restored.stderr);
-    let store = backup::store::Store::open(&fixture.backups).expect("no backup runs");
+    let store = backup::store::BackupStore::open(&fixture.backups).expect("no backup runs");
     store.prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).expect("nothing is damaged");
     fixture.assert_restores(&named(&fixture.backups, "20")[1], "pruned");
 }
@@ -303,7 +303,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     let (mut server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
     let prune = || {
-        let store = backup::store::Store::open(&backups).expect("no backup runs");
+        let store = backup::store::BackupStore::open(&backups).expect("no backup runs");
         store.prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).expect("nothing is damaged");
     };
     let warns =
@@ -320,7 +320,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     ["/a", "/b", "/c"].iter().for_each(|path| _ = session.create(path, b"", 0).expect("it serves"));
     let taken = backup(admin, &backups).expect_success("a backup");
     prune();
-    assert_eq!(look(&real, "get /a").stdout, "real\n");
+    assert_eq!(cli_on_backup(&real, "get /a").stdout, "real\n");
     assert!(taken.stderr.contains("shares no node") && warns(), "{}", taken.stderr);
 
     fs::remove_file(backups.join("manifest")).expect("it is ours");
@@ -351,7 +351,7 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
     ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup that starts a short log");
     session.set("/new", b"1", -1).expect("it serves");
     let failed = run(&[]);
-    assert_eq!(look(&fixture.backups, "get /new").stdout, "1\n", "{}", failed.stderr);
+    assert_eq!(cli_on_backup(&fixture.backups, "get /new").stdout, "1\n", "{}", failed.stderr);
     assert!(
         !failed.status.success() && failed.stderr.contains(&*fixture.backups.to_string_lossy()),
         "{}",
@@ -362,7 +362,7 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
         named(&fixture.backups, "snapshot.").len() == 1
     });
     ringkeeper(&["verify"], Some(&fixture.backups)).expect_success("verify");
-    assert_eq!(look(&fixture.backups, "get /new").stdout, "1\n");
+    assert_eq!(cli_on_backup(&fixture.backups, "get /new").stdout, "1\n");
 }
 
 /// Each of these cases used to move good files, create a directory, or do nothing and succeed.

@@ -10,7 +10,7 @@ use support::network;
 use support::server::{Kind, Server, Settings, free_address};
 use tempfile::TempDir;
 
-use crate::backup::{Following, backup, look, paths_below, restore_elsewhere};
+use crate::backup::{Following, backup, cli_on_backup, paths_below, restore_elsewhere};
 use crate::commands::ringkeeper;
 use crate::reaping::until;
 use crate::saved::long_session;
@@ -30,10 +30,10 @@ fn assert_one_timeline(backups: &Path) {
 
 /// The member still reports itself as a follower. Its backup used to succeed without the acknowledged write.
 #[test]
-fn a_follower_that_is_cut_off_from_a_java_leader_is_passed_over() {
+fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
     network::within(3, |network| {
         let settings = ensemble::Settings::new().on(network).line("syncLimit", SYNC_LIMIT_TICKS);
-        let settings = settings.each(|each| each.operators(([0, 0, 0, 0], 8080).into()));
+        let settings = settings.each(|each| each.admin_port(([0, 0, 0, 0], 8080).into()));
         let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
         ensemble.make_leader(2);
         let backups = TempDir::new().expect("a temporary directory can be made");
@@ -50,20 +50,20 @@ fn a_follower_that_is_cut_off_from_a_java_leader_is_passed_over() {
         assert_eq!(ensemble.mode(0), Some(Mode::Follower));
         ringkeeper(&["backup", "--server", &format!("{first},{second}")], Some(backups.path()))
             .expect_success("failover");
-        assert_eq!(look(backups.path(), "get /during").stdout, "acknowledged\n");
+        assert_eq!(cli_on_backup(backups.path(), "get /during").stdout, "acknowledged\n");
         assert_one_timeline(backups.path());
     });
 }
 
 #[test]
 fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
-    let settings = ensemble::Settings::new().operators().line("syncLimit", SYNC_LIMIT_TICKS);
+    let settings = ensemble::Settings::new().admin_port().line("syncLimit", SYNC_LIMIT_TICKS);
     let settings = settings.line("ringkeeper.suspectAfterMs", 500_000);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let backups = TempDir::new().expect("a temporary directory can be made");
     let leader = ensemble.wait_for_leader();
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
-    let admin = ensemble.operators_address(leader);
+    let admin = ensemble.admin_address(leader);
     ensemble.session(leader).create("/start", b"", 0).expect("it serves");
     backup(admin, backups.path()).expect_success("a backup");
 
@@ -72,10 +72,10 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
     assert_eq!(ensemble.mode(leader), Some(Mode::Leader));
     [first, second].into_iter().for_each(|index| ensemble.cont(index));
 
-    let following = Following::start(format!("{},{admin}", ensemble.operators_address(first)), backups.path());
+    let following = Following::start(format!("{},{admin}", ensemble.admin_address(first)), backups.path());
     let write_and_wait = |ensemble: &Ensemble, path: &str| {
         ensemble.session(leader).create(path, b"", 0).expect("there is a quorum");
-        until("the backup has the node", || look(backups.path(), &format!("get {path}")).status.success());
+        until("the backup has the node", || cli_on_backup(backups.path(), &format!("get {path}")).status.success());
     };
     write_and_wait(&ensemble, "/before");
     ensemble.kill(first);
@@ -92,14 +92,14 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
     ensemble.wait_until_all_serve();
     let created = ensemble.session(leader).exists("/after", false).expect("it was acknowledged").czxid;
     backup(admin, backups.path()).expect_success("a backup");
-    let refused = look(backups.path(), &format!("ls / @0x{:x}", created + 0xffff));
+    let refused = cli_on_backup(backups.path(), &format!("ls / @0x{:x}", created + 0xffff));
     assert!(!refused.status.success() && refused.stderr.contains("there was no transaction"), "{}", refused.stderr);
 }
 
 /// Takes a backup, writes until the server has purged snapshots and would have purged several segments, and takes another.
 fn fall_behind(settings: Settings) -> (Server, impl Fn() -> Finished, Finished) {
     let admin = free_address();
-    let settings = settings.operators(admin).logged().property("jute.maxbuffer", 65_536).line("snapCount", 20);
+    let settings = settings.admin_port(admin).logged().property("jute.maxbuffer", 65_536).line("snapCount", 20);
     let server = Server::start(&under_test(), settings.line("ringkeeper.log.segmentSizeKb", 2048));
     let backups = server.directory().join("backups");
     let take = move || backup(admin, &backups).expect_success("a backup");
@@ -131,7 +131,7 @@ fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
 fn the_log_that_is_kept_for_a_backup_is_bounded() {
     let (server, _, second) = fall_behind(Settings::new().line("ringkeeper.backup.retainLogMb", 4));
     assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
-    assert_eq!(look(&server.directory().join("backups"), "get /a").stdout, "\n");
+    assert_eq!(cli_on_backup(&server.directory().join("backups"), "get /a").stdout, "\n");
 }
 
 /// ZooKeeper's fuzzy snapshot used to pass `verify`, but `restore` then found no usable snapshot.
@@ -139,7 +139,7 @@ fn the_log_that_is_kept_for_a_backup_is_bounded() {
 fn a_backup_of_a_busy_zookeeper_can_be_restored() {
     let admin = free_address();
     let server =
-        Server::start(&Kind::ZooKeeper395, Settings::new().operators(admin).property("zookeeper.forceSync", "no"));
+        Server::start(&Kind::ZooKeeper395, Settings::new().admin_port(admin).property("zookeeper.forceSync", "no"));
     let mut session = long_session(server.address());
     (0..500).for_each(|n| _ = session.create(&format!("/n{n}"), &[7; 10_000], 0).expect("it serves"));
     let is_done = AtomicBool::new(false);
@@ -150,7 +150,7 @@ fn a_backup_of_a_busy_zookeeper_can_be_restored() {
             let verified = ringkeeper(&["verify"], Some(backups.path())).expect_success("verify");
             let restored = restore_elsewhere(backups.path(), "newest", "").expect_success("restore");
             assert!(restored.stdout.contains("nodes      504\n"), "{}", restored.stdout);
-            assert_eq!(look(backups.path(), "ls /n499").stdout, "[]\n");
+            assert_eq!(cli_on_backup(backups.path(), "ls /n499").stdout, "[]\n");
             let is_fuzzy = |finished: &Finished| finished.stderr.contains("during writes");
             assert_eq!(is_fuzzy(&verified), is_fuzzy(&restored));
             is_fuzzy(&restored)

@@ -18,7 +18,7 @@ const LARGE: usize = 1_000_000;
 
 /// The number of clients that write large values, and the outstanding requests of each.
 const WRITERS: usize = 20;
-const UNDER_WAY: usize = 10;
+const OUTSTANDING: usize = 10;
 
 fn rss_mib(server: &Server) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", server.process_id().expect("it runs"))).expect("Linux");
@@ -34,10 +34,10 @@ fn among_large_writers(server: &Server, act: impl FnOnce(&AtomicUsize)) {
         for _ in 0..WRITERS {
             scope.spawn(|| {
                 let mut session = Session::open(server.address());
-                for _ in 0..UNDER_WAY {
+                for _ in 0..OUTSTANDING {
                     session.send(opcode::SET_DATA, &body);
                 }
-                for _ in 0..UNDER_WAY {
+                for _ in 0..OUTSTANDING {
                     assert_eq!(session.receive_reply().expect("a writer is answered").err, code::OK);
                     while !is_over.load(Ordering::Relaxed) {
                         session.send(opcode::SET_DATA, &body);
@@ -63,7 +63,7 @@ impl<F: Fn()> Drop for OnDrop<F> {
 }
 
 #[test]
-fn nobody_waits_for_large_writes_that_came_later() {
+fn small_requests_do_not_wait_for_later_large_writes() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut small = Session::open(server.address());
@@ -80,7 +80,7 @@ fn nobody_waits_for_large_writes_that_came_later() {
                 let overtaken = answers.load(Ordering::Relaxed) - before;
                 // Only the writes that were already outstanding may be answered first.
                 assert!(
-                    overtaken <= WRITERS * UNDER_WAY,
+                    overtaken <= WRITERS * OUTSTANDING,
                     "{layout}, turn {turn}: {overtaken} writes were answered first"
                 );
             }
@@ -96,20 +96,20 @@ fn grown(server: &Server, before: usize) -> usize {
 /// The connection memory budget in these tests, and the additional memory allowed for pooled blocks and a debug build's
 /// allocator.
 const BUDGET_MIB: usize = 16;
-const BESIDE_MIB: usize = 48;
+const OVERHEAD_MIB: usize = 48;
 
 fn with_small_budget() -> Settings {
     Settings::new().line("ringkeeper.connectionMemoryMb", BUDGET_MIB)
 }
 
 /// Checks that a client with small requests is still served.
-fn is_served(session: &mut Session) {
+fn assert_served(session: &mut Session) {
     session.set("/small", b"1", -1).expect("a small write is answered");
     assert_eq!(session.get("/small", false).expect("a small read is answered").0.as_deref(), Some(&b"1"[..]));
 }
 
 #[test]
-fn half_frames_share_one_budget() {
+fn partial_frames_share_one_budget() {
     let server = start(with_small_budget());
     let mut small = Session::open(server.address());
     small.create("/small", b"", 0).expect("a fresh server");
@@ -118,9 +118,9 @@ fn half_frames_share_one_budget() {
     let mut halves: Vec<Session> = (0..150).map(|_| Session::open(server.address())).collect();
     for session in &mut halves {
         session.connection().send(&half);
-        is_served(&mut small);
+        assert_served(&mut small);
     }
-    assert!(grown(&server, before) < BUDGET_MIB + BESIDE_MIB, "{} MiB more", grown(&server, before));
+    assert!(grown(&server, before) < BUDGET_MIB + OVERHEAD_MIB, "{} MiB more", grown(&server, before));
     // Stalled connections are closed to make room for active ones.
     let large = vec![7; 900_000];
     small.set("/small", &large, -1).expect("a large write finds room");
@@ -128,7 +128,7 @@ fn half_frames_share_one_budget() {
 }
 
 #[test]
-fn before_its_handshake_a_connection_holds_next_to_nothing() {
+fn a_large_first_frame_closes_the_connection() {
     let server = start(Settings::new());
     for length in [2_000_i32, 1_000_000] {
         let mut connection = Connection::open(server.address());
@@ -157,10 +157,10 @@ fn watchers_that_do_not_read_share_one_budget() {
         small.set(&path, b"", -1).expect("a write is answered");
         most = most.max(grown(&server, before));
     }
-    assert!(most < BUDGET_MIB + BESIDE_MIB, "{most} MiB more");
+    assert!(most < BUDGET_MIB + OVERHEAD_MIB, "{most} MiB more");
     assert!(metric(&server, "zk_connections_let_go") > 0);
     assert_eq!(metric(&server, "zk_connection_memory_limit_bytes"), (BUDGET_MIB as i64) << 20);
-    is_served(&mut small);
+    assert_served(&mut small);
 }
 
 fn multi_read(paths: &[&str]) -> Vec<u8> {
@@ -169,7 +169,7 @@ fn multi_read(paths: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn answers_that_nobody_takes_share_one_budget() {
+fn unread_replies_share_one_budget() {
     const VALUE: usize = 8_000;
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 64));
     let mut small = Session::open(server.address());
@@ -183,22 +183,22 @@ fn answers_that_nobody_takes_share_one_budget() {
     for session in &mut deaf {
         session.send(opcode::MULTI_READ, &body);
         session.send(opcode::MULTI_READ, &body);
-        is_served(&mut small);
+        assert_served(&mut small);
         most = most.max(grown(&server, before));
     }
     until("a client that reads its reply gets all of it", || {
-        is_served(&mut small);
+        assert_served(&mut small);
         most = most.max(grown(&server, before));
         // On a busy machine this client may become the heaviest before it reads anything. It is then closed and
         // retries.
         let mut reader = Session::open(server.address());
         reader.try_call(opcode::MULTI_READ, &body).is_ok_and(|reply| reply.body.len() > 900 * VALUE)
     });
-    assert!(most < 64 + BESIDE_MIB, "{most} MiB more");
+    assert!(most < 64 + OVERHEAD_MIB, "{most} MiB more");
 }
 
 #[test]
-fn a_long_multi_read_sees_one_moment() {
+fn a_long_multi_read_sees_one_consistent_state() {
     let server = start(Settings::new());
     let mut writer = Session::open(server.address());
     for path in ["/first", "/middle", "/last"] {
@@ -244,12 +244,12 @@ fn sessions_live_while_the_server_does_not_read_them() {
     on_each_layout(|layout, settings| {
         // If the log has its own executor, the other roles keep running while the disk is stalled.
         if layout.starts_with("log=") {
-            live_while_the_disk_stands_still(settings);
+            check_sessions_survive_a_stalled_disk(settings);
         }
     });
 }
 
-fn live_while_the_disk_stands_still(settings: Settings) {
+fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     let server = start(settings.disk_that_stalls());
     let of = |timeout_ms| {
         let handshake = Handshake { timeout_ms, ..Handshake::default() };
@@ -278,7 +278,7 @@ fn live_while_the_disk_stands_still(settings: Settings) {
 }
 
 #[test]
-fn memory_goes_back_after_long_answers() {
+fn memory_is_released_after_large_replies() {
     const CHILDREN: usize = 100_000;
     let server = start(Settings::new());
     let mut session = Session::open(server.address());

@@ -9,7 +9,7 @@ use support::{command, peers};
 use crate::start;
 
 #[test]
-fn the_c_client_cannot_tell() {
+fn the_c_client_works_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let suite = peers::compile_c("c_suite.c", server.directory());
     let mut suite = Command::new(suite);

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use support::command::{Finished, run, run_fed};
+use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::Ensemble;
 use support::server::{Server, Settings};
 
@@ -20,16 +20,16 @@ fn cli(server: &Server) -> Command {
     command
 }
 
-fn one(server: &Server, words: &[&str]) -> Finished {
+fn run_cli(server: &Server, words: &[&str]) -> Finished {
     run(cli(server).args(words), LIMIT)
 }
 
-fn answer(server: &Server, words: &[&str]) -> String {
-    one(server, words).expect_success(&words.join(" ")).stdout.trim_end().to_owned()
+fn stdout_of(server: &Server, words: &[&str]) -> String {
+    run_cli(server, words).expect_success(&words.join(" ")).stdout.trim_end().to_owned()
 }
 
 /// Removes the lines that are specific to zkCli: its greeting, its connection event, and its list of commands.
-fn without_itself(golden: &str) -> String {
+fn without_zkcli_banner(golden: &str) -> String {
     let is_own = |line: &&str| {
         line.starts_with('\t')
             || line.starts_with("ZooKeeper -server ")
@@ -43,10 +43,10 @@ fn without_itself(golden: &str) -> String {
 fn a_script_for_zkcli_runs_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let script = File::open(zkcli::testdata("zkcli.txt")).expect("it is in the repository");
-    let finished = run_fed(&mut cli(&server), script, LIMIT).expect_success("the script");
+    let finished = run_with_stdin(&mut cli(&server), script, LIMIT).expect_success("the script");
     for (name, printed) in [("zkcli.out.txt", &finished.stdout), ("zkcli.err.txt", &finished.stderr)] {
         let golden = fs::read_to_string(zkcli::testdata(name)).expect("it is in the repository");
-        let (expected, got) = (without_itself(&golden), zkcli::normalized(printed));
+        let (expected, got) = (without_zkcli_banner(&golden), zkcli::normalized(printed));
         for (number, (expected, got)) in expected.lines().zip(got.lines()).enumerate() {
             assert_eq!(got, expected, "{name}, line {}; all of it:\n{printed}", number + 1);
         }
@@ -55,12 +55,12 @@ fn a_script_for_zkcli_runs_unchanged() {
 }
 
 #[test]
-fn exit_codes_and_json_are_for_scripts() {
+fn exit_codes_and_json_output_suit_scripts() {
     let server = start(Settings::new());
-    let code = |words: &[&str]| one(&server, words).status.code();
+    let code = |words: &[&str]| run_cli(&server, words).status.code();
     assert_eq!(code(&["create", "/a", "one two"]), Some(0));
     assert_eq!((code(&["get", "/none"]), code(&["nonsense"])), (Some(1), Some(127)));
-    assert_eq!(answer(&server, &["get", "/a"]), "one two");
+    assert_eq!(stdout_of(&server, &["get", "/a"]), "one two");
     let json = run(
         Command::new(env!("CARGO_BIN_EXE_ringkeeper")).args([
             "cli",
@@ -85,75 +85,75 @@ fn fill(server: &Server) {
         ["create", "/a/b/c", "deep"],
         ["create", "/a/d", "needle\nline"],
     ] {
-        answer(server, &words);
+        stdout_of(server, &words);
     }
 }
 
 #[test]
-fn subtrees_are_seen_copied_and_moved() {
+fn subtrees_can_be_inspected_copied_and_moved() {
     let server = start(Settings::new());
     fill(&server);
-    assert_eq!(answer(&server, &["tree", "/a"]), "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B");
-    let used = answer(&server, &["du", "/a"]);
+    assert_eq!(stdout_of(&server, &["tree", "/a"]), "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B");
+    let used = stdout_of(&server, &["du", "/a"]);
     assert!(used.ends_with("20          4  /a") && used.contains("5          2  /a/b"), "{used}");
-    assert_eq!(answer(&server, &["find", "-name", "?", "-size", "+3", "/a"]), "/a\n/a/b/c\n/a/d");
-    assert_eq!(answer(&server, &["grep", "-i", "NEED", "/"]), "/a/d: needle");
-    assert_eq!(one(&server, &["grep", "absent", "/"]).status.code(), Some(1));
-    answer(&server, &["cp", "-r", "/a", "/x/copy"]);
-    assert_eq!(answer(&server, &["diff", "/a", "/x/copy"]), "");
-    answer(&server, &["set", "/x/copy/d", "other"]);
-    answer(&server, &["deleteall", "/x/copy/b"]);
-    answer(&server, &["create", "/x/copy/new"]);
-    let differs = one(&server, &["diff", "/a", "/x/copy"]);
+    assert_eq!(stdout_of(&server, &["find", "-name", "?", "-size", "+3", "/a"]), "/a\n/a/b/c\n/a/d");
+    assert_eq!(stdout_of(&server, &["grep", "-i", "NEED", "/"]), "/a/d: needle");
+    assert_eq!(run_cli(&server, &["grep", "absent", "/"]).status.code(), Some(1));
+    stdout_of(&server, &["cp", "-r", "/a", "/x/copy"]);
+    assert_eq!(stdout_of(&server, &["diff", "/a", "/x/copy"]), "");
+    stdout_of(&server, &["set", "/x/copy/d", "other"]);
+    stdout_of(&server, &["deleteall", "/x/copy/b"]);
+    stdout_of(&server, &["create", "/x/copy/new"]);
+    let differs = run_cli(&server, &["diff", "/a", "/x/copy"]);
     assert_eq!((differs.stdout.as_str(), differs.status.code()), ("- /b/…\n~ /d  data\n+ /new\n", Some(1)));
-    let refused = one(&server, &["cp", "-r", "/a", "/x/copy"]);
+    let refused = run_cli(&server, &["cp", "-r", "/a", "/x/copy"]);
     assert!(refused.stderr.contains("/x/copy/d already exists with different data"), "{}", refused.stderr);
-    answer(&server, &["cp", "-r", "-f", "/a", "/x/copy"]);
-    answer(&server, &["mv", "/x/copy", "/y"]);
-    assert_eq!(answer(&server, &["ls", "/x"]), "[]");
-    assert_eq!(answer(&server, &["get", "/y/d"]), "needle\nline");
-    assert_eq!(answer(&server, &["rm", "-r", "-n", "/y"]).lines().count(), 5);
-    answer(&server, &["rm", "-r", "/y"]);
-    assert_eq!(answer(&server, &["ls", "/"]), "[a, x, zookeeper]");
+    stdout_of(&server, &["cp", "-r", "-f", "/a", "/x/copy"]);
+    stdout_of(&server, &["mv", "/x/copy", "/y"]);
+    assert_eq!(stdout_of(&server, &["ls", "/x"]), "[]");
+    assert_eq!(stdout_of(&server, &["get", "/y/d"]), "needle\nline");
+    assert_eq!(stdout_of(&server, &["rm", "-r", "-n", "/y"]).lines().count(), 5);
+    stdout_of(&server, &["rm", "-r", "/y"]);
+    assert_eq!(stdout_of(&server, &["ls", "/"]), "[a, x, zookeeper]");
 }
 
 #[test]
-fn subtrees_go_to_other_ensembles_and_to_files() {
+fn subtrees_can_be_copied_to_other_ensembles_and_files() {
     let (server, other) = (start(Settings::new()), start(Settings::new()));
     fill(&server);
-    answer(&server, &["setAcl", "/a/d", "world:anyone:rwa"]);
+    stdout_of(&server, &["setAcl", "/a/d", "world:anyone:rwa"]);
     let there = format!("{}/from/here", other.connect_string());
-    answer(&server, &["cp", "-r", "/a", &there]);
-    assert_eq!(answer(&server, &["diff", "/a", &there]), "");
-    assert_eq!(answer(&other, &["getAcl", "/from/here/d"]), "'world,'anyone\n: rwa");
+    stdout_of(&server, &["cp", "-r", "/a", &there]);
+    assert_eq!(stdout_of(&server, &["diff", "/a", &there]), "");
+    assert_eq!(stdout_of(&other, &["getAcl", "/from/here/d"]), "'world,'anyone\n: rwa");
     let file = server.directory().join("a.jsonl");
     let name = file.to_str().expect("a plain name");
-    answer(&server, &["export", "/a", name]);
+    stdout_of(&server, &["export", "/a", name]);
     let whole = fs::read_to_string(&file).expect("it was written");
     // An export that was interrupted in the middle of a line can be continued.
     fs::write(&file, &whole[..whole.len() / 2]).expect("ours");
-    assert!(one(&server, &["export", "/a", name]).stderr.contains("-c"));
-    answer(&server, &["export", "-c", "/a", name]);
+    assert!(run_cli(&server, &["export", "/a", name]).stderr.contains("-c"));
+    stdout_of(&server, &["export", "-c", "/a", name]);
     assert_eq!(fs::read_to_string(&file).expect("it was written"), whole);
     for _ in 0..2 {
-        answer(&other, &["import", name, "/again"]);
+        stdout_of(&other, &["import", name, "/again"]);
     }
-    assert_eq!(answer(&other, &["diff", "/again", "/from/here"]), "");
+    assert_eq!(stdout_of(&other, &["diff", "/again", "/from/here"]), "");
     fs::write(&file, "{\"path\":\"/a\"}\nnonsense\n").expect("ours");
-    let refused = one(&other, &["import", name, "/third"]);
+    let refused = run_cli(&other, &["import", name, "/third"]);
     assert!(refused.stderr.contains("line 2"), "{}", refused.stderr);
 }
 
 /// An interactive `cli` on a pseudo-terminal, which script(1) provides.
-struct Person {
+struct InteractiveCli {
     script: Child,
     keys: ChildStdin,
     screen: ChildStdout,
     seen: String,
 }
 
-impl Person {
-    fn sit_down(server: &Server) -> Person {
+impl InteractiveCli {
+    fn open(server: &Server) -> InteractiveCli {
         let line = format!("{} cli -server {}", env!("CARGO_BIN_EXE_ringkeeper"), server.connect_string());
         let mut script = Command::new("script");
         script
@@ -163,11 +163,11 @@ impl Person {
             .env("HOME", server.directory());
         let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("every Debian has it");
         let (keys, screen) = (script.stdin.take().expect("a pipe"), script.stdout.take().expect("a pipe"));
-        Person { script, keys, screen, seen: String::new() }
+        InteractiveCli { script, keys, screen, seen: String::new() }
     }
 
     /// Waits until `when` appears on the screen after the previous match, then types `keys`.
-    fn types(&mut self, when: &str, keys: &str) {
+    fn type_after(&mut self, when: &str, keys: &str) {
         let mut piece = [0; 4096];
         while !self.seen.contains(when) {
             let count = self.screen.read(&mut piece).expect("it is a pipe");
@@ -181,25 +181,25 @@ impl Person {
 }
 
 #[test]
-fn a_person_gets_prompts_completion_and_an_end() {
+fn the_interactive_shell_prompts_completes_and_exits() {
     let server = start(Settings::new());
     fill(&server);
-    let mut person = Person::sit_down(&server);
+    let mut person = InteractiveCli::open(&server);
     // One tab completes the command, and another completes the path from the live tree.
-    person.types("(CONNECTED) 0]", "ge\t");
-    person.types("get ", "/a/b/\t");
-    person.types("/a/b/c", "\n");
-    person.types("deep", "");
-    person.types("(CONNECTED) 1]", "set /a/b 'with blank'\n");
-    person.types("(CONNECTED) 2]", "get -w /a/b\n");
-    person.types("with blank", "");
-    person.types("(CONNECTED) 3]", "");
+    person.type_after("(CONNECTED) 0]", "ge\t");
+    person.type_after("get ", "/a/b/\t");
+    person.type_after("/a/b/c", "\n");
+    person.type_after("deep", "");
+    person.type_after("(CONNECTED) 1]", "set /a/b 'with blank'\n");
+    person.type_after("(CONNECTED) 2]", "get -w /a/b\n");
+    person.type_after("with blank", "");
+    person.type_after("(CONNECTED) 3]", "");
     // Watch events are printed while the prompt is idle.
-    answer(&server, &["set", "/a/b", "new"]);
-    person.types("NodeDataChanged path:/a/b", "nonsense\n");
-    person.types("Command not found", "");
-    person.types("help lists the commands", "");
-    person.types("(CONNECTED) 4]", "\x04");
+    stdout_of(&server, &["set", "/a/b", "new"]);
+    person.type_after("NodeDataChanged path:/a/b", "nonsense\n");
+    person.type_after("Command not found", "");
+    person.type_after("help lists the commands", "");
+    person.type_after("(CONNECTED) 4]", "\x04");
     let status = person.script.wait().expect("it is ours");
     assert_eq!(status.code(), Some(127), "the exit code must be that of the last command");
     assert!(!person.seen.contains("\x1b[2m"), "NO_COLOR is honoured: {:?}", person.seen);
@@ -208,7 +208,7 @@ fn a_person_gets_prompts_completion_and_an_end() {
 }
 
 #[test]
-fn status_says_who_leads_and_is_a_probe() {
+fn status_reports_the_leader_and_fails_for_a_dead_member() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], support::ensemble::Settings::new());
     let leader = ensemble.wait_for_leader();
     let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use support::client::Session;
-use support::command::{Finished, run, run_fed};
+use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::dump::Dump;
 use support::server::{Server, Settings};
 use support::wire::{Writer, frame, opcode};
@@ -265,7 +265,7 @@ fn import_refuses_a_bad_line_before_it_changes_anything() {
     }
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/x/y"]);
-    refused(&run_fed(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT), "line 152");
+    refused(&run_with_stdin(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT), "line 152");
     refused(&run(piped.stdin(Stdio::null()), LIMIT), "contains no nodes");
     refused(&cli(&here, &["export", "/none"]), "Node does not exist: /none");
     assert_eq!(dump(&server).difference(&before), None);
@@ -279,7 +279,7 @@ fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_no
     fs::write(&file, format!("\u{feff}{line}\r\n")).expect("it is ours");
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/top"]);
-    run_fed(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT).expect_success("import");
+    run_with_stdin(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT).expect_success("import");
     assert_eq!(cli(&here, &["export", "/top"]).stdout.lines().nth(1), Some(line));
 }
 

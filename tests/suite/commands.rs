@@ -23,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// The number of znodes that a test creates. Each is one transaction and one log batch.
 const NODES: usize = 200;
 /// The number of writes that a client keeps outstanding.
-const UNDER_WAY: usize = 100;
+const OUTSTANDING: usize = 100;
 /// The bytes that overwrite part of the log. They are neither zeros nor anything that a server writes.
 const DAMAGE: [u8; 64] = [0xa5; 64];
 
@@ -126,7 +126,7 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
 }
 
 #[test]
-fn repair_keeps_away_from_a_directory_that_is_served() {
+fn repair_refuses_the_directory_of_a_running_server() {
     let server = start();
     let refused = ringkeeper(&["repair"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
@@ -177,7 +177,7 @@ fn check_config_shows_the_members_of_an_ensemble() {
 }
 
 #[test]
-fn wrong_settings_are_named_and_end_every_command() {
+fn invalid_settings_are_reported_and_fail_every_command() {
     let (_folder, path) = zoo_cfg("dataDir=/nowhere\nclientPort=2181\ntickTime=soon\nringkeeper.spinn=1\n");
     for command in ["check-config", "server", "repair"] {
         let refused = ringkeeper(&[command], Some(&path));
@@ -199,7 +199,7 @@ fn wrong_settings_are_named_and_end_every_command() {
 }
 
 #[test]
-fn version_and_help_are_answers_and_wrong_usage_is_a_complaint() {
+fn version_and_help_go_to_stdout_and_usage_errors_to_stderr() {
     let version = ringkeeper(&["--version"], None).expect_success("--version");
     assert_eq!(version.stdout, format!("ringkeeper {}\n", env!("CARGO_PKG_VERSION")));
     let help = ringkeeper(&["--help"], None).expect_success("--help");
@@ -215,7 +215,7 @@ fn version_and_help_are_answers_and_wrong_usage_is_a_complaint() {
 }
 
 #[test]
-fn polite_signals_end_a_server_with_success_and_nothing_is_lost() {
+fn sigterm_and_sigint_stop_the_server_cleanly_without_loss() {
     for signal in ["TERM", "INT"] {
         let mut server = start();
         let mut session = Session::open(server.address());
@@ -229,12 +229,12 @@ fn polite_signals_end_a_server_with_success_and_nothing_is_lost() {
 
 /// Such writes used to get a SystemError, which clients do not retry.
 #[test]
-fn a_write_that_comes_while_a_server_stops_gets_no_answer_but_the_end_of_its_connection() {
+fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
     let mut server = start();
     let mut session = Session::open(server.address());
     session.create("/counted", b"", 0).expect("it serves");
     let body = Writer::new().string("/counted").buffer(Some(b"")).int(-1).done();
-    for _ in 0..UNDER_WAY {
+    for _ in 0..OUTSTANDING {
         session.send(opcode::SET_DATA, &body);
     }
     let asking = thread::spawn(move || {
@@ -254,7 +254,7 @@ fn a_write_that_comes_while_a_server_stops_gets_no_answer_but_the_end_of_its_con
 }
 
 #[test]
-fn a_second_server_on_the_same_data_is_told_who_has_it() {
+fn a_second_server_on_the_same_data_reports_the_locking_process() {
     let server = start();
     // The usual cause is running the same command twice. The port is in use too, but that error would be less helpful.
     let refused = ringkeeper(&["server"], Some(&server.config_path()));

@@ -52,7 +52,7 @@ fn folder() -> TempDir {
 }
 
 /// Writes a distribution's configuration for every member that it lists, each in its own directory.
-fn lay_out(name: &str, folder: &Path) -> Vec<Member> {
+fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/config");
     let text = fs::read_to_string(files.join(format!("{name}.cfg"))).expect("each name has its file");
     let list = fs::read_to_string(files.join(format!("{name}.cfg.dynamic"))).unwrap_or_default();
@@ -127,7 +127,7 @@ fn serves(address: SocketAddr) -> bool {
 }
 
 #[test]
-fn what_distributions_come_with_serves() {
+fn configurations_from_distributions_serve() {
     let names = [
         "ambari",
         "ansible",
@@ -151,7 +151,7 @@ fn what_distributions_come_with_serves() {
     authority.trust("trust.p12", "PKCS12", &["ca.pem"]);
     for name in names {
         let folder = folder();
-        let members = lay_out(name, folder.path());
+        let members = write_configs(name, folder.path());
         // Only one distribution uses TLS.
         for (store, used) in [("server.p12", "cluster.keystore.p12"), ("trust.p12", "cluster.truststore.p12")] {
             fs::copy(authority.path(store), folder.path().join(used)).expect("our own directory is writable");
@@ -179,7 +179,7 @@ fn what_distributions_come_with_serves() {
 }
 
 #[test]
-fn what_cannot_be_had_yet_is_refused_with_its_cause_by_every_command() {
+fn every_command_reports_the_files_that_a_configuration_lacks() {
     let cases: [(&str, &[&str]); 2] = [
         // Its key stores are created by its Kubernetes operator.
         (
@@ -191,7 +191,7 @@ fn what_cannot_be_had_yet_is_refused_with_its_cause_by_every_command() {
     ];
     for (name, causes) in cases {
         let folder = folder();
-        let members = lay_out(name, folder.path());
+        let members = write_configs(name, folder.path());
         for command in ["check-config", "tune", "server"] {
             let said = ringkeeper(&[command], Some(&members[0].config));
             assert_eq!(said.status.code(), Some(2), "{name}, {command}: {}", said.stderr);

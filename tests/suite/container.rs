@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use support::certificates::Authority;
 use support::client::Session;
-use support::command::{Finished, run, without_habits};
+use support::command::{Finished, run, without_host_env};
 use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
@@ -57,7 +57,7 @@ impl Container {
     }
 
     /// Runs the entry point with a stub server that prints its user and its arguments.
-    fn try_out(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
+    fn run_with_stub(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
         install_script(&self.path("bin/ringkeeper"), "id -un; echo \"$@\"");
         run(&mut self.command(variables, words), LIMIT).expect_success("the entry point")
     }
@@ -68,9 +68,9 @@ impl Container {
 }
 
 #[test]
-fn without_variables_it_is_a_server_alone() {
+fn without_variables_the_server_is_standalone() {
     let container = Container::new();
-    let said = container.try_out(&[], &["ringkeeper", "server"]);
+    let said = container.run_with_stub(&[], &["ringkeeper", "server"]);
     assert_eq!(said.stdout, format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display()));
     assert_eq!(container.text("data/myid"), "1\n");
     let (data, log) = (container.path("data"), container.path("datalog"));
@@ -85,7 +85,7 @@ fn without_variables_it_is_a_server_alone() {
 }
 
 #[test]
-fn every_variable_has_its_line_and_those_of_a_jvm_reach_the_server() {
+fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
     let container = Container::new();
     let variables = [
         ("ZOO_MY_ID", "2"),
@@ -102,7 +102,7 @@ fn every_variable_has_its_line_and_those_of_a_jvm_reach_the_server() {
         ("ZOO_CFG_EXTRA", "snapCount=5 metricsProvider.httpPort=7070"),
         ("JVMFLAGS", "-Xmx1g -server -Dzookeeper.forceSync=no"),
     ];
-    let said = container.try_out(&variables, &["zkServer.sh", "start-foreground"]);
+    let said = container.run_with_stub(&variables, &["zkServer.sh", "start-foreground"]);
     let called = format!("server -Xmx1g -Dzookeeper.forceSync=no {}\n", container.path("conf/zoo.cfg").display());
     assert!(said.stdout.ends_with(&called) && said.stderr.contains("-server has no effect"), "{said:?}");
     assert_eq!(container.text("data/myid"), "2\n");
@@ -128,9 +128,9 @@ fn every_variable_has_its_line_and_those_of_a_jvm_reach_the_server() {
 }
 
 #[test]
-fn servers_without_a_port_for_clients_get_the_usual_one() {
+fn servers_without_a_client_port_get_the_default() {
     let container = Container::new();
-    container.try_out(&[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")], &["ringkeeper", "server"]);
+    container.run_with_stub(&[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")], &["ringkeeper", "server"]);
     assert!(container.text("conf/zoo.cfg").starts_with("clientPort=2181\n"));
 }
 
@@ -147,7 +147,7 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
         (&[(extra, "secureClientPort=0")], true),
     ] {
         let container = Container::new();
-        container.try_out(variables, &["ringkeeper", "server"]);
+        container.run_with_stub(variables, &["ringkeeper", "server"]);
         let written = container.text("conf/zoo.cfg");
         assert_eq!(written.contains(";2181") || written.contains("clientPort=2181"), is_open, "{written}");
     }
@@ -156,31 +156,34 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
 #[test]
 fn import_gets_both_volumes_and_runs_as_the_user() {
     let container = Container::new();
-    let said = container.try_out(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
+    let said = container.run_with_stub(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
     let (data, zoo_cfg) = (container.path("data"), container.path("conf/zoo.cfg"));
     assert_eq!(said.stdout, format!("{USER}\nimport -Da=b {} {}\n", data.display(), zoo_cfg.display()));
-    let said = container.try_out(&[], &["ringkeeper", "import", "--log", "/old"]);
+    let said = container.run_with_stub(&[], &["ringkeeper", "import", "--log", "/old"]);
     assert_eq!(said.stdout, format!("{USER}\nimport --log /old {} {}\n", data.display(), zoo_cfg.display()));
-    assert_eq!(container.try_out(&[], &["ringkeeper", "import", "/a", "b.cfg"]).stdout, "root\nimport /a b.cfg\n");
+    assert_eq!(
+        container.run_with_stub(&[], &["ringkeeper", "import", "/a", "b.cfg"]).stdout,
+        "root\nimport /a b.cfg\n"
+    );
     assert!(container.text("conf/zoo.cfg").contains(&format!("dataLogDir={}\n", container.path("datalog").display())));
 }
 
 #[test]
-fn a_mounted_configuration_and_a_known_number_stay() {
+fn an_existing_zoo_cfg_and_myid_are_kept() {
     let container = Container::new();
     for (name, text) in [("conf/zoo.cfg", "dataDir=/mine\n"), ("data/myid", "3\n")] {
         fs::create_dir(container.path(name).parent().expect("it has one")).expect("the folder is ours");
         fs::write(container.path(name), text).expect("the folder is ours");
     }
-    container.try_out(&[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")], &["ringkeeper", "server"]);
+    container.run_with_stub(&[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")], &["ringkeeper", "server"]);
     assert_eq!((container.text("conf/zoo.cfg"), container.text("data/myid")), ("dataDir=/mine\n".into(), "3\n".into()));
 }
 
 #[test]
 fn other_commands_are_just_run() {
     let container = Container::new();
-    assert_eq!(container.try_out(&[], &["echo", "a  b"]).stdout, "a  b\n");
-    assert_eq!(container.try_out(&[], &["zkCli.sh", "-server", "a"]).stdout, "root\ncli -server a\n");
+    assert_eq!(container.run_with_stub(&[], &["echo", "a  b"]).stdout, "a  b\n");
+    assert_eq!(container.run_with_stub(&[], &["zkCli.sh", "-server", "a"]).stdout, "root\ncli -server a\n");
     assert!(!container.path("conf").exists());
 }
 
@@ -195,7 +198,7 @@ impl Drop for Running {
 }
 
 #[test]
-fn a_server_starts_from_the_variables_behind_the_profile() {
+fn a_server_starts_from_the_variables_under_the_seccomp_profile() {
     let container = Container::new();
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
     let address = free_address();
@@ -208,7 +211,7 @@ fn a_server_starts_from_the_variables_behind_the_profile() {
     confined.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package/seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
     confined.envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?)))).stdin(Stdio::null());
-    let _running = Running(without_habits(&mut confined).spawn().expect("python is there"));
+    let _running = Running(without_host_env(&mut confined).spawn().expect("python is there"));
     until("it serves", || Session::handshake(address, &support::client::Handshake::default()).is_ok());
     run(&mut container.command(&variables, &["healthcheck"]), LIMIT).expect_success("the health check");
 }

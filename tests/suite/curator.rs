@@ -8,7 +8,7 @@ use support::{command, peers};
 use crate::start;
 
 #[test]
-fn curator_cannot_tell() {
+fn curator_works_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let classes = peers::compile_java("CuratorSuite.java", &server.directory().join("classes"));
     let mut suite = peers::java(128, Some(&classes));

@@ -29,7 +29,7 @@ const DISK_MIB: u64 = 64;
 const PAGE: u64 = 4096;
 const NODES: usize = 200;
 /// The part of an error message that blames the disk.
-const SAID: &str = "the disk can't read it";
+const DISK_ERROR: &str = "the disk can't read it";
 
 /// Returns the files in a data subdirectory whose names start with `prefix`, sorted, with paths that this process can
 /// open.
@@ -87,7 +87,7 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
         let said = &server.log()[before..];
         assert!(ended.contains("exit status: 1"), "{ended}\n{said}");
         let name = log.file_name().expect("a segment").to_string_lossy();
-        for part in [format!("{name} at byte {at}: {SAID}"), "ringkeeper repair ".to_owned()] {
+        for part in [format!("{name} at byte {at}: {DISK_ERROR}"), "ringkeeper repair ".to_owned()] {
             assert!(said.contains(&part), "{part} in\n{said}");
         }
     }
@@ -105,7 +105,7 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
 }
 
 #[test]
-fn a_snapshot_with_a_page_that_cannot_be_read_means_the_one_before() {
+fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     let mut server = start(Settings::new().disk_mib(DISK_MIB).line("snapCount", 10));
     let mut session = Session::open(server.address());
     create(&mut session, 0..NODES);
@@ -129,7 +129,8 @@ fn a_snapshot_with_a_page_that_cannot_be_read_means_the_one_before() {
     server.restart();
     let said = &server.log()[before..];
     let name = newest.file_name().expect("a snapshot").to_string_lossy();
-    for part in [format!("{name} is damaged at byte {PAGE}: {SAID}"), "going back to the snapshot before it".to_owned()]
+    for part in
+        [format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}"), "going back to the snapshot before it".to_owned()]
     {
         assert!(said.contains(&part), "{part} in\n{said}");
     }
@@ -164,7 +165,7 @@ fn leads(server: &Server) -> bool {
 /// A member caches the transactions that it receives, but not those it had at start. The restart makes the leader read
 /// them from disk.
 #[test]
-fn a_leader_that_cannot_read_a_page_brings_a_learner_up_to_date_and_serves_on() {
+fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
     let mut members = members();
     let learner = members.iter().position(|member| !leads(member)).expect("one leads");
     create(&mut Session::open(members[learner].address()), 0..50);
@@ -193,7 +194,7 @@ fn a_leader_that_cannot_read_a_page_brings_a_learner_up_to_date_and_serves_on() 
     assert!((0..NODES).all(|number| at_learner.exists(&node(number), false).is_ok()));
     assert_eq!(members[leader].ended(), None, "the leader exited, and another member took over");
     let said = members[leader].log();
-    assert!(said.contains(SAID), "{said}");
+    assert!(said.contains(DISK_ERROR), "{said}");
     session.set(&node(0), b"it leads on", -1).expect("the same session at the same leader");
     assert!(leads(&members[leader]));
 }

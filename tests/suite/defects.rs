@@ -29,7 +29,7 @@ fn still_serves_and_restarts(mut server: Server) {
 }
 
 /// Checks that the opcode is treated as unknown: the reply header has zxid -1, and the connection is closed.
-fn is_unknown(session: &mut Session, op: i32, body: &[u8]) {
+fn assert_unknown_opcode(session: &mut Session, op: i32, body: &[u8]) {
     let reply = session.try_call(op, body).expect("unknown opcodes are answered");
     assert_eq!((reply.zxid, reply.err, reply.body.len()), (-1, code::UNIMPLEMENTED, 0));
     assert!(session.connection().closes());
@@ -96,27 +96,27 @@ fn defect_4_usage_that_does_not_parse_counts_as_none() {
 }
 
 #[test]
-fn defect_5_delete_container_is_no_request_of_clients() {
+fn defect_5_clients_cannot_send_delete_container() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     assert!(session.create("/plain", b"", PERSISTENT).is_ok());
-    is_unknown(&mut session, opcode::DELETE_CONTAINER, &Writer::new().string("/plain").done());
+    assert_unknown_opcode(&mut session, opcode::DELETE_CONTAINER, &Writer::new().string("/plain").done());
     let mut session = session.reattach(server.address()).expect("the session lives on");
     assert!(session.exists("/plain", false).is_ok());
     still_serves_and_restarts(server);
 }
 
 #[test]
-fn defect_6_create_session_is_no_request_of_clients() {
+fn defect_6_clients_cannot_send_create_session() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
-    is_unknown(&mut session, opcode::CREATE_SESSION, &Writer::new().int(30_000).done());
+    assert_unknown_opcode(&mut session, opcode::CREATE_SESSION, &Writer::new().int(30_000).done());
     assert_eq!(session.reattach(server.address()).expect("the session lives on").id(), session.id());
     still_serves_and_restarts(server);
 }
 
 #[test]
-fn defect_7_a_write_that_does_not_decode_stops_nobody() {
+fn defect_7_an_undecodable_write_does_not_block_other_clients() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     let mut other = Session::open(server.address());
@@ -143,7 +143,7 @@ fn defect_7_a_write_that_does_not_decode_stops_nobody() {
 }
 
 #[test]
-fn defect_8_a_wrong_password_disconnects_nobody() {
+fn defect_8_a_wrong_password_does_not_disconnect_the_owner() {
     let server = start(Settings::new());
     let mut owner = Session::open(server.address());
     for password in [Some(vec![7; 16]), Some(vec![]), None] {
@@ -220,7 +220,7 @@ fn defect_13_a_refused_multi_read_has_no_body() {
 
 /// Not a listed defect, but of the same kind: bytes that would stop a server that trusts them.
 #[test]
-fn hostile_bytes_stop_nobody() {
+fn hostile_bytes_do_not_stop_the_server() {
     let server = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.superDigest", pool::SUPER));
     let mut session = Session::open(server.address());
     assert!(session.create("/a", b"", PERSISTENT).is_ok());

@@ -6,7 +6,7 @@
 //! --seed N`.
 
 use support::differential::report::describe;
-use support::differential::{Range, hunt};
+use support::differential::{Range, run_seeds};
 
 use crate::{number, under_test};
 
@@ -18,7 +18,7 @@ fn random_sequences_get_the_same_answers() {
         operations: usize::try_from(number("RINGKEEPER_OPS", 500)).expect("a count of requests fits"),
         jobs: usize::try_from(number("RINGKEEPER_JOBS", 2)).expect("a count of threads fits"),
     };
-    let failed = hunt(&range, &under_test(), &|seed, found| match found {
+    let failed = run_seeds(&range, &under_test(), &|seed, found| match found {
         None => println!("seed {seed}: no divergence"),
         Some(divergence) => println!("{}", describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])),
     });

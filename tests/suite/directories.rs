@@ -70,7 +70,7 @@ fn below(dir: &Path, name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_log_directory_that_is_added_or_taken_away_needs_the_log_moved() {
+fn adding_or_removing_a_log_directory_requires_moving_the_log() {
     let mut server = start(Settings::new());
     put(&server, "/first");
     server.kill();
@@ -106,7 +106,7 @@ fn a_log_directory_that_is_added_or_taken_away_needs_the_log_moved() {
 }
 
 #[test]
-fn a_disk_that_is_mounted_late_is_missed() {
+fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
     let (mut server, log_dir) = with_log_dir(Settings::new());
     put(&server, "/kept");
     server.kill();
@@ -134,7 +134,7 @@ fn a_disk_that_is_mounted_late_is_missed() {
 }
 
 #[test]
-fn directories_that_move_together_or_have_another_name_are_the_same() {
+fn directories_can_be_moved_together_or_symlinked() {
     let (mut server, log_dir) = with_log_dir(Settings::new());
     put(&server, "/kept");
     server.kill();
@@ -161,7 +161,7 @@ fn directories_that_move_together_or_have_another_name_are_the_same() {
 }
 
 #[test]
-fn half_of_another_server_or_of_an_older_copy_is_refused() {
+fn a_log_from_another_server_or_an_older_copy_is_refused() {
     let (mut server, log_dir) = with_log_dir(Settings::new());
     let (mut other, other_log_dir) = with_log_dir(Settings::new());
     put(&server, "/old");
@@ -192,7 +192,7 @@ fn half_of_another_server_or_of_an_older_copy_is_refused() {
 }
 
 #[test]
-fn another_members_data_is_refused_and_a_server_alone_may_become_one() {
+fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member() {
     let mut server = start(Settings::new());
     put(&server, "/alone");
     server.kill();
@@ -246,7 +246,7 @@ fn a_first_start_that_was_interrupted_starts_again() {
 }
 
 #[test]
-fn a_lost_log_is_given_up_only_when_an_operator_agrees() {
+fn a_lost_log_is_abandoned_only_with_accept_loss() {
     let (mut server, log_dir) = with_log_dir(Settings::new().line("snapCount", 100));
     let mut session = Session::open(server.address());
     let mut last = 0;
@@ -302,7 +302,7 @@ fn a_lost_log_is_given_up_only_when_an_operator_agrees() {
 }
 
 #[test]
-fn a_repair_of_nothing_leaves_nothing() {
+fn repairing_a_missing_directory_changes_nothing() {
     let mut server = Server::prepare(&under_test(), Settings::new());
     server.kill_during_start(Duration::ZERO);
     let _ = fs::remove_dir_all(server.data_dir());
@@ -314,7 +314,7 @@ fn a_repair_of_nothing_leaves_nothing() {
 }
 
 #[test]
-fn a_log_without_its_data_is_enough_when_it_is_whole() {
+fn a_complete_log_is_enough_without_the_data_directory() {
     let (mut server, _) = with_log_dir(Settings::new());
     put(&server, "/kept");
     server.kill();

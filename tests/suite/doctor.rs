@@ -8,7 +8,7 @@ use support::server::{Server, Settings, free_address};
 use crate::commands::ringkeeper;
 use crate::under_test;
 
-fn told(server: &Server) -> String {
+fn doctor_report(server: &Server) -> String {
     let output = server.directory().join("told.txt");
     ringkeeper(&["doctor", "--output", &output.display().to_string()], Some(&server.config_path()))
         .expect_success("doctor");
@@ -16,15 +16,15 @@ fn told(server: &Server) -> String {
 }
 
 #[test]
-fn it_tells_of_a_server_that_runs_and_of_one_that_does_not() {
-    let settings = Settings::new().operators(free_address()).property("zookeeper.no.such.key", 1);
+fn doctor_reports_on_running_and_stopped_servers() {
+    let settings = Settings::new().admin_port(free_address()).property("zookeeper.no.such.key", 1);
     let mut server = Server::start(
         &under_test(),
         settings.line("DigestAuthenticationProvider.superDigest", "super:nobodys-business"),
     );
     Session::open(server.address()).create("/a", b"of-a-customer", 0).expect("it serves");
     server.send_signal("USR1");
-    let text = told(&server);
+    let text = doctor_report(&server);
     for part in [
         "==== host\n",
         "clientPort=",
@@ -40,8 +40,8 @@ fn it_tells_of_a_server_that_runs_and_of_one_that_does_not() {
     assert!(!text.contains("nobodys-business") && !text.contains("of-a-customer"), "{text}");
 
     server.kill();
-    let text = told(&server);
+    let text = doctor_report(&server);
     assert!(text.contains("no answer: ") && text.contains("clientPort="), "{text}");
     fs::write(server.config_path(), "clientPort=many\n").expect("ours");
-    assert!(told(&server).contains("==== settings are wrong\n"));
+    assert!(doctor_report(&server).contains("==== settings are wrong\n"));
 }

@@ -19,7 +19,7 @@ use support::server::Kind;
 
 use crate::number;
 
-fn words(name: &str, default: &str) -> String {
+fn env_or(name: &str, default: &str) -> String {
     env::var(name).unwrap_or_else(|_| default.to_owned())
 }
 
@@ -29,12 +29,12 @@ fn ringkeeper() -> PathBuf {
     env::var("RINGKEEPER_SERVER").ok().filter(|name| Path::new(name).exists()).map_or(ours.into(), PathBuf::from)
 }
 
-fn play(members: &str, other: Option<&str>, scenarios: &str) {
-    play_observed(members, 0, other, scenarios);
+fn run_scenarios(members: &str, other: Option<&str>, scenarios: &str) {
+    run_with_observers(members, 0, other, scenarios);
 }
 
 /// Runs the scenarios. The last `observers` members are observers.
-fn play_observed(members: &str, observers: usize, other: Option<&str>, scenarios: &str) {
+fn run_with_observers(members: &str, observers: usize, other: Option<&str>, scenarios: &str) {
     let parse = |name: &str| Kind::parse(name, ringkeeper).unwrap_or_else(|problem| panic!("{problem}"));
     let kinds = Kind::parse_list(members, &ringkeeper()).unwrap_or_else(|problem| panic!("{problem}"));
     let mut run = Run::new(&kinds, number("RINGKEEPER_SEED", 1));
@@ -50,62 +50,62 @@ fn play_observed(members: &str, observers: usize, other: Option<&str>, scenarios
 
 /// Uses the members in `RINGKEEPER_MEMBERS`. The default is three ZooKeepers, which tests the scenarios themselves.
 #[test]
-fn members_outlive_what_happens_to_them() {
-    let members = words("RINGKEEPER_MEMBERS", "zookeeper395,zookeeper395,zookeeper395");
+fn configured_members_survive_the_scenarios() {
+    let members = env_or("RINGKEEPER_MEMBERS", "zookeeper395,zookeeper395,zookeeper395");
     let other = env::var("RINGKEEPER_OTHER").ok();
-    play(&members, other.as_deref(), &words("RINGKEEPER_SCENARIOS", "smoke"));
+    run_scenarios(&members, other.as_deref(), &env_or("RINGKEEPER_SCENARIOS", "smoke"));
 }
 
 #[test]
-fn three_of_ours_outlive_what_happens_to_them() {
-    play("ringkeeper,ringkeeper,ringkeeper", None, "smoke,short-absence,uncommitted,undecided");
+fn three_members_survive_crashes_and_restarts() {
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "smoke,short-absence,uncommitted,undecided");
 }
 
 #[test]
-fn three_of_ours_outlive_cut_links_and_a_disk_that_stands_still() {
-    play("ringkeeper,ringkeeper,ringkeeper", None, "cut-links,slow-disk");
+fn three_members_survive_partitions_and_a_stalled_disk() {
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "cut-links,slow-disk");
 }
 
 #[test]
-fn five_of_ours_outlive_their_leader() {
-    play("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "smoke");
+fn five_members_survive_the_loss_of_their_leader() {
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "smoke");
 }
 
 #[test]
-fn leaders_of_ours_go_by_plan() {
-    play("ringkeeper,ringkeeper,ringkeeper", None, "planned-stop,epoch-ends");
-    play("ringkeeper,ringkeeper,zookeeper395", None, "planned-stop,epoch-ends");
+fn leaders_hand_over_on_a_planned_stop_and_at_the_end_of_an_epoch() {
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "planned-stop,epoch-ends");
+    run_scenarios("ringkeeper,ringkeeper,zookeeper395", None, "planned-stop,epoch-ends");
 }
 
 #[test]
-fn groups_and_weights_decide() {
-    play("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "groups");
-    play("ringkeeper,ringkeeper,zookeeper395", None, "groups");
+fn groups_and_weights_determine_the_quorum() {
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "groups");
+    run_scenarios("ringkeeper,ringkeeper,zookeeper395", None, "groups");
 }
 
 #[test]
-fn ours_stand_beside_the_original() {
-    play("ringkeeper,zookeeper395,zookeeper395", None, "smoke,short-absence");
-    play("ringkeeper,ringkeeper,zookeeper380", None, "smoke,uncommitted");
+fn ringkeeper_and_zookeeper_form_one_ensemble() {
+    run_scenarios("ringkeeper,zookeeper395,zookeeper395", None, "smoke,short-absence");
+    run_scenarios("ringkeeper,ringkeeper,zookeeper380", None, "smoke,uncommitted");
 }
 
 /// Members, including the leader, are removed, stopped and added again. This runs with Ringkeeper only, and with a
 /// ZooKeeper member that follows and leads.
 #[test]
-fn members_change_while_clients_go_on() {
-    play_observed("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, None, "members");
-    play_observed("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, None, "members");
+fn membership_changes_while_clients_keep_working() {
+    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, None, "members");
+    run_with_observers("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, None, "members");
 }
 
 /// A Ringkeeper observer keeps up with a ZooKeeper leader, and a ZooKeeper observer with a Ringkeeper leader.
 #[test]
-fn observers_hold_what_voters_hold() {
-    play_observed("ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395", 2, None, "smoke,short-absence");
-    play_observed("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, None, "smoke");
+fn observers_have_the_same_data_as_voters() {
+    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395", 2, None, "smoke,short-absence");
+    run_with_observers("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, None, "smoke");
 }
 
 /// A live ZooKeeper ensemble is replaced by Ringkeeper one member at a time, and then replaced back, under load.
 #[test]
-fn an_ensemble_moves_over_and_back() {
-    play("zookeeper395,zookeeper395,zookeeper395", Some("ringkeeper"), "rolling");
+fn an_ensemble_migrates_from_zookeeper_and_back() {
+    run_scenarios("zookeeper395,zookeeper395,zookeeper395", Some("ringkeeper"), "rolling");
 }

@@ -37,7 +37,7 @@ fn through_each(client: &str, mut suite: impl FnMut(&str) -> Command) {
 }
 
 #[test]
-fn kazoo_cannot_tell_which_member_it_has() {
+fn kazoo_works_through_every_member() {
     through_each("kazoo", |address| {
         let mut suite = peers::python();
         suite.arg(peers::sources().join("kazoo_suite.py")).arg(address);
@@ -46,7 +46,7 @@ fn kazoo_cannot_tell_which_member_it_has() {
 }
 
 #[test]
-fn the_c_client_cannot_tell_which_member_it_has() {
+fn the_c_client_works_through_every_member() {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     let program = peers::compile_c("c_suite.c", folder.path());
     through_each("the C client", |address| {
@@ -57,7 +57,7 @@ fn the_c_client_cannot_tell_which_member_it_has() {
 }
 
 #[test]
-fn curator_cannot_tell_which_member_it_has() {
+fn curator_works_through_every_member() {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     let classes = peers::compile_java("CuratorSuite.java", &folder.path().join("classes"));
     through_each("Curator", |address| {
@@ -68,7 +68,7 @@ fn curator_cannot_tell_which_member_it_has() {
 }
 
 #[test]
-fn zkcli_finds_the_same_through_every_member() {
+fn zkcli_sees_the_same_data_through_every_member() {
     let ensemble = start();
     let run = |index: usize, lines: &str| {
         let mut command = peers::java(128, None);

@@ -59,7 +59,7 @@ fn crash(server: &mut Server) {
 
 /// A full btrfs used to stop the server and prevent its restart, and on ext3 the server never started.
 #[test]
-fn on_each_a_full_disk_refuses_writes_and_a_start_there_serves_what_was_acknowledged() {
+fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system() {
     for system in FileSystem::ALL {
         println!("{system:?}");
         let mut server = start(settings(system));
@@ -90,7 +90,7 @@ fn on_each_a_full_disk_refuses_writes_and_a_start_there_serves_what_was_acknowle
 
 /// After a file system snapshot, btrfs copies overwritten blocks. On a full disk, even an overwrite then fails.
 #[test]
-fn a_btrfs_that_was_snapshotted_gets_full_and_has_room_again() {
+fn a_snapshotted_btrfs_fills_up_and_recovers() {
     let mut server = start(settings(FileSystem::Btrfs));
     let mut session = Session::open(server.address());
     (0..50).for_each(|number| drop(session.create(&path(number), &value(number), 0).expect("there is room")));
@@ -109,7 +109,7 @@ fn a_btrfs_that_was_snapshotted_gets_full_and_has_room_again() {
 
 /// A server that allowed 50 MB requests used to need 764 MiB of disk to start.
 #[test]
-fn requests_that_are_longer_than_a_segment_are_taken_on_a_small_volume() {
+fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
     const LONG: usize = 30_000_000;
     on_each_layout(|layout, settings| {
         let settings = settings.property("jute.maxbuffer", 50_000_000).file_system(FileSystem::Ext4, 512);

@@ -24,7 +24,7 @@ const LIMIT: Duration = Duration::from_secs(15);
 
 /// Two servers with the same history, and the sessions that created it.
 struct Pair {
-    original: Server,
+    zookeeper: Server,
     ours: Server,
     sessions: [Vec<Session>; 2],
 }
@@ -35,7 +35,7 @@ impl Pair {
         let original = Server::start(&Kind::ZooKeeper395, settings.clone());
         let ours = Server::start(&under_test(), settings);
         let sessions = [history(&original), history(&ours)];
-        Self { original, ours, sessions }
+        Self { zookeeper: original, ours, sessions }
     }
 
     /// Returns both servers' output for a command, with each session id replaced by the session's index.
@@ -47,7 +47,7 @@ impl Pair {
             }
             text
         };
-        [one(&self.original, &self.sessions[0]), one(&self.ours, &self.sessions[1])]
+        [one(&self.zookeeper, &self.sessions[0]), one(&self.ours, &self.sessions[1])]
     }
 
     /// Repeats a command until both outputs are equal after `mask`. The servers notice closed connections at different
@@ -123,7 +123,7 @@ fn fixed_answers_are_the_same() {
         pair.agree(command, str::to_owned);
     }
     assert_eq!(pair.ask("ruok")[1], "imok");
-    for server in [&pair.original, &pair.ours] {
+    for server in [&pair.zookeeper, &pair.ours] {
         let mut command = b"stmk".to_vec();
         command.extend(2_i64.to_be_bytes());
         assert_eq!(ask_bytes(server.address(), &command, LIMIT).expect("an answer"), "2");
@@ -174,8 +174,8 @@ fn sorted_clients(mut lines: Vec<String>) -> String {
 #[test]
 fn conf_has_the_same_lines() {
     let pair = Pair::start();
-    let ports = [pair.original.address().port().to_string(), pair.ours.address().port().to_string()];
-    let directories = [pair.original.data_dir(), pair.ours.data_dir()];
+    let ports = [pair.zookeeper.address().port().to_string(), pair.ours.address().port().to_string()];
+    let directories = [pair.zookeeper.data_dir(), pair.ours.data_dir()];
     let answers = pair.ask("conf");
     let mut masked = Vec::new();
     for ((text, port), directory) in answers.iter().zip(ports).zip(directories) {
@@ -246,13 +246,13 @@ fn dump_lists_sessions_and_ephemerals() {
     // Both servers expire the `dump` connection at the end of the same interval, unless an interval ends between the
     // two requests.
     until("both servers expire the connection at the same time", || {
-        let [original, ours] = pair.ask("dump").map(|text| due_of_asker(&text));
+        let [original, ours] = pair.ask("dump").map(|text| dump_connection_expiry(&text));
         (original - ours).abs() <= 1
     });
 }
 
 /// Returns when the connection without a session expires, in seconds since midnight.
-fn due_of_asker(dump: &str) -> i32 {
+fn dump_connection_expiry(dump: &str) -> i32 {
     let (before, _) = dump.split_once(" sessionId: 0x0\n").expect("the dump lists its own connection");
     let (_, date) = before.rsplit_once(" expire at ").expect("the connection has an expiry time");
     let time = date.split(' ').nth(3).expect("a date has a time");
@@ -337,7 +337,7 @@ const ABSENT: [&str; 36] = [
 ];
 
 #[test]
-fn mntr_has_every_metric_of_the_original() {
+fn mntr_has_every_zookeeper_metric() {
     let pair = Pair::start();
     let exact = [
         "zk_server_state",
@@ -368,7 +368,7 @@ fn mntr_has_every_metric_of_the_original() {
 }
 
 #[test]
-fn a_client_that_vanishes_is_counted_and_one_that_says_goodbye_is_not() {
+fn a_dropped_connection_is_counted_and_a_closed_session_is_not() {
     let server = start(Settings::new());
     Session::open(server.address()).close();
     drop(Session::open(server.address()));
@@ -395,7 +395,7 @@ fn envi_keeps_what_tools_read() {
 }
 
 #[test]
-fn dirs_and_hash_have_their_form() {
+fn dirs_and_hash_have_zookeepers_format() {
     let mut pair = Pair::start();
     assert_eq!(masked(&pair.ask("dirs")[1]), "datadir_size: #\nlogdir_size: #\n");
     // Snapshots and log share a directory here.

@@ -72,7 +72,7 @@ fn the_log_is_found_in_the_configured_data_log_dir() {
     fs::remove_file(stale).expect("it is ours");
 
     ringkeeper(&["import", &data_dir], Some(&server.config_path())).expect_success("import");
-    server.become_kind(&under_test());
+    server.set_kind(&under_test());
     server.restart();
     let names = Session::open(server.address()).children("/", false).expect("it serves");
     assert_eq!(names.len(), NODES + 1);

@@ -81,30 +81,30 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
 /// A server with an admin port, some data, and a backup of that data.
 struct Source {
     server: Server,
-    operators: String,
+    admin: String,
     backups: PathBuf,
 }
 
 fn source(values: usize) -> Source {
     let operators = free_address();
-    let server = Server::start(&under_test(), Settings::new().operators(operators));
+    let server = Server::start(&under_test(), Settings::new().admin_port(operators));
     let mut session = Session::open(server.address());
     for number in 0..values {
         session.create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], 0).expect("it serves");
     }
     let backups = server.directory().join("backups");
-    let source = Source { server, operators: operators.to_string(), backups };
+    let source = Source { server, admin: operators.to_string(), backups };
     source.backup(&source.backups);
     source
 }
 
 impl Source {
     fn backup(&self, dir: &Path) {
-        ringkeeper(&["backup", "--server", &self.operators], Some(dir)).expect_success("a backup");
+        ringkeeper(&["backup", "--server", &self.admin], Some(dir)).expect_success("a backup");
     }
 
     /// Writes a new zoo.cfg with an empty data directory, and returns its path.
-    fn another(&self, folder: &Path) -> String {
+    fn new_config(&self, folder: &Path) -> String {
         let _ = fs::remove_dir_all(folder.join("data"));
         let path = folder.join("zoo.cfg");
         let text =
@@ -133,7 +133,7 @@ fn text(path: &Path) -> String {
 #[test]
 fn a_restore_that_is_interrupted_begins_again() {
     let (source, folder) = (source(3), TempDir::new().expect("a temporary directory can be made"));
-    let prepare = || vec!["restore".to_owned(), text(&source.backups), source.another(folder.path())];
+    let prepare = || vec!["restore".to_owned(), text(&source.backups), source.new_config(folder.path())];
     let zoo_cfg = text(&folder.path().join("zoo.cfg"));
     let words = prepare();
     ringkeeper(&[&words[0], &words[1], &words[2]], None).expect_success("restore");
@@ -144,7 +144,7 @@ fn a_restore_that_is_interrupted_begins_again() {
 #[test]
 fn an_export_that_is_interrupted_begins_again() {
     let (source, folder) = (source(3), TempDir::new().expect("a temporary directory can be made"));
-    let zoo_cfg = source.another(folder.path());
+    let zoo_cfg = source.new_config(folder.path());
     ringkeeper(&["restore", &text(&source.backups), &zoo_cfg], None).expect_success("restore");
     let (whole, target) = (contents(&zoo_cfg), folder.path().join("exported"));
     let prepare = || {
@@ -159,11 +159,11 @@ fn an_export_that_is_interrupted_begins_again() {
 }
 
 #[test]
-fn a_backup_that_is_interrupted_goes_on() {
+fn a_backup_that_is_interrupted_continues() {
     let (source, backups) = (source(3), TempDir::new().expect("a temporary directory can be made"));
     let mut session = Session::open(source.server.address());
     let mut rounds = 0;
-    let words = || vec!["backup".to_owned(), "--server".to_owned(), source.operators.clone(), text(backups.path())];
+    let words = || vec!["backup".to_owned(), "--server".to_owned(), source.admin.clone(), text(backups.path())];
     // Alternate between a first backup and one that continues an existing backup.
     let prepare = || {
         rounds += 1;
@@ -182,17 +182,17 @@ fn a_backup_that_is_interrupted_goes_on() {
         let finished = ringkeeper(words, Some(dir)).expect_success("the command");
         finished.stdout.lines().rfind(|line| line.contains("zxid")).expect("the output has the zxid").to_owned()
     };
-    let last = reached(&["backup", "--server", &source.operators], backups.path());
+    let last = reached(&["backup", "--server", &source.admin], backups.path());
     let last = last.rsplit(' ').next().expect("a zxid");
     assert!(reached(&["verify"], backups.path()).ends_with(last));
 }
 
 /// The disk grows by 1 MiB per attempt until the restore fits.
 #[test]
-fn without_room_nothing_is_half_there() {
+fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
     let source = source(NODES);
     let folder = TempDir::new().expect("a temporary directory can be made");
-    let zoo_cfg = source.another(folder.path());
+    let zoo_cfg = source.new_config(folder.path());
     let data = folder.path().join("data");
     let mut refused = 0;
     for len_mib in 1.. {

@@ -29,7 +29,7 @@ fn import(server: &Server, has_digest: bool) {
 /// closeSession.
 const AS_3_4: [&str; 3] = ["digest.enabled", "serializeLastProcessedZxid.enabled", "closeSessionTxn.enabled"];
 
-fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
+fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
     let settings = Settings::new().property(EXTENDED_TYPES, true).line("snapCount", 100);
     let settings = settings.property("zookeeper.snapshot.compression.method", compression);
     let off = |settings: Settings, name: &&str| settings.property(&format!("zookeeper.{name}"), false);
@@ -42,7 +42,7 @@ fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
     let before = dump(&server);
     server.kill();
 
-    server.become_kind(&under_test());
+    server.set_kind(&under_test());
     let refused = server.try_restart().expect_err("it must not start with an empty tree");
     let command = format!("ringkeeper import {} ", server.data_dir().display());
     assert!(server.log().contains(&command), "{refused}\n{}", server.log());
@@ -59,21 +59,21 @@ fn there_and_back(java: &Kind, compression: &str, absent: &[&str]) {
     assert!(done.status.success(), "{}", done.stderr);
     std::fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
     std::fs::rename(target.join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
-    server.become_kind(java);
+    server.set_kind(java);
     server.restart();
     assert_eq!(dump(&server).difference(&before), None, "{java}, after the export");
     Session::open(server.address()).create("/java-again", b"", 0).expect("the server accepts writes");
 }
 
 #[test]
-fn a_zookeepers_data_is_served_and_given_back() {
-    there_and_back(&Kind::ZooKeeper395, "gz", &[]);
-    there_and_back(&Kind::ZooKeeper395, "snappy", &AS_3_4);
-    there_and_back(&Kind::ZooKeeper380, "", &[]);
+fn zookeeper_data_survives_import_and_export() {
+    round_trip(&Kind::ZooKeeper395, "gz", &[]);
+    round_trip(&Kind::ZooKeeper395, "snappy", &AS_3_4);
+    round_trip(&Kind::ZooKeeper380, "", &[]);
 }
 
 #[test]
-fn an_ensembles_members_take_over_their_own() {
+fn each_member_imports_its_own_data() {
     let settings = ensemble::Settings::new().property(EXTENDED_TYPES, true).line("snapCount", 100);
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, Kind::ZooKeeper395], settings);
     fill(&mut long_session(ensemble.address(0)));
@@ -81,7 +81,7 @@ fn an_ensembles_members_take_over_their_own() {
     (0..ensemble.size()).for_each(|index| ensemble.kill(index));
     for index in 0..ensemble.size() {
         import(ensemble.member(index), true);
-        ensemble.become_kind(index, &under_test());
+        ensemble.set_kind(index, &under_test());
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();

@@ -26,14 +26,14 @@ const FAMILY: &str = "sh work child & (sh work orphan &); setsid sh work session
 const FAMILY_NAMES: [&str; 5] = ["child", "orphan", "session", "user", "command"];
 
 /// The working directory of a test's jobs.
-pub struct Workplace(TempDir);
+pub struct JobDir(TempDir);
 
-impl Workplace {
-    pub fn new() -> Workplace {
+impl JobDir {
+    pub fn new() -> JobDir {
         let directory = tempfile::tempdir().expect("there is room");
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).expect("it is ours");
         fs::write(directory.path().join("work"), WORK).expect("it is ours");
-        Workplace(directory)
+        JobDir(directory)
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -124,7 +124,7 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
     let server = start(Settings::new());
     for (name, number) in [("TERM", 15), ("HUP", 1), ("USR1", 10), ("USR2", 12), ("ALRM", 14), ("INT", 2), ("QUIT", 3)]
     {
-        let place = Workplace::new();
+        let place = JobDir::new();
         // A shell starts its background processes with SIGINT and SIGQUIT ignored.
         let script = format!("ulimit -c 0; {}", FAMILY.replace("sh work", "env --default-signal sh work"));
         let mut holder = place.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
@@ -137,7 +137,7 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
 
 #[test]
 fn a_signal_that_nohup_ignores_stays_ignored() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+    let (server, place) = (start(Settings::new()), JobDir::new());
     let mut command = Command::new("nohup");
     command.args([env!("CARGO_BIN_EXE_ringkeeper"), "lock", "/l", "--server", &server.connect_string()]);
     command.args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"]).current_dir(&place.0);
@@ -146,7 +146,7 @@ fn a_signal_that_nohup_ignores_stays_ignored() {
 
 #[test]
 fn the_lock_is_held_until_a_child_has_shut_down() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+    let (server, place) = (start(Settings::new()), JobDir::new());
     let address = server.connect_string();
     let script = "sh -c 'trap \"sh work shutdown; exit\" TERM; sh work child' & exec sh work command";
     let mut holder = place.spawn(&address, "lock /l", script);
@@ -167,7 +167,7 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
         for name in ["KILL", "STOP"] {
             let address = server.connect_string();
             scope.spawn(move || {
-                let (place, words) = (Workplace::new(), format!("lock /{name} --session-timeout 4000"));
+                let (place, words) = (JobDir::new(), format!("lock /{name} --session-timeout 4000"));
                 // The change of user cancels the signal that the kernel sends when a parent ends.
                 let holder =
                     place.spawn(&address, &words, &format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first"));
@@ -183,7 +183,7 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
 
 #[test]
 fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+    let (server, place) = (start(Settings::new()), JobDir::new());
     let inner = place.command(&server.connect_string(), "lock /l", &format!("echo $PPID > parent.pid; {FAMILY}"));
     let mut outer = Command::new("sh");
     outer.args(["-c", "sh work unrelated & exec env \"$@\"", "sh"]).args(inner.get_args()).current_dir(&place.0);
@@ -198,7 +198,7 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
 /// Without CAP_KILL, root is like a user whose command runs under sudo.
 #[test]
 fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+    let (server, place) = (start(Settings::new()), JobDir::new());
     let inner = place.command(&server.connect_string(), "lock /l", "setpriv --reuid=65534 sh work user");
     let mut outer = Command::new("setpriv");
     outer.args(["--bounding-set=-kill", "--inh-caps=-kill", "env"]).args(inner.get_args()).current_dir(&place.0);
@@ -225,7 +225,7 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
         ("queue take /q", "/q/taken"),
         ("topic subscribe /t --as r --from first --count 1", "/t/readers/r"),
     ] {
-        let place = Workplace::new();
+        let place = JobDir::new();
         // The command itself has succeeded by then.
         let mut holder = place.spawn(&server.connect_string(), words, &format!("trap '' TERM; ({FAMILY}) & exit 0"));
         let pids = FAMILY_NAMES.map(|name| place.pid(name));
@@ -239,7 +239,7 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
 
 #[test]
 fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
-    let (mut server, place) = (start(Settings::new()), Workplace::new());
+    let (mut server, place) = (start(Settings::new()), JobDir::new());
     let script = "trap 'exit 0' TERM; sh work command";
     let mut holder = place.spawn(&server.connect_string(), "lock /l --session-timeout 4000", script);
     place.pid("command");
@@ -250,8 +250,8 @@ fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
 /// A consumer that had lost its claim used to delete the znode of the same name, which by then was the next consumer's
 /// claim.
 #[test]
-fn a_taker_that_lost_its_claim_leaves_the_next_claim_alone() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
+    let (server, place) = (start(Settings::new()), JobDir::new());
     ringkeeper(&server, "queue push /q item");
     let mut first = place.spawn(&server.connect_string(), "queue take /q", "sh work first");
     let pid = place.pid("first");
@@ -268,14 +268,14 @@ fn a_taker_that_lost_its_claim_leaves_the_next_claim_alone() {
 
 #[test]
 fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+    let (server, place) = (start(Settings::new()), JobDir::new());
     assert_eq!(place.spawn(&server.connect_string(), "group join /g", "sh work daemon &").code(), Some(0));
     assert!(state(place.pid("daemon")).is_some());
 }
 
 #[test]
 fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running() {
-    let (server, place) = (start(Settings::new()), Workplace::new());
+    let (server, place) = (start(Settings::new()), JobDir::new());
     ringkeeper(&server, "queue push /q item");
     let mut taker = place.spawn(&server.connect_string(), "queue take /q", "sh work child & echo $$ > command.pid");
     let (command, _) = (place.pid("command"), place.pid("child"));
@@ -290,7 +290,7 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
     let server = start(Settings::new());
     ringkeeper(&server, "queue push /q item");
     for (words, parent) in [("elect /e --again", "/e"), ("queue take /q --each", "/q/taken")] {
-        let place = Workplace::new();
+        let place = JobDir::new();
         let script = "[ -e first.pid ] && exec sh work second
             trap 'echo $$ > reload.pid' HUP; (trap '' HUP; sh work first) & wait; exit 0";
         let holder = place.spawn(&server.connect_string(), words, script);

@@ -9,7 +9,7 @@ use support::{command, peers};
 use crate::{start, under_test};
 
 #[test]
-fn kazoo_cannot_tell() {
+fn kazoo_works_unchanged() {
     let server = start(Settings::new());
     let mut suite = peers::python();
     suite.arg(peers::sources().join("kazoo_suite.py")).arg(server.connect_string());
@@ -19,7 +19,7 @@ fn kazoo_cannot_tell() {
 
 /// Runs kazoo's own tests of SASL, Kerberos and TLS, with Ringkeeper instead of ZooKeeper.
 #[test]
-fn kazoo_s_tests_of_security_pass() {
+fn kazoos_security_tests_pass() {
     let realm = Realm::start();
     realm.keytab("zookeeper/127.0.0.1", "server.keytab");
     realm.keytab("client", "client.keytab");
@@ -37,7 +37,7 @@ fn kazoo_s_tests_of_security_pass() {
 }
 
 #[test]
-fn our_python_is_tidy() {
+fn python_sources_pass_ruff() {
     for words in [&["check"][..], &["format", "--check"]] {
         let mut ruff = peers::tool("ruff");
         command::run(ruff.args(words).arg(peers::sources()), Duration::from_secs(60)).expect_success("ruff");

@@ -42,7 +42,7 @@ enum Sent {
 }
 
 /// A writing session, and what it knows to be durable.
-struct Author {
+struct WriterSession {
     index: usize,
     session: Session,
     random: Random,
@@ -59,7 +59,7 @@ struct Author {
     pair: (u64, u64),
 }
 
-impl Author {
+impl WriterSession {
     fn new(index: usize, mut session: Session, seed: u64) -> Self {
         for name in ["counter", "left", "right"] {
             session.create(&format!("/{name}{index}"), b"0", 0).expect("a fresh server");
@@ -185,7 +185,7 @@ fn set_data(path: &str, text: &str) -> Vec<u8> {
 }
 
 /// Compares the server's sequential znodes with what all writers know.
-fn check_numbers(session: &mut Session, writers: &mut [Author]) {
+fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
     let mut found = BTreeMap::new();
     for name in session.children("/numbers", false).expect("made before the first kill") {
         let path = format!("/numbers/{name}");
@@ -238,8 +238,8 @@ fn kills_lose_nothing_that_was_acknowledged() {
     let mut server = start(Settings::new().line("snapCount", 500));
     let mut judge = Session::open(server.address());
     judge.create("/numbers", b"", 0).expect("a fresh server");
-    let mut writers: Vec<Author> =
-        (0..WRITERS).map(|index| Author::new(index, Session::open(server.address()), seed)).collect();
+    let mut writers: Vec<WriterSession> =
+        (0..WRITERS).map(|index| WriterSession::new(index, Session::open(server.address()), seed)).collect();
     for round in 0..rounds {
         let pause = Duration::from_millis(random.below(KILL_AFTER_MAX_MS) as u64);
         thread::scope(|scope| {

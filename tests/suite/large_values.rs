@@ -49,7 +49,7 @@ fn write(mut session: Session, path: &str) {
 /// Followers that fell behind the leader's in-memory history were served from its disk, and used to be disconnected for
 /// acknowledging what they had been sent. Stopping one follower during the writes guarantees that it falls behind.
 #[test]
-fn many_writers_of_a_megabyte_cost_no_follower() {
+fn many_megabyte_writes_do_not_disconnect_a_follower() {
     let kind = under_test();
     let settings = ensemble::Settings::new().line("syncLimit", 200);
     let mut ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], settings);
@@ -73,7 +73,7 @@ fn many_writers_of_a_megabyte_cost_no_follower() {
 }
 
 /// Starts a slow proxy to `to` and returns its address. It runs until the test process exits.
-fn slow_way(to: SocketAddr) -> SocketAddr {
+fn slow_proxy(to: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has free ports");
     let address = listener.local_addr().expect("it is bound");
     thread::spawn(move || {
@@ -108,7 +108,7 @@ fn trickle(mut source: TcpStream, mut target: TcpStream) {
 fn far_members() -> Vec<Server> {
     let quorum = [(); MEMBERS].map(|()| free_address());
     let election = [(); MEMBERS].map(|()| free_address());
-    let ways = quorum.map(slow_way);
+    let ways = quorum.map(slow_proxy);
     let mut members: Vec<Server> = (0..MEMBERS)
         .map(|me| {
             let mut settings = Settings::new().logged().line("initLimit", 40).line("syncLimit", 20);
@@ -133,7 +133,7 @@ fn far_members() -> Vec<Server> {
 /// Pings are queued after a large value, and only complete packets used to count as a sign of life. Writing through
 /// every member, including the leader, sends values over the slow links in both directions.
 #[test]
-fn a_value_that_takes_long_is_no_silence() {
+fn a_slow_transfer_is_not_mistaken_for_a_silent_member() {
     let members = far_members();
     let counts = || members.iter().map(|member| elections(&member.log())).collect::<Vec<_>>();
     let before = counts();

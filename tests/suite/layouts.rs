@@ -56,7 +56,7 @@ fn value_of(session: &mut Session, path: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_one_session_is_told_another_sees_behind_a_sync() {
+fn a_write_is_visible_to_other_sessions_after_a_sync() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
@@ -104,7 +104,7 @@ fn requests_of_one_connection_are_answered_in_their_order() {
 }
 
 #[test]
-fn watchers_on_every_core_are_told_before_they_can_see_the_change() {
+fn watchers_on_every_core_are_notified_before_they_can_see_the_change() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
@@ -174,7 +174,7 @@ fn a_silent_session_expires_for_every_core() {
 }
 
 #[test]
-fn sequence_numbers_are_given_once_whatever_core_asks() {
+fn sequence_numbers_are_unique_across_cores() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let names = std::thread::scope(|scope| {
@@ -212,7 +212,7 @@ fn limits_count_the_connections_of_all_cores() {
 }
 
 #[test]
-fn reports_are_about_all_cores() {
+fn four_letter_reports_cover_all_cores() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
@@ -306,7 +306,7 @@ fn a_second_server_on_the_same_port_does_not_start() {
         .unwrap();
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
         command.args(["server", &format!("-Dringkeeper.layout={layout}")]).arg(config);
-        let output = support::command::without_habits(&mut command).output().unwrap();
+        let output = support::command::without_host_env(&mut command).output().unwrap();
         let log = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{layout}: {log}");
         assert!(log.contains("cannot listen on 127.0.0.1"), "{layout}: {log}");
@@ -314,7 +314,7 @@ fn a_second_server_on_the_same_port_does_not_start() {
 }
 
 #[test]
-fn many_small_requests_on_every_core_meet_no_dead_end() {
+fn many_small_requests_on_every_core_do_not_deadlock() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         Session::open(server.address()).create("/busy", b"", 0).unwrap();
@@ -341,7 +341,7 @@ fn many_small_requests_on_every_core_meet_no_dead_end() {
 
 /// There are more watchers than the server sends to in one turn.
 #[test]
-fn every_one_of_many_watchers_is_told() {
+fn every_one_of_many_watchers_is_notified() {
     const WATCHERS: usize = 400;
     on_each_layout(|layout, settings| {
         let server = start(settings);

@@ -30,7 +30,7 @@ pub fn quorum_address(ensemble: &Ensemble, index: usize) -> SocketAddr {
 }
 
 /// Connects as an observer without data, and sends the handshake that makes the leader send its whole state.
-fn come(leader: SocketAddr, sid: u64) -> TcpStream {
+fn connect_as_observer(leader: SocketAddr, sid: u64) -> TcpStream {
     let mut learner = TcpStream::connect(leader).expect("a leader listens");
     learner.set_read_timeout(Some(Duration::from_secs(60))).expect("the timeout is not zero");
     let (sid, accepted_epoch) = (Sid::new(sid), Epoch::new(0));
@@ -44,7 +44,7 @@ fn come(leader: SocketAddr, sid: u64) -> TcpStream {
 
 /// The server used to stop when a snapshot became due while it was sending the tree to a learner.
 #[test]
-fn a_learner_that_does_not_read_holds_nobody_up() {
+fn a_learner_that_does_not_read_does_not_block_the_leader() {
     let kind_of_all = under_test();
     let kinds = [kind_of_all.clone(), kind_of_all.clone(), kind_of_all];
     let ensemble = Ensemble::start(&kinds, Settings::new().line("snapCount", 300));
@@ -60,7 +60,7 @@ fn a_learner_that_does_not_read_holds_nobody_up() {
         client.call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done()).expect("all paths are new");
     }
 
-    let mut learner = come(quorum_address(&ensemble, leader), 9);
+    let mut learner = connect_as_observer(quorum_address(&ensemble, leader), 9);
     let mut heads = [0; HEADS_LEN];
     learner.read_exact(&mut heads).expect("the leader answers");
     assert_eq!(heads[INFO_LEN..INFO_LEN + 4], kind::SNAP.to_be_bytes(), "{heads:?}");
@@ -74,23 +74,23 @@ fn a_learner_that_does_not_read_holds_nobody_up() {
 
 /// An observer beyond `leader.maxConcurrentSnapSyncs` is sent no state, and has to reconnect.
 #[test]
-fn a_leader_sends_its_state_to_no_more_observers_at_once_than_it_may() {
+fn a_leader_limits_concurrent_state_transfers_to_observers() {
     let kind_of_all = under_test();
     let kinds = [kind_of_all.clone(), kind_of_all.clone(), kind_of_all];
     let ensemble = Ensemble::start(&kinds, Settings::new().line("leader.maxConcurrentSnapSyncs", 1));
     let address = quorum_address(&ensemble, ensemble.wait_for_agreement());
-    let mut first = come(address, 8);
+    let mut first = connect_as_observer(address, 8);
     let mut heads = [0; HEADS_LEN];
     first.read_exact(&mut heads).expect("the leader answers");
     assert_eq!(heads[INFO_LEN..INFO_LEN + 4], kind::SNAP.to_be_bytes(), "{heads:?}");
     let mut said = Vec::new();
     // The connection may be closed or reset, before or after LEADERINFO.
-    let _ = come(address, 9).read_to_end(&mut said);
+    let _ = connect_as_observer(address, 9).read_to_end(&mut said);
     assert!(said.len() <= INFO_LEN, "{said:?}");
 }
 
 /// Returns how many elections a member has started.
-fn searches(ensemble: &Ensemble, index: usize) -> usize {
+fn elections(ensemble: &Ensemble, index: usize) -> usize {
     ensemble.member(index).log().matches("looking for a leader").count()
 }
 
@@ -101,7 +101,7 @@ fn create_large_nodes(ensemble: &Ensemble, count: usize) {
     // sent.
     let connect = || {
         let leader = ensemble.wait_for_agreement();
-        (leader, searches(ensemble, leader), ensemble.session(leader))
+        (leader, elections(ensemble, leader), ensemble.session(leader))
     };
     let (mut leader, mut searched, mut client) = connect();
     for number in 0..count {
@@ -112,7 +112,7 @@ fn create_large_nodes(ensemble: &Ensemble, count: usize) {
                 break reply.err;
             }
             ensemble.wait_for("an election on the leader that closed the connection", |_| {
-                (searches(ensemble, leader) > searched).then_some(())
+                (elections(ensemble, leader) > searched).then_some(())
             });
             codes.push(NODE_EXISTS);
             (leader, searched, client) = connect();

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use load::generator::{Phase, Progress};
-use load::outcome::Outcome;
+use load::outcome::MixResult;
 use load::plan::{Load, LoadError};
 use load::workload::{Operation, Pace};
 use proto::jute::encode;
@@ -108,7 +108,7 @@ fn load(stub: &Stub, pace: Pace, time: Duration) -> Load {
     }
 }
 
-fn gets(stub: &Stub, pace: Pace, time: Duration) -> Outcome {
+fn gets(stub: &Stub, pace: Pace, time: Duration) -> MixResult {
     load(stub, pace, time).run(&|_| {}).expect("the stub answers everything").remove(0)
 }
 
@@ -130,7 +130,7 @@ fn a_known_delay_is_reported_and_no_answer_is_missing() {
 /// Checks for coordinated omission. A closed loop would report only four slow replies, for the requests sent before the
 /// stall.
 #[test]
-fn a_stall_cannot_hide_what_it_kept_from_being_sent() {
+fn a_stall_counts_for_the_requests_that_it_delayed() {
     let stall = |number| if number == 200 { Duration::from_millis(500) } else { Duration::ZERO };
     let stub = Stub::start(stall);
     let outcome = gets(&stub, Pace::Even(1_000.0), Duration::from_secs(1));
@@ -143,7 +143,7 @@ fn a_stall_cannot_hide_what_it_kept_from_being_sent() {
 /// The stub handles at most 500 requests per second. At 600 per second for half a second, the last request would wait
 /// 100 ms.
 #[test]
-fn no_rate_is_found_that_a_server_cannot_have() {
+fn the_rate_search_does_not_exceed_the_servers_capacity() {
     let stub = Stub::start(|_| Duration::from_millis(2));
     let mut load = load(&stub, Pace::Even(400.0), Duration::from_millis(500));
     load.p99_max = Some(Duration::from_millis(50));
@@ -153,7 +153,7 @@ fn no_rate_is_found_that_a_server_cannot_have() {
 
 /// Requests that cannot be sent are queued in memory. With values this long, that would take gigabytes.
 #[test]
-fn a_server_that_stands_still_costs_no_memory_without_end() {
+fn a_stalled_server_does_not_cause_unbounded_memory_use() {
     let stub = Stub::start(|_| Duration::from_secs(1));
     let mut load = load(&stub, Pace::Even(1_000.0), Duration::from_secs(30));
     load.mixes = vec!["get=1,set=9".parse().expect("a mix")];
@@ -162,7 +162,7 @@ fn a_server_that_stands_still_costs_no_memory_without_end() {
 }
 
 #[test]
-fn a_server_is_loaded_with_everything_and_left_as_it_was() {
+fn a_load_of_every_operation_leaves_the_tree_unchanged() {
     let server = start(Settings::new());
     let address = server.address().to_string();
     let mut session = Session::open(server.address());
@@ -188,7 +188,7 @@ fn a_server_is_loaded_with_everything_and_left_as_it_was() {
 
 /// The sessions survive, and the requests that became due during the outage are sent when the server is back.
 #[test]
-fn a_server_that_goes_and_comes_back_is_seen_as_a_gap() {
+fn a_server_restart_is_reported_as_a_gap() {
     let mut server = start(Settings::new());
     let load = Load {
         sessions: 4,
@@ -225,7 +225,7 @@ fn a_server_that_goes_and_comes_back_is_seen_as_a_gap() {
 }
 
 #[test]
-fn a_server_that_is_not_there_is_an_error() {
+fn an_unreachable_server_is_an_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     let told = run(command.args(["bench", "--server", "127.0.0.1:1"]), LIMIT);
     assert!(told.status.code() == Some(1) && told.stderr.contains("127.0.0.1:1: "), "{}", told.stderr);

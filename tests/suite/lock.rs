@@ -49,7 +49,7 @@ fn wait_for(log: &Path, line: &str) {
 }
 
 #[test]
-fn one_is_in_at_a_time_whatever_library_waits() {
+fn the_lock_excludes_curator_and_kazoo() {
     let server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
     let classes = peers::compile_java("CuratorTurns.java", &server.directory().join("classes"));
@@ -102,7 +102,7 @@ fn one_is_in_at_a_time_whatever_library_waits() {
 }
 
 #[test]
-fn the_exit_code_is_the_commands_or_says_what_was_wrong() {
+fn the_exit_code_is_the_commands_or_identifies_the_failure() {
     let server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
     assert_eq!(code(&run(&mut lock(&address, &[], &log, "exit 3"), LIMIT)), Some(3));
@@ -141,7 +141,7 @@ impl Drop for Holder {
 }
 
 #[test]
-fn readers_share_it() {
+fn readers_share_the_lock() {
     let server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
     let _reader = Holder::start(&address, &["--shared"], &log);
@@ -150,7 +150,7 @@ fn readers_share_it() {
 }
 
 #[test]
-fn a_command_is_told_before_its_lock_may_pass_on() {
+fn a_command_gets_sigterm_before_its_session_can_expire() {
     let mut server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
     let mut holder = Holder::start(&address, &["--session-timeout", "2000"], &log);

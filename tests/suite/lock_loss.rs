@@ -13,7 +13,7 @@ use support::ensemble::{Ensemble, Settings};
 use support::network::{self, Network};
 use support::server::{self, Kind};
 
-use crate::jobs::{Holder, Workplace, state};
+use crate::jobs::{Holder, JobDir, state};
 use crate::{start, under_test};
 
 const LEADER: usize = 2;
@@ -43,10 +43,10 @@ fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> E
 /// Starts a holder of each recipe on `member` and partitions that member. Checks that each job has ended when its
 /// successor starts on `other`, and returns the time of the partition.
 fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, other: usize) -> Instant {
-    let places = RECIPES.map(|recipe| (recipe, Workplace::new()));
+    let places = RECIPES.map(|recipe| (recipe, JobDir::new()));
     let start = |index: usize, script: &str| -> Vec<Holder> {
         let address = ensemble.address(index).to_string();
-        let spawn = |(recipe, place): &(&str, Workplace)| {
+        let spawn = |(recipe, place): &(&str, JobDir)| {
             place.spawn(&address, &format!("{recipe} --session-timeout 6000"), script)
         };
         places.iter().map(spawn).collect()
@@ -70,7 +70,7 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
 fn cut_off_a_follower(kind: &Kind) {
     network::within(3, |network| {
         let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
-        let (place, both) = (Workplace::new(), format!("{},{}", ensemble.address(0), ensemble.address(1)));
+        let (place, both) = (JobDir::new(), format!("{},{}", ensemble.address(0), ensemble.address(1)));
         let _mover =
             place.spawn(&both, &format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis()), "sh work job");
         let job = place.pid("job");
@@ -126,7 +126,7 @@ fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
 /// Regression: the pause between two renewals started only after the reply, so the lease expired.
 #[test]
 fn a_holder_on_a_slow_link_keeps_its_lock() {
-    let (server, place) = (start(server::Settings::new()), Workplace::new());
+    let (server, place) = (start(server::Settings::new()), JobDir::new());
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = relay.local_addr().expect("it is bound").to_string();
     let mut holder = place.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use support::client::Session;
-use support::command::{run, without_habits};
+use support::command::{run, without_host_env};
 use support::disk::SmallDisk;
 use support::four_letter::ask;
 use support::server::{Kind, free_address};
@@ -36,14 +36,14 @@ fn binary() -> PathBuf {
 }
 
 /// A server process with a chosen standard error.
-struct Logging {
+struct LoggingServer {
     child: Child,
     address: SocketAddr,
     _folder: TempDir,
 }
 
-impl Logging {
-    fn start(stderr: Stdio) -> Logging {
+impl LoggingServer {
+    fn start(stderr: Stdio) -> LoggingServer {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let (address, path) = (free_address(), folder.path().join("zoo.cfg"));
         let text = format!(
@@ -54,13 +54,13 @@ impl Logging {
         fs::write(&path, text).expect("our own directory is writable");
         let mut command = Command::new(binary());
         command.args(["server", "-Dringkeeper.log.segmentSizeKb=17408"]).arg(path);
-        let child = without_habits(&mut command)
+        let child = without_host_env(&mut command)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(stderr)
             .spawn()
             .expect("it starts");
-        let mut server = Logging { child, address, _folder: folder };
+        let mut server = LoggingServer { child, address, _folder: folder };
         until("it serves", || {
             assert_eq!(server.child.try_wait().expect("it is ours"), None, "the server ended");
             server.serves()
@@ -93,7 +93,7 @@ impl Logging {
     }
 }
 
-impl Drop for Logging {
+impl Drop for LoggingServer {
     fn drop(&mut self) {
         // Ignore errors: the process may already have exited.
         let _ = self.child.kill();
@@ -102,8 +102,8 @@ impl Drop for Logging {
 }
 
 #[test]
-fn a_reader_that_is_gone_does_not_end_the_server() {
-    let mut server = Logging::start(Stdio::piped());
+fn a_closed_log_pipe_does_not_stop_the_server() {
+    let mut server = LoggingServer::start(Stdio::piped());
     drop(server.child.stderr.take());
     (0..3).for_each(|_| server.log(1));
     assert!(server.serves());
@@ -115,8 +115,8 @@ fn a_reader_that_is_gone_does_not_end_the_server() {
 }
 
 #[test]
-fn a_reader_that_stands_still_holds_nobody_up_and_learns_what_it_missed() {
-    let mut server = Logging::start(Stdio::piped());
+fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
+    let mut server = LoggingServer::start(Stdio::piped());
     let stderr = server.child.stderr.take().expect("it is a pipe");
     (0..10).for_each(|_| server.log(LONG));
     assert!(server.serves());
@@ -128,19 +128,19 @@ fn a_reader_that_stands_still_holds_nobody_up_and_learns_what_it_missed() {
 }
 
 #[test]
-fn a_server_ends_though_nobody_reads_its_log() {
-    let mut server = Logging::start(Stdio::piped());
+fn a_server_exits_although_its_log_is_not_read() {
+    let mut server = LoggingServer::start(Stdio::piped());
     let _unread = server.child.stderr.take();
     (0..2).for_each(|_| server.log(LONG));
     assert!(server.end().success());
 }
 
 #[test]
-fn a_full_disk_costs_messages_which_are_counted_when_there_is_room() {
+fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let disk = SmallDisk::mount(folder.path(), 1);
     let (log, ballast) = (disk.outside(&folder.path().join("log")), disk.outside(&folder.path().join("ballast")));
-    let server = Logging::start(File::create(&log).expect("the disk is empty").into());
+    let server = LoggingServer::start(File::create(&log).expect("the disk is empty").into());
     // Write more than fits, to fill the disk.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
     (0..3).for_each(|_| server.log(5_000));
@@ -159,8 +159,8 @@ fn a_full_disk_costs_messages_which_are_counted_when_there_is_room() {
 }
 
 #[test]
-fn an_answer_that_cannot_be_written_is_an_error_and_no_panic() {
-    let server = Logging::start(Stdio::null());
+fn unwritable_command_output_is_an_error_and_not_a_panic() {
+    let server = LoggingServer::start(Stdio::null());
     let ask = format!("{} reconfig --server {} --remove 3 --dry-run", binary().display(), server.address);
     let full = run(Command::new("sh").args(["-c", &format!("{ask} >/dev/full")]), END_LIMIT);
     assert_eq!((full.status.code(), full.stderr.contains("cannot write the answer")), (Some(1), true), "{full:?}");

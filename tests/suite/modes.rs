@@ -24,7 +24,7 @@ use crate::under_test;
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns the handshake of a client that accepts a read-only server.
-fn reads() -> Handshake {
+fn read_only_handshake() -> Handshake {
     Handshake { read_only: Some(true), ..Handshake::default() }
 }
 
@@ -84,7 +84,7 @@ fn outcome(address: SocketAddr, handshake: &Handshake) -> (String, Option<Sessio
 
 /// Returns a transcript of how a member responds after it has lost all others, and of what happens to its clients when
 /// they return.
-fn tell_of_being_alone(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
+fn isolated_member_transcript(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
     let address = ensemble.address(alone);
     let mut global = ensemble.session(alone);
     global.create(&format!("/ephemeral-{alone}"), b"", 1).expect("the first ephemeral makes the session global");
@@ -94,14 +94,14 @@ fn tell_of_being_alone(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
     for read_only in [None, Some(false)] {
         tell(
             &format!("a client with read_only {read_only:?}"),
-            outcome(address, &Handshake { read_only, ..reads() }).0,
+            outcome(address, &Handshake { read_only, ..read_only_handshake() }).0,
         );
     }
-    let global = Handshake { read_only: Some(true), ..global.again() };
+    let global = Handshake { read_only: Some(true), ..global.resume_handshake() };
     tell("a global session", outcome(address, &global).0);
-    let unknown = Handshake { session_id: 0x0900_0000_0000_0001, password: Some(vec![7; 16]), ..reads() };
+    let unknown = Handshake { session_id: 0x0900_0000_0000_0001, password: Some(vec![7; 16]), ..read_only_handshake() };
     tell("an unknown session", outcome(address, &unknown).0);
-    let (granted, session) = outcome(address, &reads());
+    let (granted, session) = outcome(address, &read_only_handshake());
     tell("a client that only reads", granted);
     let mut session = session.expect("the session is granted");
     for (name, op, body) in requests() {
@@ -110,13 +110,13 @@ fn tell_of_being_alone(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
     let srvr = four_letter::ask(address, "srvr").expect("it answers");
     let is_told = |line: &&str| line.starts_with("READ-ONLY") || line.starts_with("Mode");
     srvr.lines().filter(is_told).for_each(|line| tell("srvr", line.to_owned()));
-    let again = Handshake { read_only: Some(true), ..session.again() };
+    let again = Handshake { read_only: Some(true), ..session.resume_handshake() };
     let (granted, again) = outcome(address, &again);
     tell("the same session again", granted);
     tell("its first connection", format!("{:?}", session.connection().receive()));
     let mut again = again.expect("the member knows the session");
     assert_eq!(again.id(), session.id());
-    Session::handshake(address, &reads()).expect("another session is granted").close();
+    Session::handshake(address, &read_only_handshake()).expect("another session is granted").close();
     bring_back(ensemble, alone);
     tell("the connection when there is a quorum", format!("{:?}", again.connection().receive()));
     tell("isro", four_letter::ask(address, "isro").expect("it answers"));
@@ -124,22 +124,22 @@ fn tell_of_being_alone(ensemble: &mut Ensemble, alone: usize) -> Vec<String> {
 }
 
 #[test]
-fn a_member_left_alone_answers_as_the_original_does() {
+fn an_isolated_member_responds_like_zookeeper() {
     let settings = Settings::new()
         .property("readonlymode.enabled", true)
         .line("localSessionsEnabled", true)
         .line("localSessionsUpgradingEnabled", true);
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, under_test(), under_test()], settings);
     ensemble.session(0).create("/a", b"here", 0).expect("a fresh ensemble");
-    let original = tell_of_being_alone(&mut ensemble, 0);
-    let ours = tell_of_being_alone(&mut ensemble, 1);
+    let original = isolated_member_transcript(&mut ensemble, 0);
+    let ours = isolated_member_transcript(&mut ensemble, 1);
     assert_eq!(ours, original, "{}", ensemble.logs());
     assert!(ours.contains(&format!("setData: {:?}", Err::<(), i32>(code::NOT_READ_ONLY))), "{ours:#?}");
 }
 
 /// Without local sessions, ZooKeeper sends a malformed handshake response, so no read-only client can connect.
 #[test]
-fn defect_9_clients_that_only_read_find_a_member_left_alone() {
+fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
     let settings = Settings::new().line("readonlymode.enabled", true);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     ensemble.session(0).create("/a", b"here", 0).expect("a fresh ensemble");
@@ -168,10 +168,10 @@ fn defect_9_clients_that_only_read_find_a_member_left_alone() {
 }
 
 /// Returns a transcript of the life cycle of sessions on one member.
-fn tell_of_sessions(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<String> {
+fn session_transcript(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<String> {
     let (here, elsewhere) = (ensemble.address(at), ensemble.address((at + 1) % ensemble.size()));
     let is_known = |session: &Session, address| {
-        outcome(address, &session.again())
+        outcome(address, &session.resume_handshake())
             .1
             .map_or("expired", |moved| if moved.id() == session.id() { "known" } else { "?" })
     };
@@ -225,7 +225,7 @@ fn local_sessions_are_the_same_at_every_member_under_every_leader() {
             ensemble.make_leader(leader);
             for at in 0..ensemble.size() {
                 println!("upgrades {upgrades}, member {leader} leads, at member {at}");
-                told.push(tell_of_sessions(&ensemble, at, upgrades));
+                told.push(session_transcript(&ensemble, at, upgrades));
             }
         }
         for other in &told {

@@ -44,7 +44,7 @@ const COUNTED: [&str; 15] = [
 ];
 
 /// The metrics that are zero or non-zero depending on the member's role. Their exact values depend on the start order.
-const LIVED: [&str; 6] = [
+const ROLE_DEPENDENT: [&str; 6] = [
     "cnt_election_time",
     "cnt_follower_sync_time",
     "cnt_leader_unavailable_time",
@@ -79,7 +79,7 @@ fn member(ensemble: &Ensemble, mode: Mode) -> usize {
     ensemble.wait_for("member", |ensemble| (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode)))
 }
 
-fn tell(ensemble: &Ensemble, index: usize, word: &str) -> String {
+fn command_output(ensemble: &Ensemble, index: usize, word: &str) -> String {
     ask(ensemble.address(index), word).unwrap_or_else(|error| panic!("{word}: {error}\n{}", ensemble.logs()))
 }
 
@@ -135,10 +135,10 @@ fn kind_of(value: &str) -> &'static str {
 }
 
 #[test]
-fn a_member_tells_monitoring_what_zookeepers_does() {
+fn monitoring_output_matches_zookeeper_for_every_role() {
     let mut both = start();
     for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
-        let told = |ensemble: &Ensemble, word| tell(ensemble, member(ensemble, mode), word);
+        let told = |ensemble: &Ensemble, word| command_output(ensemble, member(ensemble, mode), word);
         agree(&both, "srvr", |ensemble| summary(&told(ensemble, "srvr")));
         agree(&both, "stat", |ensemble| summary(&told(ensemble, "stat")));
         agree(&both, "mntr", |ensemble| {
@@ -157,8 +157,8 @@ fn a_member_tells_monitoring_what_zookeepers_does() {
         ensemble.kill(leader);
     }
     let alone = |ensemble: &Ensemble, word| {
-        let index = (0..ensemble.size()).find(|index| ensemble.runs(*index)).expect("two of them run");
-        tell(ensemble, index, word)
+        let index = (0..ensemble.size()).find(|index| ensemble.is_running(*index)).expect("two of them run");
+        command_output(ensemble, index, word)
     };
     let is_read_only = |ensemble: &Ensemble| alone(ensemble, "isro") == "ro";
     both.iter()
@@ -179,7 +179,7 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
                     kind_of(mantissa),
                     "{mode:?}: {name} is {ours:?}, which is not the same type as {value:?}"
                 );
-                let is_lived = LIVED.contains(name);
+                let is_lived = ROLE_DEPENDENT.contains(name);
                 assert!(!is_lived || (ours == "0") == (*value == "0"), "{mode:?}: {name} is {ours}, not {value}");
             }
             None => assert!(!agents::is_read(name), "{mode:?}: {name} is missing"),
@@ -200,8 +200,8 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
 fn check_reset(both: &Both) {
     agree(both, "srst", |ensemble| {
         let leader = member(ensemble, Mode::Leader);
-        let reset = tell(ensemble, leader, "srst");
-        let text = tell(ensemble, leader, "mntr");
+        let reset = command_output(ensemble, leader, "srst");
+        let text = command_output(ensemble, leader, "mntr");
         let names = ["last_proposal_size", "looking_count", "proposal_count", "cnt_election_time"];
         let mut left: Vec<String> = metrics(&text)
             .into_iter()
@@ -215,14 +215,14 @@ fn check_reset(both: &Both) {
 
 /// Learners used to be sampled only by a timer, so their series were missing immediately after an election or a reset.
 #[test]
-fn a_leader_has_figures_of_each_learner_that_it_counts() {
+fn a_leader_has_metrics_for_each_learner_that_it_counts() {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new().observers(1));
     let leader = member(&ensemble, Mode::Leader);
     // The timer may fire between the two commands, but not in every iteration.
     for _ in 0..10 {
         let text = ensemble.wait_for("two learners", |ensemble| {
-            tell(ensemble, leader, "srst");
-            Some(tell(ensemble, leader, "mntr")).filter(|text| text.contains("zk_learners\t2\n"))
+            command_output(ensemble, leader, "srst");
+            Some(command_output(ensemble, leader, "mntr")).filter(|text| text.contains("zk_learners\t2\n"))
         });
         for family in ["_learner_handler_qp_size", "_learner_handler_qp_time_ms"] {
             let mut sampled = metrics(&text);
@@ -233,21 +233,21 @@ fn a_leader_has_figures_of_each_learner_that_it_counts() {
 }
 
 /// A server that runs with a given `TZ`.
-struct Zoned {
+struct ZonedServer {
     child: Child,
     folder: TempDir,
     date: String,
 }
 
-impl Drop for Zoned {
+impl Drop for ZonedServer {
     fn drop(&mut self) {
         self.child.kill().expect("it is ours");
         self.child.wait().expect("it is ours");
     }
 }
 
-impl Zoned {
-    fn start(kind: &Kind, tz: &str) -> Zoned {
+impl ZonedServer {
+    fn start(kind: &Kind, tz: &str) -> ZonedServer {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let (address, path) = (free_address(), folder.path().join("zoo.cfg"));
         let text = format!(
@@ -262,7 +262,7 @@ impl Zoned {
         let mut command = kind.command(zone.into_iter(), true);
         command.arg(path).current_dir(folder.path()).env("TZ", tz);
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("it starts");
-        let mut server = Zoned { child, folder, date: String::new() };
+        let mut server = ZonedServer { child, folder, date: String::new() };
         until("it serves", || {
             assert_eq!(server.child.try_wait().expect("it is ours"), None, "the server ended: {}", server.log());
             // ZooKeeper never answers a command that arrives while its threads start, so use a short timeout and retry.
@@ -290,8 +290,8 @@ impl Zoned {
 #[test]
 fn dates_follow_tz_as_javas_do() {
     for tz in ["Asia/Kolkata", ":/etc/localtime", "GMT-2"] {
-        let [original, ours] = [Kind::ZooKeeper395, under_test()].map(|kind| Zoned::start(&kind, tz));
-        let [(zone, minutes), (our_zone, our_minutes)] = [&original, &ours].map(Zoned::zone);
+        let [original, ours] = [Kind::ZooKeeper395, under_test()].map(|kind| ZonedServer::start(&kind, tz));
+        let [(zone, minutes), (our_zone, our_minutes)] = [&original, &ours].map(ZonedServer::zone);
         assert_eq!(our_zone, zone, "TZ={tz}");
         // The day is the day of the month, and a month may end between the two requests.
         assert!((our_minutes - minutes).abs() < 5 || our_minutes < 2880, "TZ={tz}: {} {}", original.date, ours.date);

@@ -39,7 +39,7 @@ fn ping(session: &mut Session) -> i64 {
 /// Before the first write of an epoch, a Java leader answers pings with the epoch's first zxid. Ringkeeper members used
 /// to reject its clients, whose sessions then expired.
 #[test]
-fn clients_of_a_quiet_java_leader_are_let_in() {
+fn clients_of_an_idle_java_leader_are_accepted() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
     // Long timeouts, because the session must outlast server restarts.
     let settings = Settings::new().line("maxSessionTimeout", 600_000).property("readonlymode.enabled", true);
@@ -53,7 +53,7 @@ fn clients_of_a_quiet_java_leader_are_let_in() {
     assert!(beginning > 0 && beginning.trailing_zeros() >= 32, "the epoch must have no writes: {beginning:#x}");
     for ours in [1, 2] {
         session = moved(&ensemble, &session, ours);
-        let more = Handshake { last_zxid_seen: beginning + 1, ..session.again() };
+        let more = Handshake { last_zxid_seen: beginning + 1, ..session.resume_handshake() };
         let refused = Session::handshake(ensemble.address(ours), &more);
         assert_eq!(refused.err(), Some(Received::Closed), "this client has seen a zxid that was never written");
     }
@@ -72,7 +72,7 @@ fn clients_of_a_quiet_java_leader_are_let_in() {
     // A Java follower accepts a client that has seen no more than a Ringkeeper member reports. A client that has seen
     // the Java leader's zxid has to wait for the first write, as in a pure Java ensemble.
     ensemble.restart(0);
-    let of_ours = Handshake { last_zxid_seen: ping(&mut session), ..session.again() };
+    let of_ours = Handshake { last_zxid_seen: ping(&mut session), ..session.resume_handshake() };
     let taken = Session::handshake(ensemble.address(0), &of_ours).expect("the follower has seen the same zxid");
     assert_eq!(taken.id(), session.id());
 }
@@ -106,38 +106,38 @@ impl Observer {
             is_ringkeeper: false,
             origin: None,
         };
-        observer.say(&PeerPacket::Zab(Packet::Hello(hello)));
+        observer.send(&PeerPacket::Zab(Packet::Hello(hello)));
         loop {
-            match observer.hear() {
+            match observer.receive() {
                 Packet::LeaderInfo { .. } => {
-                    observer.say(&PeerPacket::Zab(Packet::AckEpoch { last, current_epoch: None }))
+                    observer.send(&PeerPacket::Zab(Packet::AckEpoch { last, current_epoch: None }))
                 }
                 Packet::NewLeader { epoch, .. } => {
-                    observer.say(&PeerPacket::Zab(Packet::Ack { zxid: Zxid::new(epoch, 0) }))
+                    observer.send(&PeerPacket::Zab(Packet::Ack { zxid: Zxid::new(epoch, 0) }))
                 }
                 Packet::UpToDate => break,
                 Packet::Snap { .. } => panic!("the leader sent a snapshot to an up-to-date observer"),
                 _ => {}
             }
         }
-        observer.ask(opcode::CREATE_SESSION, &600_000_i32.to_be_bytes(), &[]);
+        observer.forward(opcode::CREATE_SESSION, &600_000_i32.to_be_bytes(), &[]);
         observer
     }
 
-    fn say(&mut self, packet: &PeerPacket) {
+    fn send(&mut self, packet: &PeerPacket) {
         let mut bytes = Vec::new();
         encode(packet, &mut bytes);
         self.stream.write_all(&bytes).expect("the leader reads");
     }
 
     /// Returns the leader's next packet, answering any pings before it.
-    fn hear(&mut self) -> Packet {
+    fn receive(&mut self) -> Packet {
         loop {
             while let Some((raw, len)) = self.decoder.decode(&self.received).expect("packets") {
                 self.received.drain(..len);
                 match from_raw(raw, Direction::FromLeader).expect("a leader's packet") {
                     PeerPacket::Zab(Packet::Ping { last }) => {
-                        self.say(&PeerPacket::Pong { last, touched: vec![(self.session, 600_000)] });
+                        self.send(&PeerPacket::Pong { last, touched: vec![(self.session, 600_000)] });
                     }
                     PeerPacket::Zab(packet) => return packet,
                     _ => {}
@@ -151,11 +151,11 @@ impl Observer {
     }
 
     /// Forwards a request and describes the resulting transaction: its error code, the ACL of a create, or its type.
-    fn ask(&mut self, opcode: i32, body: &[u8], who: &[(&str, &str)]) -> String {
+    fn forward(&mut self, opcode: i32, body: &[u8], who: &[(&str, &str)]) -> String {
         self.cxid += 1;
         let identities = Some(who.iter().map(|(scheme, id)| Identity::new(scheme, id)).collect());
         let (session, cxid) = (self.session, Xid::new(self.cxid));
-        self.say(&PeerPacket::Request(ForwardedRequest {
+        self.send(&PeerPacket::Request(ForwardedRequest {
             session,
             cxid,
             opcode,
@@ -163,7 +163,7 @@ impl Observer {
             identities,
         }));
         loop {
-            let Packet::Inform { entry, .. } = self.hear() else { continue };
+            let Packet::Inform { entry, .. } = self.receive() else { continue };
             let mut reader = Reader::new(&entry);
             let head = (reader.long(), reader.int(), reader.long(), reader.long(), reader.int());
             if (head.0, head.1) != (Some(session.to_i64()), Some(self.cxid)) {
@@ -185,7 +185,7 @@ impl Observer {
 
 /// Returns a transcript of how a leader handles forwarded requests from clients that authenticated with certificates or
 /// SASL.
-fn tell_of_identities(ensemble: &Ensemble, leader: usize) -> Vec<String> {
+fn identity_transcript(ensemble: &Ensemble, leader: usize) -> Vec<String> {
     const ALICE: (&str, &str) = ("x509", "CN=alice,O=Example");
     const BOB: (&str, &str) = ("sasl", "bob/host@REALM");
     const NOBODY: (&str, &str) = ("ip", "127.0.0.1");
@@ -198,19 +198,19 @@ fn tell_of_identities(ensemble: &Ensemble, leader: usize) -> Vec<String> {
     let everybody = [NOBODY, ALICE, ("custom", "x"), BOB, ("super", "CN=root"), ("digest", "u:h")];
     let groups = [&everybody[..], &everybody[..1], &everybody[2..3], &everybody[4..5]];
     for (at, who) in groups.into_iter().enumerate() {
-        let answer = observer.ask(opcode::CREATE, &create(&format!("/auth-{leader}-{at}"), ("auth", "")), who);
+        let answer = observer.forward(opcode::CREATE, &create(&format!("/auth-{leader}-{at}"), ("auth", "")), who);
         lines.push(format!("auth of {who:?}: {answer}"));
     }
     let ids =
         [ALICE, BOB, ("x509", ""), ("x509", "alice"), ("sasl", ""), ("sasl", "a@b@c"), ("custom", "x"), ("key", "")];
     for (at, id) in ids.into_iter().enumerate() {
         let path = format!("/of-{leader}-{at}");
-        lines.push(format!("a node of {id:?}: {}", observer.ask(opcode::CREATE, &create(&path, id), &[NOBODY])));
+        lines.push(format!("a node of {id:?}: {}", observer.forward(opcode::CREATE, &create(&path, id), &[NOBODY])));
         let set = Writer::new().string(&path).buffer(Some(b"")).int(-1).done();
         for who in
             [NOBODY, ALICE, BOB, ("x509", "super"), ("sasl", "super"), ("super", ""), ("sasl", "bob"), ("custom", "x")]
         {
-            lines.push(format!("{who:?} sets it: {}", observer.ask(opcode::SET_DATA, &set, &[NOBODY, who])));
+            lines.push(format!("{who:?} sets it: {}", observer.forward(opcode::SET_DATA, &set, &[NOBODY, who])));
         }
     }
     lines
@@ -219,15 +219,15 @@ fn tell_of_identities(ensemble: &Ensemble, leader: usize) -> Vec<String> {
 /// Clients that had authenticated to a Java member with a certificate or SASL used to lose their permissions under a
 /// Ringkeeper leader.
 #[test]
-fn identities_that_java_members_forward_count() {
+fn identities_forwarded_by_java_members_are_honored() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
     let provider = |name: &str| format!("org.apache.zookeeper.server.auth.{name}AuthenticationProvider");
     let settings = Settings::new().property("zookeeper.authProvider.1", provider("SASL"));
     let mut ensemble = Ensemble::start(&kinds, settings.property("zookeeper.authProvider.x509", provider("X509")));
     ensemble.make_leader(0);
-    let expected = tell_of_identities(&ensemble, 0);
+    let expected = identity_transcript(&ensemble, 0);
     ensemble.make_leader(1);
-    let found = tell_of_identities(&ensemble, 1);
+    let found = identity_transcript(&ensemble, 1);
     assert_eq!(found.join("\n"), expected.join("\n"));
     assert!(found[0].contains("alice") && found[0].contains("bob"), "{}", found[0]);
 }
@@ -252,7 +252,7 @@ fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
 
 /// A Ringkeeper leader used to accept each of these writes, which stopped its Java followers permanently.
 #[test]
-fn writes_that_stop_java_members_are_refused_beside_them() {
+fn writes_that_crash_java_members_are_refused_in_a_mixed_ensemble() {
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper380, under_test()], Settings::new());
     // Create the znodes under a Java leader, which accepts those that are fatal only when deleted.
     ensemble.make_leader(0);

@@ -24,7 +24,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts three members with admin ports. Their member lists include the client addresses.
 fn start_three() -> Ensemble {
-    let settings = ensemble::Settings::new().operators();
+    let settings = ensemble::Settings::new().admin_port();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
     for index in 0..3 {
@@ -38,7 +38,7 @@ fn start_three() -> Ensemble {
 }
 
 /// Waits until the page's status headline contains all of `parts`.
-fn wait_for_verdict(browser: &mut Browser, parts: &[&str]) {
+fn wait_for_headline(browser: &mut Browser, parts: &[&str]) {
     browser.wait_for(&format!("{parts:?}.every((part) => document.querySelector('h1').textContent.includes(part))"));
 }
 
@@ -56,36 +56,36 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     let here = (leader + 1) % 3;
     let name = |index: usize| format!("erver {} ", index + 1);
     let directory = ensemble.member(here).directory().join("browser");
-    let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.operators_address(here)));
-    wait_for_verdict(&mut browser, &[&name(leader), "leads. All 3 members serve."]);
-    assert_eq!(browser.complaints(), [""; 0]);
+    let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(here)));
+    wait_for_headline(&mut browser, &[&name(leader), "leads. All 3 members serve."]);
+    assert_eq!(browser.take_errors(), [""; 0]);
 
     ensemble.kill(leader);
     let next = ensemble.wait_for_leader();
     let parts =
         [format!("{}leads", name(next)), format!("{}does not answer", name(leader)), "If one more is lost".to_owned()];
-    wait_for_verdict(&mut browser, &parts.each_ref().map(String::as_str));
+    wait_for_headline(&mut browser, &parts.each_ref().map(String::as_str));
     browser.wait_for("document.querySelector('#members tbody').innerText.includes('does not answer')");
 
     let other = 3 - leader - here;
     ensemble.kill(other);
-    wait_for_verdict(&mut browser, &["No leader since ", ": nobody can write. 1 of 3 voters answers."]);
+    wait_for_headline(&mut browser, &["No leader since ", ": nobody can write. 1 of 3 voters answers."]);
 
     ensemble.restart(leader);
     ensemble.restart(other);
-    wait_for_verdict(&mut browser, &["leads. All 3 members serve."]);
+    wait_for_headline(&mut browser, &["leads. All 3 members serve."]);
 
     // Kill and restart the server that serves the page.
     ensemble.kill(here);
-    wait_for_verdict(&mut browser, &["This server does not answer"]);
+    wait_for_headline(&mut browser, &["This server does not answer"]);
     ensemble.restart(here);
-    wait_for_verdict(&mut browser, &["leads. All 3 members serve."]);
+    wait_for_headline(&mut browser, &["leads. All 3 members serve."]);
 }
 
 /// Starts a server with an admin port. Returns the server and that port's address.
 fn start_one(settings: Settings) -> (Server, SocketAddr) {
     let page = free_address();
-    (start(settings.operators(page)), page)
+    (start(settings.admin_port(page)), page)
 }
 
 fn open(server: &Server, page: SocketAddr, hash: &str) -> Browser {
@@ -100,7 +100,7 @@ fn create_for(session: &mut Session, path: &str, scheme: &str, id: &str) {
 }
 
 #[test]
-fn what_users_have_written_stays_text() {
+fn user_data_is_never_rendered_as_markup() {
     let (server, page) = start_one(Settings::new());
     let mut session = Session::open(server.address());
     let name = "<img src=x onerror=alert(1)>";
@@ -114,12 +114,12 @@ fn what_users_have_written_stays_text() {
     browser.value("location.hash = '#tree=/binary'");
     browser.wait_for("document.querySelector('#data').textContent.includes('00 ff 61')");
     assert_eq!(browser.value("document.querySelectorAll('img, pre *, #children script').length"), 0);
-    assert_eq!(browser.complaints(), [""; 0]);
+    assert_eq!(browser.take_errors(), [""; 0]);
 }
 
 /// A page user must not inherit the server's own address, which some ACLs trust.
 #[test]
-fn the_tree_is_shown_and_changed_with_the_rights_of_who_looks() {
+fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     let (server, page) = start_one(Settings::new().line("ringkeeper.page.writable", true));
     let mut session = Session::open(server.address());
     create_for(&mut session, "/here", "ip", "127.0.0.1");
@@ -150,7 +150,7 @@ fn the_tree_is_shown_and_changed_with_the_rights_of_who_looks() {
     browser.wait_for("document.querySelector('#above').textContent.includes('child')");
     browser.wait_for("document.querySelector('#change [name=delete]').click(), location.hash === '#tree=/bob'");
     browser.wait_for("document.querySelector('#summary').textContent.startsWith('0 children')");
-    assert_eq!(browser.complaints(), [""; 0]);
+    assert_eq!(browser.take_errors(), [""; 0]);
 }
 
 /// Sends a request that another site's script or an older browser could send. Returns the status and the response text.
@@ -196,13 +196,13 @@ const CONTRAST: &str = "(() => {
 })()";
 
 #[test]
-fn the_page_can_be_read_in_the_dark_and_used_by_keyboard() {
+fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
     browser.wait_for("document.querySelector('h1').textContent === 'This server serves alone.'");
     for scheme in ["light", "dark"] {
         let feature = json!({ "name": "prefers-color-scheme", "value": scheme });
-        browser.ask("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
+        browser.call("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
         let found = browser.value(CONTRAST);
         assert_eq!(found["isDark"], scheme == "dark");
         assert!(found["least"].as_f64().is_some_and(|least| least >= 4.5), "{scheme}: {found}");

@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use support::client::Session;
-use support::command::{Finished, run, without_habits};
+use support::command::{Finished, run, without_host_env};
 use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
@@ -65,7 +65,7 @@ impl Root {
     }
 
     /// Copies a package into the root, as `/ringkeeper.<kind>`.
-    fn bring(&self, kind: &str) {
+    fn copy_package(&self, kind: &str) {
         fs::copy(package(kind), self.path(&format!("ringkeeper.{kind}"))).expect("there is room");
     }
 
@@ -97,7 +97,7 @@ impl Root {
         command.arg(self.0.path()).arg(peers::python().get_program()).arg(peers::sources().join("confined.py"));
         command.arg(self.0.path()).arg(value("User=")).arg(self.path(UNIT)).args(value("ExecStart=").split(' '));
         command.env("NOTIFY_SOCKET", "/run/notify").stdin(Stdio::null());
-        let service = Service(without_habits(&mut command).spawn().expect("unshare is in util-linux"));
+        let service = Service(without_host_env(&mut command).spawn().expect("unshare is in util-linux"));
         ready.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
         let mut said = [0; 64];
         let length = ready.recv(&mut said).expect("the server reports readiness");
@@ -131,7 +131,7 @@ impl Drop for Service {
 }
 
 /// Installs the package, serves, reinstalls it over the changed files, and removes it. The data must survive.
-fn lives_and_leaves_data(root: &Root, install: &str, again: &str, remove: &str) {
+fn check_package_life_cycle(root: &Root, install: &str, again: &str, remove: &str) {
     root.run(install);
     let owned = root.run("chroot $ROOT stat -c '%U:%G:%a' /var/lib/ringkeeper /etc/ringkeeper").stdout;
     assert_eq!(owned, "ringkeeper:ringkeeper:750\nroot:ringkeeper:775\n");
@@ -153,12 +153,12 @@ fn lives_and_leaves_data(root: &Root, install: &str, again: &str, remove: &str) 
 }
 
 #[test]
-fn debian_s_package_keeps_data_and_configuration() {
+fn the_deb_package_keeps_data_and_configuration() {
     let root = Root::new();
-    root.bring("deb");
+    root.copy_package("deb");
     let install = "chroot $ROOT apt-get install -y /ringkeeper.deb";
     let remove = "chroot $ROOT apt-get remove -y ringkeeper";
-    lives_and_leaves_data(&root, install, &format!("{install} --reinstall"), remove);
+    check_package_life_cycle(&root, install, &format!("{install} --reinstall"), remove);
     assert!(root.text(ZOO_CFG).contains("admin.enableServer=false"), "only a purge may remove the configuration");
     let said = root.run("chroot $ROOT apt-get purge -y ringkeeper").stdout;
     assert!(said.contains("its data stays in /var/lib/ringkeeper"), "{said}");
@@ -166,9 +166,9 @@ fn debian_s_package_keeps_data_and_configuration() {
 }
 
 #[test]
-fn a_server_that_has_the_port_keeps_it() {
+fn the_service_is_not_enabled_while_another_server_has_the_port() {
     let root = Root::new();
-    root.bring("deb");
+    root.copy_package("deb");
     let enabled = root.path("etc/systemd/system/multi-user.target.wants/ringkeeper.service");
     // A /proc/net/tcp entry for a ZooKeeper that listens on port 2181.
     let listens = "   0: 00000000:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 1 1\n";
@@ -186,19 +186,19 @@ fn a_server_that_has_the_port_keeps_it() {
 }
 
 #[test]
-fn fedora_s_package_keeps_data_and_configuration() {
+fn the_rpm_package_keeps_data_and_configuration() {
     let root = Root::new();
-    root.bring("rpm");
+    root.copy_package("rpm");
     root.run("rpm --root $ROOT --initdb");
     // The dependencies are installed, but this root's rpm database does not list them.
     let install = "rpm --root $ROOT --nodeps -U $ROOT/ringkeeper.rpm";
-    lives_and_leaves_data(&root, install, &format!("{install} --replacepkgs"), "rpm --root $ROOT -e ringkeeper");
+    check_package_life_cycle(&root, install, &format!("{install} --replacepkgs"), "rpm --root $ROOT -e ringkeeper");
     let saved = root.text("etc/ringkeeper/zoo.cfg.rpmsave");
     assert!(saved.contains("admin.enableServer=false"), "the edited configuration must be kept");
 }
 
 #[test]
-fn the_unit_is_right_and_gives_little_away() {
+fn the_unit_is_valid_and_has_a_low_exposure_score() {
     let unit = PACKAGES.join("root").join(UNIT);
     let text = fs::read_to_string(&unit).expect("it was made");
     // On this host the binary has a different path, and the man page is not installed.
@@ -222,7 +222,7 @@ fn man_pages_are_well_formed() {
 }
 
 #[test]
-fn our_shell_is_tidy() {
+fn shell_scripts_pass_shellcheck() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let package = [
         "build",

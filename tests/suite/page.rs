@@ -17,7 +17,7 @@ use crate::start;
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// A script that reports the numbers of rows and charts, and any element that is clipped.
-const LOOK: &str = "<script>
+const LAYOUT_CHECK: &str = "<script>
     const inside = (inner, outer) => inner.left >= outer.left - 1 && inner.right <= outer.right + 1
         && inner.top >= outer.top - 1 && inner.bottom <= outer.bottom + 1;
     const cut = [];
@@ -33,7 +33,7 @@ const LOOK: &str = "<script>
 </script>";
 
 #[test]
-fn a_browser_shows_figures_and_charts_and_cuts_nothing_off() {
+fn a_browser_shows_tables_and_charts_without_clipping() {
     let server = start(Settings::new());
     let load =
         Load { nodes: 10, warm_up: Duration::ZERO, time: Duration::from_secs(2), ..Load::of(vec![server.address()]) };
@@ -45,7 +45,8 @@ fn a_browser_shows_figures_and_charts_and_cuts_nothing_off() {
     };
     let html = page(&[("one", &report), ("another with a longer name", &report)]);
     let path = server.directory().join("page.html");
-    fs::write(&path, html.replace("</body>", &format!("{LOOK}</body>"))).expect("a test's own directory is writable");
+    fs::write(&path, html.replace("</body>", &format!("{LAYOUT_CHECK}</body>")))
+        .expect("a test's own directory is writable");
     let mut browser: Command = peers::browser(&server.directory().join("browser"));
     let told =
         run(browser.arg("--dump-dom").arg(format!("file://{}", path.display())), LIMIT).expect_success("a browser");

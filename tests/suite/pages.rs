@@ -58,6 +58,6 @@ fn check(page: &str) {
 }
 
 #[test]
-fn pages_say_what_commands_answer() {
+fn documented_commands_print_the_documented_output() {
     ["locks.md", "elections.md", "queues.md", "services.md", "settings.md", "cli.md"].into_iter().for_each(check);
 }

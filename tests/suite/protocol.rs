@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use support::client::{Connection, Granted, Handshake, Received, Reply, Session, TIMEOUT_MS};
+use support::client::{ConnectResponse, Connection, Handshake, Received, Reply, Session, TIMEOUT_MS};
 use support::server::Settings;
 use support::wire::{self, Reader, Writer, code, frame, opcode};
 
@@ -62,7 +62,7 @@ fn timeouts_are_clamped_on_every_attach() {
 }
 
 #[test]
-fn a_client_that_has_seen_more_is_sent_away() {
+fn a_client_that_has_seen_a_later_zxid_is_refused() {
     let server = start(Settings::new());
     let future = Handshake { last_zxid_seen: 0x1_0000, ..Handshake::default() };
     assert_eq!(connect(&server, &future).expect_err("no session"), Received::Closed);
@@ -90,8 +90,13 @@ fn unknown_sessions_and_wrong_passwords_are_refused() {
     {
         let thief = Handshake { session_id, password: Some(password), ..Handshake::default() };
         let mut refused = connect(&server, &thief).expect("a refusal is an answer");
-        let expected =
-            Granted { protocol_version: 0, timeout_ms: 0, session_id: 0, password: vec![0; 16], read_only: Some(0) };
+        let expected = ConnectResponse {
+            protocol_version: 0,
+            timeout_ms: 0,
+            session_id: 0,
+            password: vec![0; 16],
+            read_only: Some(0),
+        };
         assert_eq!(refused.granted, expected);
         assert!(refused.connection().closes());
     }
@@ -113,7 +118,7 @@ fn attaching_again_closes_the_older_connection() {
 }
 
 #[test]
-fn requests_behind_the_handshake_are_answered_in_order() {
+fn requests_pipelined_after_the_handshake_are_answered_in_order() {
     let server = start(Settings::new());
     let mut connection = Connection::open(server.address());
     let mut bytes = frame(&Handshake::default().encode());
@@ -131,7 +136,8 @@ fn requests_behind_the_handshake_are_answered_in_order() {
         Received::Frame(bytes) => Some(bytes),
         _ => None,
     });
-    let granted = frames.next().and_then(|bytes| Granted::decode(&bytes)).expect("the handshake's answer is first");
+    let granted =
+        frames.next().and_then(|bytes| ConnectResponse::decode(&bytes)).expect("the handshake's answer is first");
     assert!(granted.timeout_ms > 0);
     let mut replies: Vec<Reply> = frames.by_ref().take(101).filter_map(|bytes| Reply::decode(&bytes)).collect();
     // Only the auth reply may arrive out of order.
@@ -143,7 +149,7 @@ fn requests_behind_the_handshake_are_answered_in_order() {
 }
 
 #[test]
-fn the_longest_frame_is_taken_and_a_longer_one_ends_the_connection() {
+fn the_longest_frame_is_accepted_and_a_longer_one_closes_the_connection() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     // The length of the header, path, value length, ACL and flags. The rest of the frame is left for the value.
@@ -158,7 +164,7 @@ fn the_longest_frame_is_taken_and_a_longer_one_ends_the_connection() {
 }
 
 #[test]
-fn a_smaller_jute_maxbuffer_is_kept_to() {
+fn a_smaller_jute_maxbuffer_is_enforced() {
     let server = start(Settings::new().property("jute.maxbuffer", 2000));
     let mut session = Session::open(server.address());
     assert!(session.create("/a", &[0; 1900], 0).is_ok());
@@ -202,7 +208,7 @@ fn frames_may_come_byte_by_byte_and_many_at_once() {
 }
 
 #[test]
-fn half_a_frame_holds_nobody_up() {
+fn a_partial_frame_does_not_block_other_clients() {
     let server = start(Settings::new());
     let mut half = Session::open(server.address());
     half.connection().send(&frame(&[0; 100])[..50]);
@@ -258,7 +264,7 @@ fn a_refused_auth_ends_the_connection_and_not_the_session() {
 }
 
 #[test]
-fn closing_answers_and_then_closes() {
+fn close_session_is_answered_before_the_connection_closes() {
     let server = start(Settings::new());
     let mut watcher = Session::open(server.address());
     let mut session = Session::open(server.address());
@@ -325,7 +331,7 @@ fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it() {
 }
 
 #[test]
-fn connections_that_never_shake_hands_are_closed() {
+fn connections_without_a_handshake_are_closed() {
     let server = start(Settings::new().line("nio.sessionlessCnxnTimeout", 500));
     let mut connection = Connection::open(server.address());
     let opened = Instant::now();
@@ -378,7 +384,7 @@ fn more_outstanding_requests_than_allowed_only_wait() {
 }
 
 #[test]
-fn a_client_that_reads_nothing_holds_nobody_up() {
+fn a_client_that_does_not_read_does_not_block_others() {
     let server = start(Settings::new());
     let mut deaf = Session::open(server.address());
     deaf.create("/big", &vec![1; 900_000], 0).expect("a fresh server");
@@ -397,7 +403,7 @@ fn a_client_that_reads_nothing_holds_nobody_up() {
 }
 
 #[test]
-fn enforced_authentication_closes_whoever_has_none() {
+fn enforced_authentication_closes_unauthenticated_connections() {
     let settings = Settings::new()
         .property("zookeeper.enforce.auth.enabled", true)
         .property("zookeeper.enforce.auth.schemes", "digest");
@@ -457,7 +463,7 @@ fn termination_finishes_what_is_in_flight_and_loses_nothing() {
 }
 
 #[test]
-fn a_held_session_is_not_woken_by_others_watches() {
+fn a_watch_does_not_fire_for_another_path() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     let mut other = Session::open(server.address());

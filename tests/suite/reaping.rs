@@ -36,7 +36,7 @@ fn is_gone(session: &mut Session, path: &str) -> bool {
 }
 
 #[test]
-fn emptied_containers_and_stale_ttl_nodes_go() {
+fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
     let settings = Settings::new().line("extendedTypesEnabled", true).property("znode.container.checkIntervalMs", 100);
     let mut server = start(settings);
     let mut session = Session::open(server.address());
@@ -88,7 +88,7 @@ fn set_data_renews_a_ttl() {
 }
 
 #[test]
-fn containers_that_were_never_used_go_when_asked_to() {
+fn never_used_containers_are_deleted_if_configured() {
     let settings = Settings::new()
         .property("znode.container.checkIntervalMs", 100)
         .property("znode.container.maxNeverUsedIntervalMs", 200);

@@ -7,7 +7,7 @@ use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Kind, Server, Settings};
 
-use crate::jobs::{LIMIT, Workplace};
+use crate::jobs::{JobDir, LIMIT};
 use crate::{start, under_test};
 
 const AMY: &str = "digest:amy:hunter2";
@@ -62,7 +62,7 @@ fn every_node_of_every_recipe_gets_the_acl() {
             "group join /a/g",
             "discover register /a/services/web --port 80",
         ];
-        let place = Workplace::new();
+        let place = JobDir::new();
         let _holders = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9].map(|index| {
             let words = format!("{} {ACL} --auth {AMY}", held[index]);
             let holder = place.spawn(&server.connect_string(), &words, &format!("sh work {index}"));
@@ -133,7 +133,7 @@ fn credentials_are_neither_printed_nor_inherited() {
         assert_eq!(status.code(), Some(code), "{words}: {stderr}");
         assert!(!stdout.contains("hunter2") && !stderr.contains("hunter2"), "{words}");
     }
-    let place = Workplace::new();
+    let place = JobDir::new();
     let mut register = command(&server, "discover register /services/web --port 80 --check");
     register.arg("env > seen; echo $$ > check.pid").args([
         "--",

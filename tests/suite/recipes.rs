@@ -72,7 +72,7 @@ fn command(server: &Server, words: &str, script: Option<&str>) -> Command {
     command
 }
 
-fn ours(server: &Server, words: &str) -> String {
+fn stdout_of(server: &Server, words: &str) -> String {
     run(&mut command(server, words, None), LIMIT).expect_success(words).stdout.trim_end().to_owned()
 }
 
@@ -117,7 +117,7 @@ impl Drop for Holder {
 }
 
 #[test]
-fn a_lease_is_one_whoever_has_it() {
+fn semaphore_leases_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
     let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
     for (peer, path, flag) in [(&mut curator, "/s/curator", ""), (&mut kazoo, "/s/kazoo", " --kazoo")] {
@@ -133,18 +133,18 @@ fn a_lease_is_one_whoever_has_it() {
 }
 
 #[test]
-fn a_barrier_stops_and_lets_go_everybody() {
+fn barriers_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
     let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
     for peer in [&mut curator, &mut kazoo] {
         peer.ask("barrier-close /b/one");
         assert_eq!(attempt(&server, "barrier wait /b/one --timeout 0", None), Some(124));
-        ours(&server, "barrier open /b/one");
+        stdout_of(&server, "barrier open /b/one");
         assert_eq!(peer.ask("barrier-wait /b/one"), "true");
-        ours(&server, "barrier close /b/one");
+        stdout_of(&server, "barrier close /b/one");
         assert_eq!(peer.ask("barrier-wait /b/one"), "false");
         peer.ask("barrier-open /b/one");
-        ours(&server, "barrier wait /b/one");
+        stdout_of(&server, "barrier wait /b/one");
     }
     // All three implementations pass a double barrier together, three times on the same znodes.
     for round in 0..3 {
@@ -160,60 +160,64 @@ fn a_barrier_stops_and_lets_go_everybody() {
 }
 
 #[test]
-fn everybody_counts_the_same_number() {
+fn counters_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
     let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
-    assert_eq!(ours(&server, "counter add /c/long 40"), "40");
+    assert_eq!(stdout_of(&server, "counter add /c/long 40"), "40");
     assert_eq!(curator.ask("counter-add /c/long 2 long"), "42");
-    assert_eq!(ours(&server, "counter add /c/long -50"), "-8");
+    assert_eq!(stdout_of(&server, "counter add /c/long -50"), "-8");
     assert_eq!(curator.ask("counter-add /c/int 7 int"), "7");
     assert_eq!(kazoo.ask("counter-add /c/int 1 int"), "8");
-    assert_eq!(ours(&server, "counter add /c/int"), "9");
+    assert_eq!(stdout_of(&server, "counter add /c/int"), "9");
     assert_eq!(kazoo.ask("counter-add /c/text 10 text"), "10");
-    assert_eq!(ours(&server, "counter add /c/text"), "11");
+    assert_eq!(stdout_of(&server, "counter add /c/text"), "11");
     assert_eq!(kazoo.ask("counter-add /c/text 1 text"), "12");
     // An addition that overflows changes nothing.
     assert_eq!(attempt(&server, "counter add /c/int 3000000000", None), Some(1));
-    assert_eq!(ours(&server, "counter get /c/int"), "9");
+    assert_eq!(stdout_of(&server, "counter get /c/int"), "9");
 }
 
 #[test]
-fn many_count_at_once_and_none_is_lost() {
+fn no_concurrent_increment_is_lost() {
     let server = start(Settings::new());
     thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| (0..10).for_each(|_| drop(ours(&server, "counter add /c"))));
+            scope.spawn(|| (0..10).for_each(|_| drop(stdout_of(&server, "counter add /c"))));
         }
     });
-    assert_eq!(ours(&server, "counter get /c"), "40");
+    assert_eq!(stdout_of(&server, "counter get /c"), "40");
 }
 
 #[test]
 fn items_pass_between_us_and_kazoo() {
     let server = start(Settings::new());
     let mut kazoo = Peer::kazoo(&server);
-    ours(&server, "queue push /q first second");
+    stdout_of(&server, "queue push /q first second");
     kazoo.ask("queue-put /q urgent 5");
-    assert_eq!(ours(&server, "queue pop /q"), "urgent");
+    assert_eq!(stdout_of(&server, "queue pop /q"), "urgent");
     assert_eq!(kazoo.ask("queue-get /q"), "first true");
     // A failed item returns to the queue, and no other consumer gets a claimed item.
     assert_eq!(attempt(&server, "queue take /q", Some("exit 3")), Some(3));
     let holder = Holder::start(&server, "queue take /q");
     assert_eq!(kazoo.ask("queue-get /q"), "none");
-    assert_eq!(ours(&server, "queue list /q"), "100 0000000001 taken");
+    assert_eq!(stdout_of(&server, "queue list /q"), "100 0000000001 taken");
     drop(holder);
-    assert_eq!(ours(&server, "queue pop /q"), "second", "the item must return to the queue when its consumer dies");
+    assert_eq!(
+        stdout_of(&server, "queue pop /q"),
+        "second",
+        "the item must return to the queue when its consumer dies"
+    );
     assert_eq!(attempt(&server, "queue pop /q --timeout 0", None), Some(124));
 }
 
 #[test]
-fn there_is_one_leader_of_all_kinds() {
+fn an_election_has_one_leader_across_libraries() {
     let server = start(Settings::new());
     let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
     let leader = Holder::start(&server, "elect /e --id ours");
     assert_eq!(curator.ask("latch /e"), "false");
     assert_eq!(kazoo.ask("elect /e"), "false");
-    assert_eq!(ours(&server, "elect /e --show"), "ours\ncurator");
+    assert_eq!(stdout_of(&server, "elect /e --show"), "ours\ncurator");
     leader.end();
     assert_eq!(curator.ask("latch-leads"), "true");
     assert_eq!(attempt(&server, "elect /e --timeout 0", Some("exit 3")), Some(124));
@@ -228,7 +232,7 @@ fn members_of_a_group_see_each_other() {
     curator.ask("group-join /g java");
     kazoo.ask("group-join /g party python");
     let member = Holder::start(&server, "group join /g --as shell --data x");
-    let listed = |server| ours(server, "group list /g").split('\n').map(str::to_owned).collect::<Vec<_>>();
+    let listed = |server| stdout_of(server, "group list /g").split('\n').map(str::to_owned).collect::<Vec<_>>();
     let expected = ["java\there", "python", "shell\tx"];
     while listed(&server) != expected {
         // Curator joins in the background.
@@ -243,26 +247,26 @@ fn members_of_a_group_see_each_other() {
 }
 
 #[test]
-fn services_are_found_whoever_registers_them() {
+fn service_discovery_is_shared_with_curator() {
     let server = start(Settings::new());
     let mut curator = Peer::curator(&server);
     curator.ask("service-register /services web java 8080");
     let register =
         "discover register /services/web --id ours --address ::1 --port 81 --uri {scheme}://[{address}]:{port}";
     let ours_registered = Holder::start(&server, register);
-    while !ours(&server, "discover list /services/web").contains("ours") {
+    while !stdout_of(&server, "discover list /services/web").contains("ours") {
         thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(curator.ask("service-list /services web"), "java=http://10.0.0.1:8080 ours=http://[::1]:81");
-    let found = ours(&server, "discover list /services/web");
+    let found = stdout_of(&server, "discover list /services/web");
     assert!(found.contains("10.0.0.1:8080") && found.contains("[::1]:81"), "{found}");
-    assert_eq!(ours(&server, "discover list /services"), "web");
+    assert_eq!(stdout_of(&server, "discover list /services"), "web");
     ours_registered.end();
-    assert_eq!(ours(&server, "discover pick /services/web --uri"), "http://10.0.0.1:8080");
+    assert_eq!(stdout_of(&server, "discover pick /services/web --uri"), "http://10.0.0.1:8080");
 }
 
 #[test]
-fn a_service_that_is_ill_is_not_found() {
+fn an_unhealthy_service_is_not_found() {
     let server = start(Settings::new());
     let (well, check) = (server.directory().join("well"), server.directory().join("check"));
     fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", well.display())).expect("ours");
@@ -280,42 +284,42 @@ fn a_service_that_is_ill_is_not_found() {
 }
 
 #[test]
-fn a_reader_goes_on_where_it_stopped() {
+fn a_topic_reader_resumes_at_its_offset() {
     let server = start(Settings::new());
-    assert_eq!(ours(&server, "topic publish /t a b c"), "0\n1\n2");
-    assert_eq!(ours(&server, "topic subscribe /t --as me --from first --count 2"), "a\nb");
+    assert_eq!(stdout_of(&server, "topic publish /t a b c"), "0\n1\n2");
+    assert_eq!(stdout_of(&server, "topic subscribe /t --as me --from first --count 2"), "a\nb");
     assert_eq!(
         attempt(&server, "topic subscribe /t --as me", Some("exit 3")),
         Some(3),
         "a message whose command fails must stay unread"
     );
-    assert_eq!(ours(&server, "topic subscribe /t --as me --count 1"), "c");
+    assert_eq!(stdout_of(&server, "topic subscribe /t --as me --count 1"), "c");
     // Old messages are deleted, and their offsets are never reused.
     for _ in 0..2 {
-        ours(&server, "topic publish /t --keep 2 d e");
+        stdout_of(&server, "topic publish /t --keep 2 d e");
     }
-    assert_eq!(ours(&server, "topic publish /t --keep 2 f"), "7");
-    assert_eq!(ours(&server, "topic subscribe /t --from 0 --timeout 0"), "e\nf");
-    assert_eq!(ours(&server, "topic subscribe /t --as me --timeout 0"), "e\nf");
+    assert_eq!(stdout_of(&server, "topic publish /t --keep 2 f"), "7");
+    assert_eq!(stdout_of(&server, "topic subscribe /t --from 0 --timeout 0"), "e\nf");
+    assert_eq!(stdout_of(&server, "topic subscribe /t --as me --timeout 0"), "e\nf");
 }
 
 #[test]
-fn settings_change_together_and_files_with_them() {
+fn config_changes_are_atomic_and_update_rendered_files() {
     let server = start(Settings::new());
     let (template, file) = (server.directory().join("t"), server.directory().join("f"));
     fs::write(&template, "{{ db.url }}/{{ db.pool }}\n").expect("ours");
-    ours(&server, "config set /conf db.url=one db.pool=1");
+    stdout_of(&server, "config set /conf db.url=one db.pool=1");
     let render = format!("config render /conf {} --to {} --watch", template.display(), file.display());
     let mut watching =
         command(&server, &render, Some("cat $F")).env("F", &file).stdout(Stdio::piped()).spawn().expect("runs");
     let mut lines = BufReader::new(watching.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
     let watching = Holder(watching);
     assert_eq!(lines.next().as_deref(), Some("one/1"));
-    ours(&server, "config set /conf db.url=two db.pool=2");
+    stdout_of(&server, "config set /conf db.url=two db.pool=2");
     assert_eq!(lines.next().as_deref(), Some("two/2"), "both values must change together");
-    ours(&server, "config set /conf --unset db.url");
-    ours(&server, "config set /conf db.url=three");
+    stdout_of(&server, "config set /conf --unset db.url");
+    stdout_of(&server, "config set /conf db.url=three");
     assert_eq!(lines.next().as_deref(), Some("three/2"), "a template with a missing value must not be rendered");
     watching.end();
-    assert_eq!(ours(&server, "config get /conf"), "db.pool=2\ndb.url=three");
+    assert_eq!(stdout_of(&server, "config get /conf"), "db.pool=2\ndb.url=three");
 }

@@ -22,7 +22,7 @@ fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
 }
 
 #[test]
-fn members_are_changed_by_a_command_that_can_foresee_it() {
+fn reconfig_previews_and_applies_a_membership_change() {
     let ours = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
     let settings = Settings::new()
         .line("reconfigEnabled", true)
@@ -82,7 +82,7 @@ fn refusal(finished: &Finished) -> String {
 
 /// A dry run used to succeed although the change lacked permission, or although reconfiguration was disabled.
 #[test]
-fn a_dry_run_says_what_the_change_would_be_refused_with_and_changes_nothing() {
+fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
     let ours = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
     for kind in [ours, Kind::ZooKeeper395] {
         for enabled in [false, true] {
@@ -111,7 +111,7 @@ fn a_dry_run_says_what_the_change_would_be_refused_with_and_changes_nothing() {
 }
 
 #[test]
-fn who_holds_a_lock_learns_of_members_that_nobody_has_named() {
+fn a_lock_holder_discovers_members_outside_its_connect_string() {
     let ours = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
     let settings = Settings::new().line("reconfigEnabled", true).property("zookeeper.skipACL", "yes");
     let mut ensemble = Ensemble::start(&[ours.clone(), ours.clone(), ours], settings);

@@ -42,7 +42,7 @@ fn all_refuse(folder: &Path, zoo_cfg: &Path, said: &str) {
 }
 
 #[test]
-fn a_java_server_s_data_is_refused_by_all_and_left_as_it_was() {
+fn zookeeper_data_is_refused_by_all_and_left_unchanged() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let data = folder.path().join("version-2");
     fs::create_dir(&data).expect("ours");
@@ -54,7 +54,7 @@ fn a_java_server_s_data_is_refused_by_all_and_left_as_it_was() {
 }
 
 #[test]
-fn half_an_import_is_refused_by_all() {
+fn an_interrupted_import_is_refused_by_all() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     fs::create_dir_all(folder.path().join("version-2/ringkeeper.importing/snapshots")).expect("ours");
     let zoo_cfg = folder.path().join("zoo.cfg");
@@ -64,7 +64,7 @@ fn half_an_import_is_refused_by_all() {
 }
 
 #[test]
-fn directories_that_do_not_fit_are_refused_by_those_who_only_look() {
+fn mismatched_directories_are_refused_by_read_only_commands() {
     let mut server = Server::start(&Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()), Settings::new());
     Session::open(server.address()).create("/a", b"", 0).expect("it serves");
     let zoo_cfg = server.config_path();
@@ -88,7 +88,7 @@ fn directories_that_do_not_fit_are_refused_by_those_who_only_look() {
 
 /// `repair` used to report that nothing was changed, although it had created a directory with a lock file.
 #[test]
-fn a_repair_of_nothing_makes_nothing() {
+fn a_repair_without_data_creates_no_directory() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let zoo_cfg = folder.path().join("zoo.cfg");
     let data_dir = folder.path().join("data");

@@ -23,13 +23,13 @@ fn ours() -> [Kind; 3] {
 
 /// Small log segments keep copies quick.
 fn settings() -> Settings {
-    Settings::new().operators().property("jute.maxbuffer", 65_536).line("ringkeeper.log.segmentSizeKb", 2048)
+    Settings::new().admin_port().property("jute.maxbuffer", 65_536).line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
 fn backup(ensemble: &Ensemble) -> TempDir {
     let dir = TempDir::new().expect("a temporary directory can be made");
     ensemble.session(0).sync();
-    let words = ["backup", "--server", &ensemble.operators_address(0).to_string()];
+    let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
     ringkeeper(&words, Some(dir.path())).expect_success("backup");
     dir
 }
@@ -83,7 +83,7 @@ fn expect_exit(ensemble: &mut Ensemble, index: usize, message: &str, code: i32) 
         assert_eq!(ensemble.mode(index), None, "member {index} serves\n{}", ensemble.logs());
         ensemble.member(index).log().contains(message).then_some(())
     });
-    assert_eq!(ensemble.wait_for_end(index), Some(code));
+    assert_eq!(ensemble.wait_for_exit(index), Some(code));
 }
 
 /// Returns three members that have a configuration and no data.
@@ -285,7 +285,7 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     let verified = ringkeeper(&["verify"], Some(backup.path())).expect_success("verify").stdout;
     let at = verified.split_whitespace().rfind(|word| word.starts_with("0x")).expect("it names the last zxid");
     let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
-    let words = ["backup", "--server", &ensemble.operators_address(0).to_string()];
+    let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
     ringkeeper(&words, Some(backup.path())).expect_success("backup");
     (0..3).for_each(|index| ensemble.kill(index));
     for server in (0..3).map(|index| ensemble.member(index)) {
@@ -316,7 +316,7 @@ fn an_imported_member_joins_its_running_ensemble() {
     ensemble.terminate(0);
     let words = ["import", "-Djute.maxbuffer=65536", &ensemble.member(0).data_dir().display().to_string()];
     ringkeeper(&words, Some(&ensemble.member(0).config_path())).expect_success("import");
-    ensemble.become_kind(0, &under_test());
+    ensemble.set_kind(0, &under_test());
     ensemble.restart(0);
     assert!(has(&ensemble, 0, "/before"));
 }

@@ -13,7 +13,7 @@ use support::command;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, free_address};
 
-use crate::tls::{authority, member_lines, openssl_says, settings};
+use crate::tls::{authority, member_lines, openssl_is_served, settings};
 use crate::under_test;
 
 /// Serves a file over HTTP until the tests end. `/hops/N` redirects N times first, and `/to/ADDRESS` redirects to that address.
@@ -111,7 +111,7 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
             let (settings, secure) = settings(&authority);
             let server = Server::start(&kind, settings.line(key, true));
             for (name, expected) in expected {
-                let is_let_in = openssl_says(&authority, secure, Some(name), &[]);
+                let is_let_in = openssl_is_served(&authority, secure, Some(name), &[]);
                 assert_eq!(is_let_in, expected, "{name}, {key}, {kind}\n{}", server.log_tail(9));
             }
         }
@@ -120,7 +120,7 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
 
 /// A CRL at a `file:` address or after a redirect used not to be fetched, so valid clients were refused.
 #[test]
-fn lists_are_read_from_files_and_after_redirects() {
+fn crls_are_read_from_files_and_after_redirects() {
     let authority = authority();
     let (list, pipe) = (authority.path("ca.crl"), authority.path("pipe"));
     command::run(Command::new("mkfifo").arg(&pipe), Duration::from_secs(60)).expect_success("mkfifo");
@@ -145,12 +145,12 @@ fn lists_are_read_from_files_and_after_redirects() {
         let (settings, secure) = settings(&authority);
         let server = Server::start(&kind, settings.line("ssl.crl", true));
         for (name, _, expected) in &cases {
-            let is_served = openssl_says(&authority, secure, Some(name), &[]);
+            let is_served = openssl_is_served(&authority, secure, Some(name), &[]);
             assert_eq!(is_served, *expected, "{name}, {kind}\n{}", server.log_tail(9));
         }
         // ZooKeeper would block until the pipe has a writer.
         if kind != Kind::ZooKeeper395 {
-            assert!(!openssl_says(&authority, secure, Some("pipe"), &[]));
+            assert!(!openssl_is_served(&authority, secure, Some("pipe"), &[]));
         }
     }
 }
@@ -191,14 +191,14 @@ fn revocation_is_checked_on_the_validated_path() {
     {
         let text = chain.map(|name| fs::read_to_string(root.path(&format!("{name}.crt"))).expect("it was made"));
         fs::write(root.path("chain.pem"), text.concat()).expect("it is the test's directory");
-        let is_served = openssl_says(&root, secure, Some("carol"), &["-cert_chain", "chain.pem"]);
+        let is_served = openssl_is_served(&root, secure, Some("carol"), &["-cert_chain", "chain.pem"]);
         assert_eq!(is_served, expected, "{chain:?}\n{}", server.log_tail(3));
     }
 }
 
 /// A client whose CRL never arrives waits until the handshake timeout, and does not delay other clients.
 #[test]
-fn a_list_that_does_not_come_holds_up_nobody() {
+fn an_unresponsive_crl_server_does_not_block_other_clients() {
     let authority = authority();
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
     let lists = publish(authority.path("ca.crl"));
@@ -210,16 +210,16 @@ fn a_list_that_does_not_come_holds_up_nobody() {
     let settings = settings.line("ssl.crl", true).line("nio.sessionlessCnxnTimeout", 3000);
     let server = Server::start(&under_test(), settings);
     thread::scope(|scope| {
-        let waits = scope.spawn(|| openssl_says(&authority, secure, Some("dave"), &[]));
+        let waits = scope.spawn(|| openssl_is_served(&authority, secure, Some("dave"), &[]));
         let _asked = silent.accept().expect("the server asks for the list");
-        assert!(openssl_says(&authority, secure, Some("carol"), &[]), "{}", server.log_tail(9));
+        assert!(openssl_is_served(&authority, secure, Some("carol"), &[]), "{}", server.log_tail(9));
         assert!(!waits.is_finished(), "dave's certificate must still be under validation");
         assert!(!waits.join().expect("it ends"), "a certificate whose CRL never arrived must be rejected");
     });
 }
 
 #[test]
-fn a_member_whose_certificate_was_revoked_stays_outside() {
+fn a_member_whose_certificate_was_revoked_cannot_join() {
     let authority = authority();
     let extensions = format!("{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/", publish(authority.path("ca.crl")));
     ["server", "stolen"].iter().for_each(|name| authority.issue(name, &format!("/CN={name}"), &extensions));

@@ -99,7 +99,7 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
 }
 
 #[test]
-fn a_fleet_that_expires_at_once_is_closed() {
+fn many_sessions_that_expire_at_once_are_all_closed() {
     /// Closing this many sessions lists more paths than may be queued for the log at once.
     const SESSIONS: usize = 800;
     const EPHEMERALS: usize = 20;

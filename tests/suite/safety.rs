@@ -71,7 +71,7 @@ fn signal(child: &Child, name: &str) {
 }
 
 /// Repeatedly kills and stops members and one additional holder.
-fn trouble(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
+fn inject_faults(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
     let mut random = Random::new(crate::number("RINGKEEPER_SEED", 1));
     for fault in 0..FAULTS {
         let mut child = holder();
@@ -103,7 +103,7 @@ fn trouble(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
 }
 
 #[test]
-fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
+fn fenced_writes_under_a_lock_or_an_election_are_never_lost() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
     let all = all.join(",");
@@ -121,7 +121,7 @@ fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
             }
             // This holder keeps the lock for a long time, and writes continuously.
             let slow = format!("while :; do {ADD}; done");
-            trouble(&mut ensemble, || command(&all, words, &slow, &number).spawn().expect("it runs"));
+            inject_faults(&mut ensemble, || command(&all, words, &slow, &number).spawn().expect("it runs"));
             is_over.store(true, Ordering::Relaxed);
         });
         let history = lines(&number);
@@ -135,7 +135,7 @@ fn whoever_holds_a_lock_or_leads_loses_nobodys_writes() {
 }
 
 #[test]
-fn every_item_is_done_and_twice_only_where_a_taker_died() {
+fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
     let all = all.join(",");
@@ -167,7 +167,7 @@ fn every_item_is_done_and_twice_only_where_a_taker_died() {
             }
             sure
         });
-        trouble(&mut ensemble, || {
+        inject_faults(&mut ensemble, || {
             command(&all, &["queue", "take", "/q", "--each"], work, &done).spawn().expect("it runs")
         });
         is_over.store(true, Ordering::Relaxed);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use config::kerberos::principal::Names;
+use config::kerberos::principal::PrincipalMapping;
 use support::client::Session;
 use support::ensemble::{self, Ensemble};
 use support::kerberos::{REALM, Realm};
@@ -39,7 +39,7 @@ fn server(kind: &Kind, settings: Settings) -> (Server, TempDir) {
 }
 
 /// Returns the identity lines that zkCli prints for `whoami`.
-fn java_says(server: &Server, dir: &TempDir, password: &str) -> Vec<String> {
+fn java_identities(server: &Server, dir: &TempDir, password: &str) -> Vec<String> {
     let users = dir.path().join("client.conf");
     let text = format!("Client {{ {MODULE} username=\"bob\" password=\"{password}\"; }};");
     fs::write(&users, text).expect("a test's own directory is writable");
@@ -52,7 +52,7 @@ fn java_says(server: &Server, dir: &TempDir, password: &str) -> Vec<String> {
     lines
 }
 
-fn kazoo_says(server: &Server) -> String {
+fn kazoo_output(server: &Server) -> String {
     let mut script = peers::python();
     script.arg(peers::sources().join("kazoo_sasl.py")).arg(server.connect_string());
     command::run(&mut script, LIMIT).expect_success("kazoo").stdout
@@ -62,13 +62,13 @@ fn kazoo_says(server: &Server) -> String {
 fn users_log_in_as_with_zookeeper() {
     let [(ours, our_dir), (theirs, their_dir)] =
         [under_test(), Kind::ZooKeeper395].map(|kind| server(&kind, Settings::new()));
-    let said = kazoo_says(&theirs);
+    let said = kazoo_output(&theirs);
     assert!(said.contains("bob read\nnobody NoAuthError\nwrong AuthFailedError"), "{said}");
-    assert_eq!(kazoo_says(&ours), said);
-    let said = java_says(&theirs, &their_dir, "bobsecret");
+    assert_eq!(kazoo_output(&ours), said);
+    let said = java_identities(&theirs, &their_dir, "bobsecret");
     assert!(said.contains(&"sasl: bob".to_owned()), "{said:?}");
-    assert_eq!(java_says(&ours, &our_dir, "bobsecret"), said);
-    assert_eq!(java_says(&ours, &our_dir, "wrong"), java_says(&theirs, &their_dir, "wrong"));
+    assert_eq!(java_identities(&ours, &our_dir, "bobsecret"), said);
+    assert_eq!(java_identities(&ours, &our_dir, "wrong"), java_identities(&theirs, &their_dir, "wrong"));
 }
 
 /// Our own client authenticates to both Ringkeeper and ZooKeeper.
@@ -167,7 +167,7 @@ fn auth_to_local_maps_names_as_zookeeper_does() {
     let answers = command::run(&mut java, LIMIT).expect_success("KerberosNames").stdout;
     let mut answers = answers.lines();
     for rules in RULES {
-        let names = Names::new(rules);
+        let names = PrincipalMapping::new(rules);
         assert_eq!(names.is_ok(), answers.next() == Some("valid"), "{rules}");
         let Ok(mut names) = names else { continue };
         (names.realm, names.removes_host, names.removes_realm) = (Some("OURS".to_owned()), true, true);
@@ -278,7 +278,7 @@ fn in_realm(kind: &Kind, realm: &Realm) -> Vec<String> {
 }
 
 #[test]
-fn tickets_of_kerberos_are_taken_as_by_zookeeper() {
+fn kerberos_tickets_are_accepted_as_by_zookeeper() {
     let realm = Realm::start();
     for (principal, keytab) in
         [("zookeeper/localhost", "server.keytab"), ("alice", "alice.keytab"), ("bob", "bob.keytab")]
@@ -293,7 +293,7 @@ fn tickets_of_kerberos_are_taken_as_by_zookeeper() {
 /// Without a readable keytab, a ticket cannot be verified. ZooKeeper reports success in this case, and lets the client
 /// continue unauthenticated.
 #[test]
-fn a_server_without_its_keys_believes_nobody() {
+fn a_server_without_its_keytab_rejects_every_ticket() {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let file = dir.path().join("server.conf");
     let module = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true";
@@ -323,7 +323,7 @@ const STEPS: [&str; 3] = ["quorum.auth.enableSasl", "quorum.auth.learnerRequireS
 
 /// A client session survives the rolling restarts.
 #[test]
-fn a_running_ensemble_begins_to_log_in() {
+fn sasl_can_be_enabled_in_a_running_ensemble() {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let file = members_file(&dir, "right");
     let settings = ensemble::Settings::new()
@@ -377,7 +377,7 @@ fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str
 /// The member list has addresses, but the tickets of both kinds of member have the host name. Once the members have
 /// tickets, failover works even when the KDC is down.
 #[test]
-fn members_show_each_other_tickets() {
+fn members_authenticate_with_kerberos() {
     let mut realm = Realm::start();
     let settings = ensemble::Settings::new()
         .property("zookeeper.kerberos.canonicalizeHostNames", true)
@@ -393,7 +393,7 @@ fn members_show_each_other_tickets() {
 
 /// Members may open no connection for days, until a leader fails. The KDC may be down at that time.
 #[test]
-fn tickets_are_renewed_though_nobody_needs_them() {
+fn tickets_are_renewed_without_new_connections() {
     let realm = Realm::with_tickets_for("20s");
     let settings = ensemble::Settings::new()
         .line("quorum.auth.kerberos.servicePrincipal", "zk/_HOST")
@@ -407,7 +407,7 @@ fn tickets_are_renewed_though_nobody_needs_them() {
 /// A host is admitted as soon as it is in the member list. ZooKeeper admits only the hosts that were listed when it
 /// started.
 #[test]
-fn a_new_members_ticket_counts_at_once() {
+fn a_new_members_ticket_is_accepted_immediately() {
     let realm = Realm::start();
     let settings = ensemble::Settings::new()
         .line("reconfigEnabled", true)
@@ -440,7 +440,7 @@ fn a_new_members_ticket_counts_at_once() {
 
 /// Members of both kinds require a password from each other.
 #[test]
-fn members_log_in_to_each_other() {
+fn members_authenticate_with_passwords() {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let (right, wrong) = (members_file(&dir, "right"), members_file(&dir, "wrong"));
     let mut settings = ensemble::Settings::new()

@@ -177,7 +177,7 @@ fn save_three(kind: &Kind, version: &str) {
 }
 
 #[test]
-fn a_released_servers_directory_opens_whole() {
+fn a_released_servers_directory_opens_without_loss() {
     if let Some((kind, version)) = to_save() {
         save_one(&kind, &version);
     }
@@ -195,7 +195,7 @@ fn a_released_servers_directory_opens_whole() {
 }
 
 #[test]
-fn a_released_ensembles_directories_open_whole() {
+fn a_released_ensembles_directories_open_without_loss() {
     if let Some((kind, version)) = to_save() {
         save_three(&kind, &version);
     }

@@ -26,7 +26,7 @@ fn script(folder: &TempDir, line: &str) -> PathBuf {
 
 /// SIGQUIT used to stop the server, just when an operator was investigating a problem.
 #[test]
-fn sigquit_tells_what_each_executor_does_and_the_server_goes_on() {
+fn sigquit_reports_each_executors_state_and_the_server_keeps_serving() {
     // The report is printed regardless of the log level.
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let quiet = script(&folder, "export RINGKEEPER_LOG=error");
@@ -45,7 +45,7 @@ fn sigquit_tells_what_each_executor_does_and_the_server_goes_on() {
 }
 
 #[test]
-fn signals_for_other_programs_do_not_end_a_server() {
+fn unused_signals_do_not_stop_the_server() {
     let server = start();
     for signal in ["USR1", "USR2", "PIPE"] {
         server.send_signal(signal);
@@ -57,7 +57,7 @@ fn signals_for_other_programs_do_not_end_a_server() {
 }
 
 #[test]
-fn a_server_below_nohup_survives_its_terminal() {
+fn a_server_under_nohup_survives_a_hangup() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     // The wrapper makes the server inherit an ignored SIGHUP, as `nohup` does.
     let deaf = script(&folder, "trap '' HUP");
@@ -71,7 +71,7 @@ fn a_server_below_nohup_survives_its_terminal() {
 }
 
 #[test]
-fn sighup_takes_over_what_it_can_and_names_the_rest() {
+fn sighup_applies_reloadable_settings_and_logs_the_others() {
     let server = start();
     let path = server.config_path();
     let text = std::fs::read_to_string(&path).expect("it was started with it");

@@ -11,13 +11,13 @@ use crate::reaping::until;
 use crate::start;
 
 /// Longer than the slow request threshold below. Only the number of attempts depends on it.
-const STANDSTILL: Duration = Duration::from_millis(100);
+const STALL: Duration = Duration::from_millis(100);
 
 /// A path that would inject a false field into the log line if it were not escaped.
 const PATH: &str = "/a\" op=\"none";
 
 #[test]
-fn a_slow_write_says_where_the_time_went() {
+fn a_slow_write_is_logged_with_its_stage_times() {
     let server = start(Settings::new().line("ringkeeper.slowRequestMs", 20).disk_that_stalls().logged());
     let mut session = Session::open(server.address());
     session.create(PATH, b"", 0).expect("it serves");
@@ -27,7 +27,7 @@ fn a_slow_write_says_where_the_time_went() {
         session.send(opcode::SET_DATA, &body);
         // A read that follows the write has to wait for it.
         session.send(opcode::EXISTS, &Writer::new().string(PATH).byte(0).done());
-        sleep(STANDSTILL);
+        sleep(STALL);
         drop(stall);
         (0..2).for_each(|_| drop(session.receive_reply().expect("it was only slow")));
         // On a busy machine the read may arrive after the stall has ended, so retry.

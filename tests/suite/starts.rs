@@ -27,7 +27,7 @@ fn ours() -> Kind {
 
 /// With a zoo.cfg, the log used to name neither the version, nor a port, nor a directory.
 #[test]
-fn a_start_says_who_runs_with_what_and_that_it_serves() {
+fn a_start_logs_the_version_the_configuration_and_readiness() {
     let server = Server::start(&ours(), Settings::new());
     let log = server.log();
     let first = log.lines().find(|line| line.contains(" starts")).expect("the log has a start line");
@@ -60,7 +60,7 @@ fn a_server_leaves_no_core_dump() {
 }
 
 #[test]
-fn members_say_as_what_they_serve() {
+fn members_log_their_serving_mode() {
     let ensemble = Ensemble::start(&[ours(), ours(), ours()], ensemble::Settings::new());
     let leader = ensemble.wait_for_leader();
     for index in 0..ensemble.size() {
@@ -71,7 +71,7 @@ fn members_say_as_what_they_serve() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_told_with_who_has_it() {
+fn a_port_in_use_is_reported_with_its_process() {
     let server = Server::start(&ours(), Settings::new());
     let folder = server.directory().join("second");
     fs::create_dir(&folder).expect("ours");
@@ -87,7 +87,7 @@ fn a_port_that_is_taken_is_told_with_who_has_it() {
 
 /// Each such connection used to log a line about frame lengths, so a health check logged one every second.
 #[test]
-fn whoever_speaks_tls_or_http_is_named_once() {
+fn a_client_with_the_wrong_protocol_is_logged_once() {
     // Use one executor, because each executor throttles its messages separately.
     let server = Server::start(&ours(), Settings::new().property("ringkeeper.layout", "single"));
     let hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
@@ -120,7 +120,7 @@ fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn colours_are_for_terminals_whose_owners_want_them() {
+fn terminal_colours_respect_the_environment() {
     // The first command prints its error through the log, and the second through the argument parser.
     for words in ["repair /nowhere/zoo.cfg", "serve"] {
         assert!(on_a_terminal(words, &[]).contains("\x1b["), "{words}");

@@ -41,14 +41,14 @@ pub fn settings(authority: &Authority) -> (Settings, SocketAddr) {
     (authority.settings("ssl.", "server").fold(settings, |settings, (key, value)| settings.line(&key, value)), secure)
 }
 
-fn kazoo_says(authority: &Authority, secure: SocketAddr) -> String {
+fn kazoo_output(authority: &Authority, secure: SocketAddr) -> String {
     let mut script = peers::python();
     script.arg(peers::sources().join("kazoo_tls.py")).arg(secure.to_string()).arg(authority.path("")).arg("alice");
     command::run(&mut script, LIMIT).expect_success("kazoo").stdout
 }
 
 /// Returns the x509 identity lines that zkCli prints for `whoami`.
-fn java_says(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<String> {
+fn java_identities(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<String> {
     // Debian's 3.8.0 has no usable Netty, so it gets the one from 3.9.5.
     let class_path = peers::server_class_path(jars, false).into_string().expect("the class path is UTF-8");
     let class_path = format!("{class_path}{}", peers::class_path(None).into_string().expect("the class path is UTF-8"));
@@ -65,12 +65,12 @@ fn java_says(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<Strin
 
 /// Sends `ruok` with OpenSSL's client, using the certificate `name` if given. Returns whether the server answers
 /// `imok`.
-pub fn openssl_says(authority: &Authority, secure: SocketAddr, name: Option<&str>, more: &[&str]) -> bool {
-    openssl_asks(authority, secure, name, more, "ruok") == "imok"
+pub fn openssl_is_served(authority: &Authority, secure: SocketAddr, name: Option<&str>, more: &[&str]) -> bool {
+    openssl_request(authority, secure, name, more, "ruok") == "imok"
 }
 
 /// Sends `question` with OpenSSL's client and returns the response.
-fn openssl_asks(
+fn openssl_request(
     authority: &Authority,
     secure: SocketAddr,
     name: Option<&str>,
@@ -87,7 +87,7 @@ fn openssl_asks(
     let mut asked = Command::new("sh");
     asked.args(["-c", "printf \"$1\"; sleep 20", "sh", question]).stdout(Stdio::piped());
     let mut asked = asked.spawn().expect("there is a shell");
-    let answer = command::run_fed(&mut client, asked.stdout.take().expect("it is a pipe"), LIMIT).stdout;
+    let answer = command::run_with_stdin(&mut client, asked.stdout.take().expect("it is a pipe"), LIMIT).stdout;
     asked.kill().expect("the child is ours to kill");
     asked.wait().expect("the child is ours to wait for");
     answer
@@ -95,18 +95,18 @@ fn openssl_asks(
 
 /// The admin port supports TLS too. It uses the members' stores, and can identify callers by their certificates.
 #[test]
-fn operators_come_by_tls_as_with_zookeeper() {
+fn the_admin_port_supports_tls_like_zookeeper() {
     let authority = authority();
     let ask = |address, name, path: &str| {
         let head = format!("GET /commands/{path} HTTP/1.0\\r\\nAuthorization: x509\\r\\n\\r\\n");
-        openssl_asks(&authority, address, name, &[], &head)
+        openssl_request(&authority, address, name, &[], &head)
     };
     for kind in [under_test(), Kind::ZooKeeper395] {
         for (switch, takes_plain) in [("admin.portUnification", true), ("admin.forceHttps", false)] {
             let address = free_address();
             let stores = authority.settings("ssl.quorum.", "server").chain(authority.settings("ssl.", "server"));
             let settings = stores.fold(Settings::new(), |settings, (key, value)| settings.line(&key, value));
-            let settings = settings.operators(address).line(switch, true).line("admin.needClientAuth", true);
+            let settings = settings.admin_port(address).line(switch, true).line("admin.needClientAuth", true);
             let provider = "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
             let settings = settings.line("authProvider.x509", provider);
             let server = Server::start(&kind, settings);
@@ -127,18 +127,18 @@ fn operators_come_by_tls_as_with_zookeeper() {
 }
 
 #[test]
-fn clients_come_by_tls_as_with_zookeeper() {
+fn clients_connect_over_tls_as_with_zookeeper() {
     let authority = authority();
     let (common, _) = settings(&authority);
     let said = [under_test(), Kind::ZooKeeper395].map(|kind| {
         let secure = free_address();
         let server = Server::start(&kind, common.clone().line("secureClientPort", secure.port()));
-        let kazoo = kazoo_says(&authority, secure);
-        let java = ["jars", "jars-3.8.0"].map(|jars| java_says(&authority, secure, jars));
+        let kazoo = kazoo_output(&authority, secure);
+        let java = ["jars", "jars-3.8.0"].map(|jars| java_identities(&authority, secure, jars));
         let openssl = [
-            openssl_says(&authority, secure, Some("alice"), &["-tls1_2"]),
-            openssl_says(&authority, secure, Some("alice"), &["-tls1_3"]),
-            openssl_says(&authority, secure, None, &[]),
+            openssl_is_served(&authority, secure, Some("alice"), &["-tls1_2"]),
+            openssl_is_served(&authority, secure, Some("alice"), &["-tls1_3"]),
+            openssl_is_served(&authority, secure, None, &[]),
         ];
         drop(server);
         (kazoo, java, openssl)
@@ -151,7 +151,7 @@ fn clients_come_by_tls_as_with_zookeeper() {
 }
 
 /// Creates a self-signed certificate with one line of extensions.
-fn sign_itself(authority: &Authority, name: &str, extension: &str, days: u32) {
+fn self_sign(authority: &Authority, name: &str, extension: &str, days: u32) {
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     authority.openssl(format!("req {key} -keyout {name}.key -out {name}.csr -subj /CN={name}"));
     fs::write(authority.path("own"), extension).expect("it is the test's directory");
@@ -162,7 +162,7 @@ fn sign_itself(authority: &Authority, name: &str, extension: &str, days: u32) {
 
 /// Runs the first script in docs/tls.md.
 #[test]
-fn the_page_leads_from_nothing_to_tls() {
+fn the_documented_tls_setup_works() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/tls.md")).expect("it is there");
     let (_, script) = page.split_once("```sh\n").expect("a script");
     let (script, _) = script.split_once("```").expect("its end");
@@ -184,10 +184,10 @@ fn certificates_are_accepted_as_java_accepts_them() {
     authority.issue("for-servers", "/CN=b", "extendedKeyUsage=serverAuth");
     authority.issue("version-1", "/CN=c", "");
     authority.issue("authority", "/CN=d", "basicConstraints=critical,CA:TRUE");
-    sign_itself(&authority, "known-authority", "basicConstraints=critical,CA:TRUE", 30);
-    sign_itself(&authority, "known", "basicConstraints=CA:FALSE", 30);
-    sign_itself(&authority, "known-and-expired", "basicConstraints=CA:FALSE", 0);
-    sign_itself(&authority, "stranger", "basicConstraints=CA:FALSE", 30);
+    self_sign(&authority, "known-authority", "basicConstraints=critical,CA:TRUE", 30);
+    self_sign(&authority, "known", "basicConstraints=CA:FALSE", 30);
+    self_sign(&authority, "known-and-expired", "basicConstraints=CA:FALSE", 0);
+    self_sign(&authority, "stranger", "basicConstraints=CA:FALSE", 30);
     authority.trust("trust.jks", "JKS", &["known-authority.crt", "known.crt", "known-and-expired.crt"]);
     let cases = [
         ("alice", true),
@@ -206,13 +206,13 @@ fn certificates_are_accepted_as_java_accepts_them() {
         let server = Server::start(&kind, common.clone().line("secureClientPort", secure.port()));
         for version in ["-tls1_2", "-tls1_3"] {
             for (name, expected) in cases {
-                let is_let_in = openssl_says(&authority, secure, Some(name), &[version]);
+                let is_let_in = openssl_is_served(&authority, secure, Some(name), &[version]);
                 assert_eq!(is_let_in, expected, "{name}, {version}, {kind}\n{}", server.log_tail(5));
             }
         }
         // Clients that offer only one key exchange group.
         for group in ["X25519", "P-256", "P-384", "P-521"] {
-            let is_let_in = openssl_says(&authority, secure, Some("alice"), &["-tls1_3", "-groups", group]);
+            let is_let_in = openssl_is_served(&authority, secure, Some("alice"), &["-tls1_3", "-groups", group]);
             assert!(is_let_in, "{group}, {kind}\n{}", server.log_tail(5));
         }
     }
@@ -221,7 +221,7 @@ fn certificates_are_accepted_as_java_accepts_them() {
 /// Connections that send no TLS, or never finish the handshake, do not affect other clients. The log reports the
 /// problem once.
 #[test]
-fn strangers_are_turned_away() {
+fn connections_without_a_tls_handshake_are_closed() {
     let authority = authority();
     let (settings, secure) = settings(&authority);
     let settings =
@@ -245,7 +245,7 @@ fn strangers_are_turned_away() {
         assert!(!answer.windows(4).any(|window| window == b"imok"), "{words:?}: {answer:?}");
     }
     assert!(
-        openssl_says(&authority, secure, Some("alice"), &[]),
+        openssl_is_served(&authority, secure, Some("alice"), &[]),
         "a valid client must still be served\n{}",
         server.log_tail(9)
     );
@@ -298,7 +298,7 @@ fn new_certificates_need_no_restart() {
 
 /// Our own commands connect over TLS to both Ringkeeper and ZooKeeper.
 #[test]
-fn our_commands_come_by_tls() {
+fn our_commands_connect_over_tls() {
     let authority = authority();
     let (common, _) = settings(&authority);
     for kind in [under_test(), Kind::ZooKeeper395] {
@@ -353,7 +353,7 @@ fn witness(members: &[SocketAddr]) -> Command {
 /// A live ZooKeeper ensemble with TLS between members and SASL for clients is replaced by Ringkeeper one member at a
 /// time, and then replaced back, under load.
 #[test]
-fn a_secured_ensemble_moves_over_and_back() {
+fn a_secured_ensemble_migrates_from_zookeeper_and_back() {
     let authority = authority();
     let users = authority.path("users.conf");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
@@ -371,7 +371,7 @@ fn a_secured_ensemble_moves_over_and_back() {
 
 /// Enables TLS in three steps, each applied to all members before the next. A client session survives all of them.
 #[test]
-fn a_running_ensemble_begins_to_speak_tls() {
+fn tls_can_be_enabled_in_a_running_ensemble() {
     let authority = authority();
     let lines = member_lines(&authority);
     let mut ensemble = Ensemble::start(&[under_test(), Kind::ZooKeeper395, under_test()], ensemble::Settings::new());
@@ -395,7 +395,7 @@ fn a_running_ensemble_begins_to_speak_tls() {
 /// Two cases that ZooKeeper gets wrong: a trust store with two authorities of the same name, and clients whose
 /// certificates must contain their address.
 #[test]
-fn authorities_may_share_a_name_and_clients_have_addresses() {
+fn authorities_may_share_a_name_and_client_addresses_are_verified() {
     let (authority, other) = (authority(), Authority::new());
     other.issue("carol", "/CN=carol", "subjectAltName=IP:127.0.0.1");
     authority.issue("dave", "/CN=dave", "subjectAltName=IP:127.0.0.1");
@@ -412,20 +412,20 @@ fn authorities_may_share_a_name_and_clients_have_addresses() {
     let settings = settings.line("ssl.trustStore.location", authority.path("both.pem").display());
     let mut server = Server::start(&under_test(), settings.clone());
     for name in ["alice", "carol", "dave", "huge"] {
-        assert!(openssl_says(&authority, secure, Some(name), &[]), "{name}\n{}", server.log_tail(5));
+        assert!(openssl_is_served(&authority, secure, Some(name), &[]), "{name}\n{}", server.log_tail(5));
     }
     server.kill();
     server.change_settings(|settings| settings.line("ssl.clientHostnameVerification", true));
     server.restart();
-    assert!(openssl_says(&authority, secure, Some("dave"), &[]), "{}", server.log_tail(5));
-    assert!(!openssl_says(&authority, secure, Some("alice"), &[]), "alice's certificate contains no address");
+    assert!(openssl_is_served(&authority, secure, Some("dave"), &[]), "{}", server.log_tail(5));
+    assert!(!openssl_is_served(&authority, secure, Some("alice"), &[]), "alice's certificate contains no address");
     assert!(server.log().contains("its certificate does not name its address"), "{}", server.log_tail(5));
 }
 
 /// With host name verification, a certificate from the same authority is not enough. Silent connections from unknown
 /// peers do not block the members.
 #[test]
-fn a_member_has_to_be_who_it_says() {
+fn a_members_certificate_must_match_its_host() {
     let authority = authority();
     authority.issue("elsewhere", "/CN=elsewhere", "subjectAltName=DNS:elsewhere.example");
     let lines = member_lines(&authority).into_iter().chain([("sslQuorum".to_owned(), "true".to_owned())]);
@@ -518,9 +518,9 @@ fn members_share_a_keytool_key_with_zookeeper() {
 fn expiry_metrics_follow_the_stores() {
     const DAY: f64 = 86_400.0;
     let authority = authority();
-    sign_itself(&authority, "renewed", LOOPBACK, 90);
+    self_sign(&authority, "renewed", LOOPBACK, 90);
     let (operators, (settings, _)) = (free_address(), settings(&authority));
-    let server = Server::start(&under_test(), settings.operators(operators));
+    let server = Server::start(&under_test(), settings.admin_port(operators));
     let days = |text: &str, start: &str| {
         let (_, value) = text.lines().find(|line| line.starts_with(start))?.rsplit_once([' ', '\t'])?;
         Some((value.parse::<f64>().ok()? / DAY).round())
@@ -557,7 +557,7 @@ fn the_log_explains_certificate_problems() {
     for (name, reason) in [("old", "has expired"), ("odd", "unsupported critical extension 1.2.3.4")] {
         let (settings, secure) = settings(&authority);
         let server = Server::start(&under_test(), settings);
-        assert!(!openssl_says(&authority, secure, Some(name), &[]));
+        assert!(!openssl_is_served(&authority, secure, Some(name), &[]));
         let begun = Instant::now();
         while !server.log().contains(reason) {
             assert!(begun.elapsed() < LIMIT, "{}", server.log_tail(5));

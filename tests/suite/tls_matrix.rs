@@ -113,7 +113,7 @@ impl<'d> Subject<'d> {
             openssl.arg(option).arg(format!("{client}.{ending}"));
         }
         let input = fs::File::open(self.files.join("ruok")).expect("the test has written it");
-        command::run_fed(openssl.arg(version).current_dir(self.files), input, LIMIT).stdout == "imok"
+        command::run_with_stdin(openssl.arg(version).current_dir(self.files), input, LIMIT).stdout == "imok"
     }
 }
 

@@ -6,7 +6,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::tls::settings::{ClientAuth, Contents, Rules, client};
+use ::tls::settings::{ClientAuth, StoreContents, TlsRules, client};
 use ::tls::store;
 use rustls::ContentType::{self, Alert, ApplicationData, Handshake};
 use rustls::crypto::cipher::{InboundOpaqueMessage, OutboundPlainMessage};
@@ -71,14 +71,14 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
 }
 
 #[test]
-fn no_order_of_records_ends_more_than_its_connection() {
+fn no_record_sequence_affects_more_than_its_own_connection() {
     let authority = tls::authority();
     let (settings, secure) = tls::settings(&authority);
     let server = Server::start(&under_test(), settings.line("ssl.clientAuth", "none"));
     let store = store::open(&fs::read(authority.path("ca.pem")).expect("it was made"), "").expect("it is PEM");
-    let contents = Contents { identities: Vec::new(), trusted: [store.trusted, store.certificates].concat() };
+    let contents = StoreContents { identities: Vec::new(), trusted: [store.trusted, store.certificates].concat() };
     let ciphers = vec!["TLS_AES_128_GCM_SHA256".into()];
-    let rules = Rules { versions: [false, true], ciphers, client_auth: ClientAuth::None };
+    let rules = TlsRules { versions: [false, true], ciphers, client_auth: ClientAuth::None };
     let mut config = client(&contents, &rules, false).expect("the cipher exists");
     config.enable_secret_extraction = true;
     let config = Arc::new(config);

@@ -34,7 +34,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
 }
 
 #[test]
-fn it_finds_the_data_s_file_system_times_it_and_leaves_no_trace() {
+fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     let (folder, zoo_cfg) = configured();
     let before = contents(folder.path());
     let said = tune(&[], &zoo_cfg);
@@ -54,7 +54,7 @@ fn it_finds_the_data_s_file_system_times_it_and_leaves_no_trace() {
 }
 
 #[test]
-fn it_writes_its_profile_where_it_is_told_to_and_overwrites_nothing_unasked() {
+fn tune_writes_its_profile_and_overwrites_only_on_request() {
     let (folder, zoo_cfg) = configured();
     let target = folder.path().join("profile");
     let target_word = target.to_str().expect("a temporary path is text");
@@ -80,7 +80,7 @@ fn it_writes_its_profile_where_it_is_told_to_and_overwrites_nothing_unasked() {
 }
 
 #[test]
-fn a_wrong_configuration_is_no_reason_to_look_at_the_host() {
+fn an_invalid_configuration_fails_before_the_host_is_checked() {
     let (_folder, zoo_cfg) = configured();
     fs::write(&zoo_cfg, "dataDir=/nowhere\nclientPort=2181\ntickTime=soon\n").expect("the folder is ours");
     let refused = tune(&[], &zoo_cfg);

@@ -33,7 +33,7 @@ fn wait_for_line(ensemble: &Ensemble, index: usize, line: &str) {
     ensemble.wait_for(line, |ensemble| ensemble.member(index).log().contains(line).then_some(()));
 }
 
-fn let_begin(ensemble: &Ensemble, index: usize) {
+fn create_initialize_file(ensemble: &Ensemble, index: usize) {
     let data_dir = ensemble.member(index).data_dir();
     fs::create_dir_all(&data_dir).expect("the member's directory is ours");
     fs::write(data_dir.join("initialize"), "").expect("the member's directory is ours");
@@ -42,7 +42,7 @@ fn let_begin(ensemble: &Ensemble, index: usize) {
 /// Two of three members used to restart with empty disks and elect a leader, and the third discarded its data to join
 /// them.
 #[test]
-fn a_wiped_majority_waits_for_an_operator_beside_the_data() {
+fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
     let mut ensemble = with_two_wiped(Settings::new());
     ensemble.spawn(0);
     wait_for_line(&ensemble, 0, "looking for a leader");
@@ -52,7 +52,7 @@ fn a_wiped_majority_waits_for_an_operator_beside_the_data() {
     }
     assert_eq!(ensemble.leader(), None);
     ensemble.kill(2);
-    let_begin(&ensemble, 2);
+    create_initialize_file(&ensemble, 2);
     ensemble.spawn(2);
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));
@@ -60,12 +60,12 @@ fn a_wiped_majority_waits_for_an_operator_beside_the_data() {
 }
 
 #[test]
-fn a_member_with_data_stops_beside_a_new_ensemble() {
+fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let mut ensemble = with_two_wiped(Settings::new());
     [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     ensemble.wait_for_leader();
     ensemble.spawn(0);
-    assert_eq!(ensemble.wait_for_end(0), Some(EXIT_DATA_DIRECTORY), "{}", ensemble.logs());
+    assert_eq!(ensemble.wait_for_exit(0), Some(EXIT_DATA_DIRECTORY), "{}", ensemble.logs());
     let log = ensemble.member(0).log();
     let last = log.trim_end().lines().last().unwrap_or_default();
     assert!(last.contains("would have to throw its data away"), "{last}");
@@ -73,7 +73,7 @@ fn a_member_with_data_stops_beside_a_new_ensemble() {
     for index in [1, 2] {
         ensemble.kill(index);
         ensemble.wipe(index);
-        let_begin(&ensemble, index);
+        create_initialize_file(&ensemble, index);
     }
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_until_all_serve();
@@ -81,7 +81,7 @@ fn a_member_with_data_stops_beside_a_new_ensemble() {
 }
 
 #[test]
-fn without_autocreate_nobody_begins_unless_told_to() {
+fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
     let settings = Settings::new().property("zookeeper.db.autocreate", false);
     let mut ensemble = Ensemble::prepare(&[ours(), ours(), ours()], settings);
     (0..3).for_each(|index| ensemble.spawn(index));
@@ -89,7 +89,7 @@ fn without_autocreate_nobody_begins_unless_told_to() {
     assert_eq!(ensemble.leader(), None);
     for index in [0, 1] {
         ensemble.kill(index);
-        let_begin(&ensemble, index);
+        create_initialize_file(&ensemble, index);
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();

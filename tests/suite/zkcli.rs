@@ -67,7 +67,7 @@ fn compare(name: &str, output: &str) {
 }
 
 #[test]
-fn a_session_of_zkcli_prints_what_zookeeper_makes_it_print() {
+fn zkcli_prints_the_same_as_against_zookeeper() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     // zkCli reads commands from its standard input when that is not a terminal.
     let script = server.directory().join("script");

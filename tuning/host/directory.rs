@@ -26,7 +26,7 @@ pub struct Directory {
 
 /// Why a directory cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DirectoryFault {
+pub enum DirectoryProblem {
     /// The directory does not exist, and may not be created.
     Missing,
     /// The path goes through a dangling symbolic link.
@@ -44,29 +44,29 @@ pub enum DirectoryFault {
     NotWritable(PathBuf, Errno),
 }
 
-impl DirectoryFault {
+impl DirectoryProblem {
     /// Returns a description of the problem, and its fix.
     pub(super) fn explain(&self, directory: &Directory) -> (String, String) {
         let Directory { configured, own } = directory;
         let user = geteuid().as_raw().to_string();
         match self {
-            DirectoryFault::Missing => (
+            DirectoryProblem::Missing => (
                 format!("{} does not exist, and datadir.autocreate=false prevents creating it", own.display()),
                 format!("mount its disk, or for a new server run: {}", make(own, &user)),
             ),
-            DirectoryFault::Dangling { link, target } => (
+            DirectoryProblem::Dangling { link, target } => (
                 format!("{} is a link to {}, which does not exist", link.display(), target.display()),
                 format!("mount the disk that it points to, or change the link; to inspect it: ls -ld {}", quoted(link)),
             ),
-            DirectoryFault::NotADirectory(at) => (
-                directory.because(at, "is not a directory"),
+            DirectoryProblem::NotADirectory(at) => (
+                directory.describe(at, "is not a directory"),
                 format!("configure another directory; to inspect this path: ls -ld {}", quoted(at)),
             ),
-            DirectoryFault::Closed(at) => (
+            DirectoryProblem::Closed(at) => (
                 format!("{} is inside {}, which user {user} may not enter", configured.display(), at.display()),
                 format!("configure another directory; to check the permissions: ls -ld {}", quoted(at)),
             ),
-            DirectoryFault::NotWritable(at, Errno::ROFS) => (
+            DirectoryProblem::NotWritable(at, Errno::ROFS) => (
                 format!("{} is on a file system mounted read-only", at.display()),
                 format!(
                     "under systemd, allow the service to write there (ReadWritePaths= in sudo systemctl edit \
@@ -75,10 +75,10 @@ impl DirectoryFault {
                     quoted(at)
                 ),
             ),
-            DirectoryFault::NotWritable(at, errno) => (
+            DirectoryProblem::NotWritable(at, errno) => (
                 match *errno {
-                    Errno::ACCESS => directory.because(at, &format!("is not writable for user {user}")),
-                    errno => directory.because(at, &format!("is not writable for user {user}, {errno}")),
+                    Errno::ACCESS => directory.describe(at, &format!("is not writable for user {user}")),
+                    errno => directory.describe(at, &format!("is not writable for user {user}, {errno}")),
                 },
                 match directory.owner().filter(|owner| ![0, geteuid().as_raw()].contains(owner)) {
                     // Do not suggest chown, which would take the data away from a server running as that user.
@@ -102,7 +102,7 @@ impl Directory {
     }
 
     /// Describes a problem with `at`. If `at` is a parent, first explains that the directory cannot be created.
-    fn because(&self, at: &Path, fault: &str) -> String {
+    fn describe(&self, at: &Path, fault: &str) -> String {
         let prefix = match at.starts_with(&self.configured) {
             true => String::new(),
             false => format!("cannot create {}: ", self.configured.display()),
@@ -117,15 +117,15 @@ impl Directory {
 
     /// Returns why the directory cannot be used, if there is a reason. For a missing directory, checks the nearest
     /// existing parent.
-    pub(super) fn fault(&self, create: bool) -> Option<DirectoryFault> {
+    pub(super) fn problem(&self, create: bool) -> Option<DirectoryProblem> {
         let mut at = self.own.as_path();
         loop {
             match fs::metadata(at) {
                 Ok(found) if found.is_dir() => break,
-                Ok(_) => return Some(DirectoryFault::NotADirectory(at.to_owned())),
+                Ok(_) => return Some(DirectoryProblem::NotADirectory(at.to_owned())),
                 Err(_) => {
                     if let Ok(target) = fs::read_link(at) {
-                        return Some(DirectoryFault::Dangling { link: at.to_owned(), target });
+                        return Some(DirectoryProblem::Dangling { link: at.to_owned(), target });
                     }
                 }
             }
@@ -136,14 +136,14 @@ impl Directory {
         }
         let access = |wanted| rustix::fs::access(at, wanted).err();
         if access(Access::EXEC_OK).is_some() {
-            return Some(DirectoryFault::Closed(at.to_owned()));
+            return Some(DirectoryProblem::Closed(at.to_owned()));
         }
         if at != self.own && !create {
-            return Some(DirectoryFault::Missing);
+            return Some(DirectoryProblem::Missing);
         }
         let refused = access(Access::WRITE_OK).map(|errno| (at.to_owned(), errno));
         let refused = refused.or_else(|| if at == self.own { foreign_file(at, 2) } else { None });
-        refused.map(|(at, errno)| DirectoryFault::NotWritable(at, errno))
+        refused.map(|(at, errno)| DirectoryProblem::NotWritable(at, errno))
     }
 }
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::shell;
 
-fn needs() -> Needs {
-    Needs { executors: 1, connections_max: None, directories: Vec::new(), create_directories: true }
+fn needs() -> HostRequirements {
+    HostRequirements { executors: 1, connections_max: None, directories: Vec::new(), create_directories: true }
 }
 
 /// Returns a host that meets all requirements.
@@ -23,24 +23,24 @@ fn sound() -> HostFacts {
     }
 }
 
-fn only(facts: HostFacts, needs: &Needs) -> Finding {
-    let findings = judge(&facts, needs);
+fn only(facts: HostFacts, needs: &HostRequirements) -> Finding {
+    let findings = evaluate(&facts, needs);
     assert_eq!(findings.len(), 1, "{findings:?}");
     findings.into_iter().next().unwrap()
 }
 
 #[test]
 fn a_sound_host_has_no_findings() {
-    assert_eq!(judge(&sound(), &needs()), []);
-    assert_eq!(judge(&HostFacts { memlock_bytes: None, descriptors: None, ..sound() }, &needs()), []);
-    assert_eq!(judge(&HostFacts { kernel: "odd".to_owned(), ..sound() }, &needs()), []);
+    assert_eq!(evaluate(&sound(), &needs()), []);
+    assert_eq!(evaluate(&HostFacts { memlock_bytes: None, descriptors: None, ..sound() }, &needs()), []);
+    assert_eq!(evaluate(&HostFacts { kernel: "odd".to_owned(), ..sound() }, &needs()), []);
 }
 
 #[test]
-fn an_old_kernel_stops_us() {
+fn an_old_kernel_prevents_the_start() {
     let found = only(HostFacts { kernel: "5.4.0-150-generic".to_owned(), ..sound() }, &needs());
-    assert_eq!((found.subject, found.severity), (Subject::Kernel, Severity::Stops));
-    assert!(judge(&HostFacts { kernel: "5.10.0".to_owned(), ..sound() }, &needs()).is_empty(), "5.10 is after 5.8");
+    assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, Severity::Stops));
+    assert!(evaluate(&HostFacts { kernel: "5.10.0".to_owned(), ..sound() }, &needs()).is_empty(), "5.10 is after 5.8");
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     let found = only(HostFacts { memlock_bytes: Some(64 << 10), ..sound() }, &needs());
     assert_eq!(found.wrong, "locked memory is limited to 64 KiB, 512 KiB are needed");
     assert!(found.mend.contains("prlimit"), "{}", found.mend);
-    let many = Needs { executors: 64, ..needs() };
-    assert_eq!(judge(&sound(), &many), []);
+    let many = HostRequirements { executors: 64, ..needs() };
+    assert_eq!(evaluate(&sound(), &many), []);
     let found = only(HostFacts { kernel: "5.10.0".to_owned(), ..sound() }, &many);
     assert_eq!(found.wrong, "locked memory is limited to 8192 KiB, 32768 KiB are needed");
 }
@@ -68,7 +68,7 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
     for (errno, disabled, seccomp, command) in cases {
         let facts = HostFacts { io_uring_error: Some(errno), io_uring_disabled: disabled, seccomp, ..sound() };
         let found = only(facts, &needs());
-        assert_eq!((found.subject, found.severity), (Subject::IoUring, Severity::Stops));
+        assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, Severity::Stops));
         assert!(found.mend.contains(command), "{errno}: {}", found.mend);
     }
 }
@@ -81,8 +81,8 @@ fn descriptors_are_compared_with_the_connections_allowed() {
         found.wrong,
         "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
     );
-    let few = Needs { connections_max: Some(100), ..needs() };
-    assert_eq!(judge(&HostFacts { descriptors: Some(1024), ..sound() }, &few), []);
+    let few = HostRequirements { connections_max: Some(100), ..needs() };
+    assert_eq!(evaluate(&HostFacts { descriptors: Some(1024), ..sound() }, &few), []);
     let found = only(HostFacts { descriptors: Some(90), ..sound() }, &few);
     assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
 }
@@ -94,45 +94,45 @@ fn directory(configured: impl Into<PathBuf>) -> Directory {
 }
 
 #[test]
-fn directories_are_judged_where_they_will_be() {
+fn missing_directories_are_checked_through_their_parent() {
     let root = tempfile::tempdir().unwrap();
     let (file, link) = (root.path().join("file"), root.path().join("link"));
     fs::write(&file, "").unwrap();
     symlink("nowhere", &link).unwrap();
-    assert_eq!(directory(root.path()).fault(true), None);
-    assert_eq!(directory(root.path().join("a/b")).fault(true), None);
-    assert_eq!(directory(root.path().join("a/b")).fault(false), Some(DirectoryFault::Missing));
-    assert_eq!(directory(&file).fault(true), Some(DirectoryFault::NotADirectory(file.clone())));
-    assert_eq!(directory(file.join("below")).fault(true), Some(DirectoryFault::NotADirectory(file.clone())));
-    let dangling = DirectoryFault::Dangling { link: link.clone(), target: "nowhere".into() };
-    assert_eq!(directory(&link).fault(true), Some(dangling.clone()));
-    assert_eq!(directory(link.join("below")).fault(false), Some(dangling));
+    assert_eq!(directory(root.path()).problem(true), None);
+    assert_eq!(directory(root.path().join("a/b")).problem(true), None);
+    assert_eq!(directory(root.path().join("a/b")).problem(false), Some(DirectoryProblem::Missing));
+    assert_eq!(directory(&file).problem(true), Some(DirectoryProblem::NotADirectory(file.clone())));
+    assert_eq!(directory(file.join("below")).problem(true), Some(DirectoryProblem::NotADirectory(file.clone())));
+    let dangling = DirectoryProblem::Dangling { link: link.clone(), target: "nowhere".into() };
+    assert_eq!(directory(&link).problem(true), Some(dangling.clone()));
+    assert_eq!(directory(link.join("below")).problem(false), Some(dangling));
     let own = directory(root.path());
     fs::create_dir_all(&own.own).unwrap();
-    assert_eq!(own.fault(false), None);
+    assert_eq!(own.problem(false), None);
 }
 
 #[test]
-fn every_directory_fault_stops_us_and_names_the_place() {
+fn every_directory_problem_is_fatal_and_names_the_path() {
     let place = PathBuf::from("/data");
     let faults = [
-        DirectoryFault::Missing,
-        DirectoryFault::Dangling { link: place.clone(), target: "/mnt".into() },
-        DirectoryFault::NotADirectory(place.clone()),
-        DirectoryFault::Closed(place.clone()),
-        DirectoryFault::NotWritable(place.clone(), Errno::ROFS),
-        DirectoryFault::NotWritable(place.clone(), Errno::ACCESS),
+        DirectoryProblem::Missing,
+        DirectoryProblem::Dangling { link: place.clone(), target: "/mnt".into() },
+        DirectoryProblem::NotADirectory(place.clone()),
+        DirectoryProblem::Closed(place.clone()),
+        DirectoryProblem::NotWritable(place.clone(), Errno::ROFS),
+        DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
     ];
     for fault in faults {
         let found = only(HostFacts { directories: vec![(directory(&place), Some(fault))], ..sound() }, &needs());
-        assert_eq!((found.subject, found.severity), (Subject::Directory, Severity::Stops));
+        assert_eq!((found.subject, found.severity), (FindingSubject::Directory, Severity::Stops));
         assert!(found.wrong.contains("/data") && found.mend.contains("/data"), "{found}");
     }
 }
 
 /// Regression test: for a missing directory directly under `/`, the advice was to chown the whole file system.
 #[test]
-fn a_command_makes_and_changes_what_is_ours_only() {
+fn a_fix_changes_only_the_servers_own_directory() {
     let root = tempfile::tempdir().unwrap();
     let place = directory(root.path().join("it's new"));
     let paths = |path: &Path| shell::quoted(path);
@@ -144,7 +144,7 @@ fn a_command_makes_and_changes_what_is_ours_only() {
 }
 
 #[test]
-fn this_host_can_be_asked() {
+fn this_host_can_be_checked() {
     for finding in check(&needs()) {
         assert!(!finding.wrong.is_empty() && !finding.mend.is_empty(), "{finding:?}");
     }

@@ -1,6 +1,6 @@
 //! CPU checks: whether the plan's CPUs are exclusive to the server, stay awake, and are close to each other.
 
-use super::{Fault, Figure, Knob};
+use super::{Knob, KnobProblem, ProbeMetric};
 use crate::layout::joined;
 use crate::placement::{DEDICATED_CPUS_MIN, Plan, Role};
 use crate::setup::{Interrupt, Setup};
@@ -9,7 +9,7 @@ use crate::topology::Machine;
 /// The share of busy time that the hypervisor may steal. At this level, one commit in 200 is affected.
 const STOLEN_PERMILLE_MAX: u32 = 5;
 
-pub(super) fn judge(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Knob> {
+pub(super) fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Knob> {
     vec![
         quota(machine),
         nodes(machine, plan),
@@ -31,7 +31,7 @@ fn quota(machine: &Machine) -> Knob {
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
     let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd); use --cpuset-cpus instead of --cpus (docker \
          run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
-    Knob::wrong("CPU quota", found, Fault::of_latency(why, Figure::SleepLate, mend))
+    Knob::wrong("CPU quota", found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
 }
 
 fn nodes(machine: &Machine, plan: &Plan) -> Knob {
@@ -49,7 +49,7 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
         "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if throughput matters \
              more than latency, because the other nodes' CPUs then serve no clients"
     );
-    Knob::wrong("NUMA", found, Fault::of_latency(why, Figure::WakeUp, mend))
+    Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend))
 }
 
 fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
@@ -66,7 +66,7 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
                  same taskset to see the resulting plan",
             joined(&setup.online, ",")
         );
-        return Knob::wrong(name, found, Fault::of_latency(why, None, mend));
+        return Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend));
     }
     let polling = plan.polling_cpus();
     let shared: Vec<usize> = polling.iter().copied().filter(|cpu| !isolated.contains(cpu)).collect();
@@ -84,7 +84,7 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
          then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
         joined(&setup.online, ",")
     );
-    Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
 }
 
 fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
@@ -102,7 +102,11 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         Some((cpu, governor)) => {
             let why = "a core that was waiting for a message starts processing it at a low frequency";
             let mend = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
-            Knob::wrong(name, format!("{governor} on CPU {cpu}"), Fault::of_latency(why, Figure::WakeUp, mend))
+            Knob::wrong(
+                name,
+                format!("{governor} on CPU {cpu}"),
+                KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend),
+            )
         }
     }
 }
@@ -111,7 +115,8 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
 fn idle(setup: &Setup) -> Knob {
     let name = "idle CPUs";
     let why = "the hypervisor deschedules a CPU as soon as it is idle, and is slow to resume it";
-    let wrong = |found: &str, mend: &str| Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, mend));
+    let wrong =
+        |found: &str, mend: &str| Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend));
     match setup.halt_poll_ns {
         _ if setup.is_virtual == Some(false) => Knob::right(name, "physical CPUs, not virtual"),
         Some(0) => wrong(
@@ -143,7 +148,7 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
         "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling \
              CPU is descheduled sooner"
     };
-    Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
 }
 
 /// Checks that the data disk interrupts the log's CPU, which waits for it. A disk with one queue per CPU always does.
@@ -163,7 +168,7 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     }
     let found = format!("{} reaches CPU {}, the log is on CPU {log}", busiest.name, joined(&busiest.cpus, ","));
     let why = "every sync completion has to be passed from one CPU to another";
-    Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, move_interrupt(busiest, &[log])))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log])))
 }
 
 /// Checks that other devices do not interrupt the polling CPUs, if there are other CPUs to use.
@@ -186,7 +191,7 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
             let Interrupt { name: device, per_second, cpus, .. } = worst;
             let found = format!("{device} reaches CPU {}, {per_second} times a second", joined(cpus, ","));
             let why = "replica, link or log is paused while its CPU handles another device's interrupt";
-            Knob::wrong(name, found, Fault::of_latency(why, Figure::SleepLate, move_interrupt(worst, &free)))
+            Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, move_interrupt(worst, &free)))
         }
     }
 }

@@ -1,18 +1,18 @@
 //! Disk and file system checks: whether synced data is durable, and what slows down a sync.
 
-use super::{Fault, Figure, Knob};
+use super::{Knob, KnobProblem, ProbeMetric};
 use crate::setup::{Disk, Mount, Volume};
 
 /// In-memory file systems, which lose their data on reboot.
-const OF_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
+const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
 /// Container file systems, which are removed with the container.
-const OF_CONTAINERS: [&str; 2] = ["overlay", "aufs"];
+const CONTAINER_LAYERS: [&str; 2] = ["overlay", "aufs"];
 /// Copy-on-write file systems that let a file opt out, as the log does.
-const MARKING: [&str; 1] = ["btrfs"];
+const OPTIONAL_COW: [&str; 1] = ["btrfs"];
 /// File systems that always copy on write.
-const COPYING: [&str; 2] = ["zfs", "bcachefs"];
+const ALWAYS_COW: [&str; 2] = ["zfs", "bcachefs"];
 /// Network and FUSE file systems.
-const OF_OTHERS: [&str; 12] =
+const NETWORK_OR_FUSE: [&str; 12] =
     ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "virtiofs", "glusterfs", "lustre", "afs", "fuse", "fuseblk"];
 /// Journaling file systems that overwrite in place.
 const SUITABLE: [&str; 2] = ["ext4", "xfs"];
@@ -20,7 +20,7 @@ const SUITABLE: [&str; 2] = ["ext4", "xfs"];
 /// The fix for an unsuitable file system.
 const MOVE_DATA: &str = "put dataDir and dataLogDir on an ext4 or xfs file system of a local disk";
 
-pub(super) fn judge(volume: &Volume) -> Vec<Knob> {
+pub(super) fn evaluate(volume: &Volume) -> Vec<Knob> {
     let Some(mount) = &volume.mount else {
         return vec![Knob::unknown(
             "file system",
@@ -37,31 +37,31 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
     let found = format!("{} is on {} ({})", volume.directory.display(), mount.kind, mount.source);
     // Match on the family, so that `fuse.sshfs` is treated as `fuse`.
     let is = |kinds: &[&str]| mount.kind.split('.').next().is_some_and(|family| kinds.contains(&family));
-    if is(&OF_MEMORY) {
+    if is(&IN_MEMORY) {
         let why = "it is stored in memory: all acknowledged writes are lost on reboot";
-        Knob::wrong(name, found, Fault::of_data(why, MOVE_DATA))
-    } else if is(&OF_CONTAINERS) {
+        Knob::wrong(name, found, KnobProblem::of_data(why, MOVE_DATA))
+    } else if is(&CONTAINER_LAYERS) {
         let why = "it is the container's own layer: all acknowledged writes are lost when the container is replaced";
         let mend =
             format!("docker run --volume /var/lib/ringkeeper:{}, or a persistent volume", volume.directory.display());
-        Knob::wrong(name, found, Fault::of_data(why, mend))
-    } else if is(&OF_OTHERS) {
+        Knob::wrong(name, found, KnobProblem::of_data(why, mend))
+    } else if is(&NETWORK_OR_FUSE) {
         let why = "every sync waits for another process or machine, and is durable only if that one really stores it";
-        Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, MOVE_DATA))
-    } else if is(&MARKING) {
+        Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
+    } else if is(&OPTIONAL_COW) {
         let why = "every sync writes a tree of metadata. The server disables copy-on-write for its log (as chattr +C \
              does), but a file system snapshot enables it again: overwriting a block then needs free space, and a \
              nearly full disk rejects writes";
         let mend = format!("{MOVE_DATA}, or at least on a subvolume of their own that is never snapshotted");
-        Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, mend))
-    } else if is(&COPYING) {
+        Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, mend))
+    } else if is(&ALWAYS_COW) {
         let why = "the log overwrites preallocated blocks so that a sync changes no metadata, but this file system writes \
              every block to a new place and updates its metadata; a nearly full disk also rejects writes";
-        Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, MOVE_DATA))
+        Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
     } else if volume.journal == Some(false) {
         let why = "without a journal, a host crash can corrupt the file system, and repairing it can lose files";
         let mend = format!("sudo tune2fs -O has_journal {} while it is not mounted", mount.source);
-        Knob::wrong(name, format!("{found}, without a journal"), Fault::of_data(why, mend))
+        Knob::wrong(name, format!("{found}, without a journal"), KnobProblem::of_data(why, mend))
     } else if is(&SUITABLE) {
         Knob::right(name, found)
     } else {
@@ -78,7 +78,7 @@ fn barriers(mount: &Mount) -> Knob {
     let why = "a sync reaches only the disk's cache: a power failure loses acknowledged writes and can corrupt the \
          remaining data";
     let mend = format!("sudo mount -o remount,barrier {point}, and remove nobarrier or barrier=0 from /etc/fstab");
-    Knob::wrong(name, format!("SWITCHED OFF for {point}"), Fault::of_data(why, mend))
+    Knob::wrong(name, format!("SWITCHED OFF for {point}"), KnobProblem::of_data(why, mend))
 }
 
 fn mount_options(mount: &Mount) -> Knob {
@@ -87,19 +87,19 @@ fn mount_options(mount: &Mount) -> Knob {
     if mount.has(&["sync"]) {
         let why = "every write waits for the disk, including snapshot writes, instead of only the log's syncs";
         let mend = format!("sudo mount -o remount,async {point}");
-        return Knob::wrong(name, format!("sync for {point}"), Fault::of_latency(why, Figure::Sync, mend));
+        return Knob::wrong(name, format!("sync for {point}"), KnobProblem::of_latency(why, ProbeMetric::Sync, mend));
     }
     if !mount.has(&["noatime", "relatime"]) {
         let why = "every read of the log, at startup or for a member that catches up, writes an access time";
         let mend = format!("sudo mount -o remount,noatime {point}");
-        return Knob::wrong(name, format!("strictatime for {point}"), Fault::of_latency(why, None, mend));
+        return Knob::wrong(name, format!("strictatime for {point}"), KnobProblem::of_latency(why, None, mend));
     }
     if mount.has(&["discard"]) {
         let why = "every freed block is discarded immediately, and the log's syncs have to wait for that";
         let mend = format!(
             "sudo mount -o remount,nodiscard {point}, and trim weekly instead: systemctl enable --now fstrim.timer"
         );
-        return Knob::wrong(name, format!("discard for {point}"), Fault::of_latency(why, None, mend));
+        return Knob::wrong(name, format!("discard for {point}"), KnobProblem::of_latency(why, None, mend));
     }
     Knob::right(name, format!("neither sync, strictatime nor discard for {point}"))
 }
@@ -122,7 +122,7 @@ fn scheduler(disk: &Disk) -> Knob {
     }
     let why = "to share the disk fairly, bfq keeps it idle for a process that may write again, which delays the log";
     let mend = format!("echo {wanted} | sudo tee /sys/block/{}/queue/scheduler", disk.name);
-    Knob::wrong(name, found, Fault::of_latency(why, Figure::Sync, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, mend))
 }
 
 /// Describes the write cache mode. It is never reported as wrong, because the right mode depends on the hardware, which

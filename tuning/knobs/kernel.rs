@@ -1,13 +1,13 @@
 //! Host-wide checks: memory, the clock source, and the kernel's connection queues.
 
-use super::{Fault, Figure, Knob};
+use super::{Knob, KnobProblem, ProbeMetric};
 use crate::setup::Setup;
 
 /// Clock sources that a process can read without a system call.
 const CHEAP_CLOCKS: [&str; 5] =
     ["tsc", "kvm-clock", "hyperv_clocksource_tsc_page", "arch_sys_counter", "riscv_clocksource"];
 
-pub(super) fn judge(setup: &Setup, accept_queue: u32) -> Vec<Knob> {
+pub(super) fn evaluate(setup: &Setup, accept_queue: u32) -> Vec<Knob> {
     vec![
         huge_pages(setup),
         swap(setup),
@@ -30,7 +30,7 @@ fn huge_pages(setup: &Setup) -> Knob {
     }
     let why = "the first access to a huge page waits while the kernel zeroes or compacts two megabytes";
     let mend = "echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled";
-    Knob::wrong(name, "always", Fault::of_latency(why, None, mend))
+    Knob::wrong(name, "always", KnobProblem::of_latency(why, None, mend))
 }
 
 fn swap(setup: &Setup) -> Knob {
@@ -41,7 +41,7 @@ fn swap(setup: &Setup) -> Knob {
         Some(swaps) => {
             let why = "a rarely used part of the tree can be swapped out, and all requests wait while it is read back";
             let mend = "sudo swapoff --all, or MemorySwapMax=0 in the server's unit";
-            Knob::wrong(name, swaps.join(", "), Fault::of_latency(why, None, mend))
+            Knob::wrong(name, swaps.join(", "), KnobProblem::of_latency(why, None, mend))
         }
     }
 }
@@ -61,7 +61,7 @@ fn clock(setup: &Setup) -> Knob {
         }
         None => "sudo dmesg | grep -i clocksource shows why the kernel distrusts the CPU's own counter".to_owned(),
     };
-    Knob::wrong(name, &clock.chosen, Fault::of_latency(why, Figure::Clock, mend))
+    Knob::wrong(name, &clock.chosen, KnobProblem::of_latency(why, ProbeMetric::Clock, mend))
 }
 
 fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {
@@ -76,7 +76,7 @@ fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {
                  before retrying";
             let mend = format!("sudo sysctl -w net.core.somaxconn={accept_queue}");
             let found = format!("{limit} connections, the server asks for {accept_queue}");
-            Knob::wrong(name, found, Fault::of_latency(why, None, mend))
+            Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend))
         }
     }
 }
@@ -90,7 +90,7 @@ fn handshakes(setup: &Setup, accept_queue: u32) -> Knob {
                  are off";
             let mend = format!("sudo sysctl -w net.ipv4.tcp_max_syn_backlog={accept_queue}");
             let found = format!("{limit} handshakes, the server asks for {accept_queue}");
-            Knob::wrong(name, found, Fault::of_latency(why, None, mend))
+            Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend))
         }
         (Some(limit), Some(0)) => Knob::right(name, format!("{limit} handshakes")),
         (Some(_), Some(_)) => Knob::right(name, "SYN cookies take over when it is full"),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::placement::{Wishes, plan};
+use crate::placement::{PlanOptions, plan};
 use crate::setup::{Choice, Disk, Interrupt, Mount, Volume};
 use crate::topology::Cpu;
 
@@ -59,33 +59,33 @@ fn sound() -> Setup {
 }
 
 fn knobs_on(machine: &Machine, setup: &Setup) -> Vec<Knob> {
-    let wishes = Wishes { has_peers: true, ..Wishes::default() };
-    judge(setup, machine, &plan(machine, &wishes).unwrap(), ACCEPT_QUEUE)
+    let wishes = PlanOptions { has_peers: true, ..PlanOptions::default() };
+    evaluate(setup, machine, &plan(machine, &wishes).unwrap(), ACCEPT_QUEUE)
 }
 
 /// Returns the only wrong knob, and its problem.
-fn fault_on(machine: &Machine, setup: &Setup) -> (Knob, Fault) {
+fn fault_on(machine: &Machine, setup: &Setup) -> (Knob, KnobProblem) {
     let wrong = |knob: Knob| match knob.verdict.clone() {
-        Verdict::Wrong(fault) => Some((knob, fault)),
-        Verdict::Right | Verdict::Unknown => None,
+        KnobStatus::Wrong(fault) => Some((knob, fault)),
+        KnobStatus::Right | KnobStatus::Unknown => None,
     };
     let mut faults: Vec<_> = knobs_on(machine, setup).into_iter().filter_map(wrong).collect();
     assert_eq!(faults.len(), 1, "{faults:#?}");
     faults.remove(0)
 }
 
-fn fault(setup: &Setup) -> (Knob, Fault) {
+fn fault(setup: &Setup) -> (Knob, KnobProblem) {
     fault_on(&Machine::uniform(8), setup)
 }
 
-fn volume_fault(volume: Volume) -> (Knob, Fault) {
+fn volume_fault(volume: Volume) -> (Knob, KnobProblem) {
     fault(&Setup { volumes: vec![volume], ..sound() })
 }
 
 #[test]
 fn on_a_sound_host_every_knob_is_right() {
     for knob in knobs_on(&Machine::uniform(8), &sound()) {
-        assert_eq!(knob.verdict, Verdict::Right, "{knob:?}");
+        assert_eq!(knob.verdict, KnobStatus::Right, "{knob:?}");
     }
 }
 
@@ -97,19 +97,19 @@ fn what_cannot_be_read_is_unknown_and_never_right() {
     // These need only the plan and the topology.
     let told = ["CPU quota", "NUMA"];
     for knob in knobs.iter().filter(|knob| !told.contains(&knob.name)) {
-        assert_eq!(knob.verdict, Verdict::Unknown, "{knob:?}");
+        assert_eq!(knob.verdict, KnobStatus::Unknown, "{knob:?}");
     }
 }
 
 #[test]
-fn polling_cpus_belong_to_nobody_else_where_cpus_can_be_spared() {
+fn polling_cpus_should_be_isolated_if_there_are_enough() {
     let setup = Setup { isolated: Some(vec![1]), ..sound() };
     let (knob, fault) = fault(&setup);
-    assert_eq!((knob.name, fault.shows_in), ("CPU isolation", Some(Figure::SleepLate)));
+    assert_eq!((knob.name, fault.shows_in), ("CPU isolation", Some(ProbeMetric::SleepLate)));
     assert!(fault.mend.contains("isolcpus=managed_irq,domain,2,3 "), "{}", fault.mend);
     let two = Setup { online: vec![0, 1], isolated: Some(vec![]), ..sound() };
     let knobs = knobs_on(&Machine::uniform(2), &two);
-    assert!(knobs.iter().any(|knob| knob.name == "CPU isolation" && knob.verdict == Verdict::Right));
+    assert!(knobs.iter().any(|knob| knob.name == "CPU isolation" && knob.verdict == KnobStatus::Right));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = sound();
     setup.governors[2].1 = "powersave".to_owned();
     let (knob, fault) = fault(&setup);
-    assert_eq!((knob.found.as_str(), fault.shows_in), ("powersave on CPU 2", Some(Figure::WakeUp)));
+    assert_eq!((knob.found.as_str(), fault.shows_in), ("powersave on CPU 2", Some(ProbeMetric::WakeUp)));
 }
 
 #[test]
@@ -157,11 +157,11 @@ fn cpus_on_several_nodes_are_named() {
 fn a_quota_below_the_cpus_allowed_stops_threads() {
     let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), Some(2));
     let (knob, fault) = fault_on(&machine, &sound());
-    assert_eq!((knob.name, fault.shows_in), ("CPU quota", Some(Figure::SleepLate)));
+    assert_eq!((knob.name, fault.shows_in), ("CPU quota", Some(ProbeMetric::SleepLate)));
 }
 
 #[test]
-fn switched_off_barriers_are_said_loudly() {
+fn disabled_barriers_are_a_data_risk() {
     for option in ["nobarrier", "barrier=0"] {
         let (knob, fault) = volume_fault(mounted("ext4", &["rw", "relatime", option]));
         assert_eq!((knob.found.as_str(), fault.risk), ("SWITCHED OFF for /data", Risk::Data), "{option}");
@@ -170,7 +170,7 @@ fn switched_off_barriers_are_said_loudly() {
 }
 
 #[test]
-fn file_systems_are_judged_by_what_becomes_of_a_write() {
+fn each_unsuitable_file_system_has_its_risk() {
     let cases = [
         ("tmpfs", Risk::Data),
         ("overlay", Risk::Data),
@@ -186,7 +186,7 @@ fn file_systems_are_judged_by_what_becomes_of_a_write() {
     let (_, fault) = volume_fault(mounted("btrfs", &["relatime"]));
     assert!(fault.why.contains("chattr +C") && fault.mend.contains("subvolume of their own"), "{fault:?}");
     let setup = Setup { volumes: vec![mounted("f2fs", &["relatime"])], ..sound() };
-    assert!(knobs_on(&Machine::uniform(8), &setup).iter().any(|knob| knob.verdict == Verdict::Unknown));
+    assert!(knobs_on(&Machine::uniform(8), &setup).iter().any(|knob| knob.verdict == KnobStatus::Unknown));
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn mount_options_that_write_more_are_named() {
 }
 
 #[test]
-fn bfq_lets_the_log_wait() {
+fn bfq_delays_the_log() {
     let mut volume = mounted("ext4", &["relatime"]);
     volume.disks[0].scheduler = choice("bfq", &["none", "bfq"]);
     let (knob, fault) = volume_fault(volume);
@@ -225,7 +225,7 @@ fn both_kinds_of_write_cache_are_explained() {
         volume.disks[0].write_cache = Some(cache.to_owned());
         let knobs = knobs_on(&Machine::uniform(8), &Setup { volumes: vec![volume], ..sound() });
         let knob = knobs.into_iter().find(|knob| knob.name == "disk's write cache").unwrap();
-        assert!(knob.verdict == Verdict::Right && knob.found.contains(said), "{knob:?}");
+        assert!(knob.verdict == KnobStatus::Right && knob.found.contains(said), "{knob:?}");
     }
 }
 
@@ -234,14 +234,14 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
     let setup = Setup { huge_pages: choice("always", &["always", "never"]), ..sound() };
     assert_eq!(fault(&setup).0.name, "huge pages");
     let knobs = knobs_on(&Machine::uniform(8), &Setup { huge_pages_declined: true, ..setup });
-    assert!(knobs.iter().all(|knob| knob.verdict == Verdict::Right), "{knobs:?}");
+    assert!(knobs.iter().all(|knob| knob.verdict == KnobStatus::Right), "{knobs:?}");
 }
 
 #[test]
-fn swap_and_a_dear_clock_are_wrong() {
+fn swap_and_a_slow_clock_are_wrong() {
     assert_eq!(fault(&Setup { swaps: Some(vec!["/swapfile".to_owned()]), ..sound() }).0.name, "swap");
     let (knob, dear) = fault(&Setup { clock: choice("hpet", &["tsc", "hpet"]), ..sound() });
-    assert_eq!((knob.found.as_str(), dear.shows_in), ("hpet", Some(Figure::Clock)));
+    assert_eq!((knob.found.as_str(), dear.shows_in), ("hpet", Some(ProbeMetric::Clock)));
     assert!(dear.mend.starts_with("echo tsc | "), "{}", dear.mend);
     let (_, distrusted) = fault(&Setup { clock: choice("hpet", &["hpet"]), ..sound() });
     assert!(distrusted.mend.contains("dmesg"), "{}", distrusted.mend);
@@ -257,15 +257,15 @@ fn queues_hold_what_the_listener_asks_for() {
 }
 
 #[test]
-fn idle_cpus_of_a_virtual_machine_wait_before_they_go() {
+fn idle_virtual_cpus_should_poll_before_halting() {
     let (knob, fault) = fault(&Setup { halt_poll_ns: Some(0), ..sound() });
     assert!(knob.name == "idle CPUs" && fault.mend.contains("guest_halt_poll_ns"), "{fault:?}");
     let own = Setup { halt_poll_ns: Some(0), is_virtual: Some(false), ..sound() };
-    assert!(knobs_on(&Machine::uniform(8), &own).iter().all(|knob| !matches!(knob.verdict, Verdict::Wrong(_))));
+    assert!(knobs_on(&Machine::uniform(8), &own).iter().all(|knob| !matches!(knob.verdict, KnobStatus::Wrong(_))));
 }
 
 #[test]
-fn who_is_robbed_by_the_host_does_not_poll() {
+fn high_steal_time_advises_against_polling() {
     let robbed = Setup { stolen_permille: Some(12), ..sound() };
     let (knob, polling) = fault(&robbed);
     assert_eq!(knob.found, "the hypervisor gave 1.2 % of the CPU time to other machines");

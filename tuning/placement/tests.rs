@@ -3,11 +3,11 @@
 use super::*;
 
 fn auto(machine: &Machine) -> Plan {
-    plan(machine, &Wishes { has_peers: true, ..Wishes::default() }).unwrap()
+    plan(machine, &PlanOptions { has_peers: true, ..PlanOptions::default() }).unwrap()
 }
 
-fn wish(layout: &str) -> Wishes {
-    Wishes { has_peers: true, layout: layout.parse().unwrap(), spin_us: None }
+fn wish(layout: &str) -> PlanOptions {
+    PlanOptions { has_peers: true, layout: layout.parse().unwrap(), spin_us: None }
 }
 
 /// Returns a machine with `cores` cores of two threads each. As in Linux, CPUs n and n + cores are siblings.
@@ -35,9 +35,9 @@ fn on_one_cpu_one_executor_holds_every_role() {
 }
 
 #[test]
-fn alone_on_two_or_three_cpus_one_executor_has_one_that_is_not_the_kernels_favourite() {
+fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
     for count in [2, 3] {
-        let plan = plan(&Machine::uniform(count), &Wishes::default()).unwrap();
+        let plan = plan(&Machine::uniform(count), &PlanOptions::default()).unwrap();
         let roles = vec![Role::Replica, Role::Log, Role::Serve];
         assert_eq!(plan.executors, [Executor { roles, pin: Pin::To(1), spin_us: 0 }]);
     }
@@ -65,7 +65,7 @@ fn from_four_cpus_on_replica_link_and_log_have_their_own_and_the_rest_serve() {
 }
 
 #[test]
-fn the_kernels_favourite_cpu_serves() {
+fn cpu_0_serves() {
     assert_eq!(pins(&auto(&Machine::uniform(4))), [1, 2, 3, 0]);
 }
 
@@ -128,8 +128,8 @@ fn a_quota_counts_as_the_machines_size() {
 }
 
 #[test]
-fn a_wished_spin_binds_the_single_executor_without_pinning_it() {
-    let plan = plan(&Machine::uniform(2), &Wishes { spin_us: Some(50), ..wish("single") }).unwrap();
+fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
+    let plan = plan(&Machine::uniform(2), &PlanOptions { spin_us: Some(50), ..wish("single") }).unwrap();
     assert_eq!(plan.executors[0].pin, Pin::Among(vec![0, 1]));
     assert_eq!(plan.executors[0].spin_us, 50);
 }
@@ -150,7 +150,7 @@ fn explicit_layouts_are_followed() {
 
 #[test]
 fn executors_that_share_a_cpu_do_not_poll() {
-    let wishes = Wishes { spin_us: Some(50), ..wish("replica=0/log+link=1/serve=1-2") };
+    let wishes = PlanOptions { spin_us: Some(50), ..wish("replica=0/log+link=1/serve=1-2") };
     let plan = plan(&Machine::uniform(3), &wishes).unwrap();
     assert_eq!(pins(&plan), [0, 1, 1, 2]);
     let spins: Vec<u32> = plan.executors.iter().map(|executor| executor.spin_us).collect();
@@ -159,7 +159,7 @@ fn executors_that_share_a_cpu_do_not_poll() {
 
 #[test]
 fn without_peers_nothing_is_kept_for_the_link() {
-    let alone = |layout: &str| Wishes { has_peers: false, ..wish(layout) };
+    let alone = |layout: &str| PlanOptions { has_peers: false, ..wish(layout) };
     let dedicated = plan(&Machine::uniform(4), &alone("auto")).unwrap();
     let roles: Vec<_> = dedicated.executors.iter().map(|executor| executor.roles.as_slice()).collect();
     assert_eq!(roles, [[Role::Replica], [Role::Log], [Role::Serve], [Role::Serve]]);
@@ -172,7 +172,7 @@ fn without_peers_nothing_is_kept_for_the_link() {
 }
 
 #[test]
-fn explicit_layouts_that_cannot_be_are_refused() {
+fn impossible_layouts_are_rejected() {
     let cases = [
         ("replica+link+log+serve=9", PlanError::CpuNotAllowed { cpu: 9 }),
         ("replica=0/link=1/serve=2", PlanError::RoleCount { role: Role::Log, found: 0 }),

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_none_are_skipped() {
+    fn malformed_lines_are_skipped() {
         for line in ["", "28 1 254:0", "28 1 254:0 / / rw -", "a - b"] {
             assert_eq!(parse_mount(line), None, "{line:?}");
         }

@@ -151,7 +151,7 @@ impl Decoder {
         self.kind = int_at(received, 0);
         let len = self.length("data", int_at(received, HEAD_LEN - 4), self.limits.data_len_max)?;
         self.data = len.map(|len| HEAD_LEN..HEAD_LEN + len);
-        self.go_on(Stage::IdentityCount, HEAD_LEN + len.unwrap_or(0), 4);
+        self.advance(Stage::IdentityCount, HEAD_LEN + len.unwrap_or(0), 4);
         Ok(())
     }
 
@@ -159,7 +159,7 @@ impl Decoder {
         let count = self.length("identities", int_at(received, self.at), IDENTITIES_MAX)?;
         let first_at = self.at + 4;
         self.identities = count.map(|count| (first_at, count));
-        self.go_on_with_strings(first_at, count.unwrap_or(0) * 2);
+        self.advance_to_strings(first_at, count.unwrap_or(0) * 2);
         Ok(())
     }
 
@@ -168,16 +168,16 @@ impl Decoder {
         let len_left_max = self.limits.data_len_max.saturating_sub(self.at - first_at);
         let len = self.length("identities", int_at(received, self.at), len_left_max)?;
         let len = len.ok_or(FramingError::NullIdentity { kind: self.kind })?;
-        self.go_on_with_strings(self.at + 4 + len, left - 1);
+        self.advance_to_strings(self.at + 4 + len, left - 1);
         Ok(())
     }
 
-    fn go_on_with_strings(&mut self, at: usize, left: usize) {
+    fn advance_to_strings(&mut self, at: usize, left: usize) {
         // Every remaining string has at least a length field, so wait for all of those at once.
-        self.go_on(Stage::Strings { left }, at, 4 * left);
+        self.advance(Stage::Strings { left }, at, 4 * left);
     }
 
-    fn go_on(&mut self, stage: Stage, at: usize, len: usize) {
+    fn advance(&mut self, stage: Stage, at: usize, len: usize) {
         (self.stage, self.at, self.needed_len) = (stage, at, at + len);
     }
 

@@ -31,7 +31,7 @@ use crate::jute::{Reader, Writer};
 pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 
 /// The version assumed for a learner that sends none: the protocol before 3.4.
-const PROTOCOL_VERSION_UNSAID: i32 = 1;
+const PROTOCOL_VERSION_LEGACY: i32 = 1;
 
 /// Precedes the capabilities.
 const TRAILER_MAGIC: i32 = i32::from_be_bytes(*b"RNGK");
@@ -96,7 +96,7 @@ impl LearnerInfo {
     pub fn decode(data: &[u8]) -> Result<LearnerInfo, DecodeError> {
         let mut reader = Reader::new(data);
         let sid = reader.i64()?;
-        let protocol_version = if reader.rest().is_empty() { PROTOCOL_VERSION_UNSAID } else { reader.i32()? };
+        let protocol_version = if reader.rest().is_empty() { PROTOCOL_VERSION_LEGACY } else { reader.i32()? };
         let config_version = if reader.rest().is_empty() { 0 } else { reader.i64()? };
         let capabilities = Capabilities::read(&mut reader)?;
         let is_named = capabilities.is_some_and(|capabilities| capabilities.has(Capabilities::NAMES_ENSEMBLE));

@@ -33,7 +33,7 @@ fn captured_packets_encode_to_their_own_bytes() {
 }
 
 #[test]
-fn packets_come_out_however_they_were_cut() {
+fn packets_are_reassembled_from_any_split() {
     let stream: Vec<u8> = packets().into_iter().flat_map(|(_, bytes)| bytes).collect();
     let expected: Vec<RawPacket> = packets().iter().map(|(_, bytes)| decoded(bytes)).collect();
     for step in [1, 3, 16, 17, 100, stream.len()] {
@@ -51,7 +51,7 @@ fn packets_come_out_however_they_were_cut() {
 }
 
 #[test]
-fn what_is_needed_is_said_as_soon_as_it_is_known() {
+fn needed_len_is_updated_as_soon_as_a_length_is_read() {
     let mut bytes = Vec::new();
     let data = Some(Bytes::from(vec![7; 100_000]));
     encode(&RawPacket { kind: kind::PROPOSAL, zxid: 5, data, identities: None }, &mut bytes);
@@ -64,7 +64,7 @@ fn what_is_needed_is_said_as_soon_as_it_is_known() {
 }
 
 #[test]
-fn lengths_are_held_against_their_limits_at_once() {
+fn lengths_are_checked_immediately() {
     let limits = Limits::from_settings(100, Some(0));
     assert_eq!(limits.data_len_max, 1124);
     let head = |len: i32| [&packet("q13")[..12], &len.to_be_bytes()].concat();
@@ -80,7 +80,7 @@ fn lengths_are_held_against_their_limits_at_once() {
 }
 
 #[test]
-fn identities_together_are_held_against_the_limit() {
+fn the_limit_applies_to_all_identities_together() {
     let limits = Limits::from_settings(100, Some(0));
     let with_ids = |count: usize| {
         let identities = vec![("digest".into(), "x".repeat(100).into()); count];
@@ -95,7 +95,7 @@ fn identities_together_are_held_against_the_limit() {
 }
 
 #[test]
-fn hellos_say_who_and_perhaps_what_make() {
+fn learner_info_has_a_sid_and_optional_capabilities() {
     let (sid, protocol_version) = (2, PROTOCOL_VERSION);
     let java = LearnerInfo { sid, protocol_version, config_version: 0, capabilities: None, ensemble: None };
     let hello = data("j01");
@@ -115,7 +115,7 @@ fn hellos_say_who_and_perhaps_what_make() {
 }
 
 #[test]
-fn short_hellos_are_old_learners() {
+fn short_learner_info_from_old_learners_decodes() {
     let full = data("q01");
     let old = |len: usize| LearnerInfo::decode(&full[..len]).map(|info| (info.sid, info.protocol_version));
     assert_eq!(old(8), Ok((5, 1)));
@@ -124,7 +124,7 @@ fn short_hellos_are_old_learners() {
 }
 
 #[test]
-fn leaders_say_their_make_behind_the_version() {
+fn leader_info_has_capabilities_after_the_version() {
     let java = LeaderInfo { protocol_version: PROTOCOL_VERSION, capabilities: None };
     assert_eq!(LeaderInfo::decode(&data("q02")), Ok(java));
     let ours = LeaderInfo { capabilities: Some(Capabilities(0)), ..java };
@@ -134,7 +134,7 @@ fn leaders_say_their_make_behind_the_version() {
 }
 
 #[test]
-fn captured_data_is_what_it_was() {
+fn captured_payloads_decode_to_the_expected_values() {
     assert_eq!(payload::decode_epoch(&data("q03")), Ok(0));
     assert_eq!(payload::decode_touched(&data("j05")), Ok(vec![]));
     assert_eq!(payload::decode_touched(&data("j06")), Ok(vec![(0x0200_001a_5be1_0000, 10_000)]));
@@ -165,7 +165,7 @@ fn captured_requests_hold_the_clients_own_bytes() {
 
 /// Smoke test of the fuzz target: truncates the captures at every position and flips each of their bits.
 #[test]
-fn damaged_packets_do_no_harm() {
+fn corrupt_packets_do_not_panic() {
     for (_, bytes) in packets() {
         (0..=bytes.len()).for_each(|len| fuzz_quorum(&bytes[..len]));
         for bit in 0..bytes.len() * 8 {

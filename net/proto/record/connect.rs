@@ -156,7 +156,7 @@ mod tests {
     }
     /// Smoke test of the fuzz target: truncates and extends every kind of handshake and flips each of its bits.
     #[test]
-    fn damaged_handshakes_do_no_harm() {
+    fn corrupt_handshakes_do_not_panic() {
         let requests = [None, Some(false), Some(true)].map(|read_only| encode(&request(read_only)));
         let responses = [None, Some(true)].map(|read_only| encode(&ConnectResponse::refused(read_only)));
         for whole in requests.into_iter().chain(responses) {

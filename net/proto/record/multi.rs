@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_thing_wrong_with_a_create_counts() {
+    fn the_first_error_in_a_create_is_reported() {
         let open = || Some(vec![Acl::open()]);
         assert_eq!(decoded(vec![create(0, open()), create(4, Some(vec![]))]), Ok(2));
         assert_eq!(decoded(vec![create(0, None), create(7, open())]), Err(DecodeError::NullAcl));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_create_behind_a_read_fails_first() {
+    fn an_invalid_create_after_a_read_is_reported_first() {
         let mut bytes = encode(&MultiReadRequest { ops: vec![read()] });
         bytes.truncate(bytes.len() - MultiHeader::LEN_MIN);
         bytes.extend(encode(&MultiRequest { ops: vec![create(0, None)] }));

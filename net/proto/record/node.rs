@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_an_error() {
+    fn every_truncation_is_an_error() {
         for len in 0..CREATE.len() {
             assert!(decode::<CreateRequest<'_>>(&CREATE[..len]).is_err(), "truncated at {len}");
         }

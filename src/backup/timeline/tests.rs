@@ -34,14 +34,14 @@ fn count(dir: &Path) -> u64 {
 }
 
 #[test]
-fn what_overlaps_is_written_once_and_a_snapshot_begins_a_file() {
+fn overlapping_chunks_are_written_once_and_a_snapshot_starts_a_new_log() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
     let mut timeline = begin(&dir);
     assert_eq!(timeline.append(&part(0..5)).unwrap(), 5);
     assert_eq!(timeline.append(&part(3..8)).unwrap(), 3);
     assert_eq!(timeline.append(&part(2..4)).unwrap(), 0);
-    timeline.is_turning = true;
+    timeline.needs_new_log = true;
     assert_eq!(timeline.append(&part(7..10)).unwrap(), 2);
     assert_eq!(logs(&dir.join(VERSION_DIR)).unwrap().len(), 2);
     assert_eq!(count(&dir), 10);
@@ -50,7 +50,7 @@ fn what_overlaps_is_written_once_and_a_snapshot_begins_a_file() {
 
 /// After a crash at any point of the last write, the log continues after the last complete transaction.
 #[test]
-fn a_torn_end_is_cut_and_the_log_goes_on() {
+fn a_torn_write_is_truncated_and_the_log_continues() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
     begin(&dir).append(&part(0..6)).unwrap();
@@ -67,7 +67,7 @@ fn a_torn_end_is_cut_and_the_log_goes_on() {
 }
 
 #[test]
-fn a_damaged_part_is_refused_and_changes_nothing() {
+fn a_damaged_chunk_is_rejected_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
     let mut timeline = begin(&dir);
@@ -82,7 +82,7 @@ fn a_damaged_part_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_whole_is_none() {
+fn an_incomplete_snapshot_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
     let mut timeline = begin(&dir);

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use recipe::barrier::{self, DoubleBarrier};
 
 use super::client_arguments::node_path;
-use super::job::{Job, Told, owner};
+use super::job::{CommandInput, Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
 /// Make processes wait until a barrier is opened, or until all participants have arrived.
@@ -34,13 +34,13 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Close a barrier, so that `barrier wait` blocks.
-    Close(Place),
+    Close(BarrierPath),
     /// Open a barrier, and release all waiting processes.
-    Open(Place),
+    Open(BarrierPath),
     /// Wait until a barrier is open.
     Wait {
         #[command(flatten)]
-        place: Place,
+        place: BarrierPath,
         /// Maximum time to wait, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
@@ -48,7 +48,7 @@ enum Action {
     /// Wait for all participants, run a command, then wait until all participants have finished.
     Pass {
         #[command(flatten)]
-        place: Place,
+        place: BarrierPath,
         /// Number of participants.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         members: u32,
@@ -62,7 +62,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct BarrierPath {
     /// Path of the barrier's znode.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -71,34 +71,41 @@ struct Place {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Close(Place { path }) => client.run(async |session| {
+        Action::Close(BarrierPath { path }) => client.run(async |session| {
             barrier::close(session, &client.path(path)).await?;
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Open(Place { path }) => client.run(async |session| {
+        Action::Open(BarrierPath { path }) => client.run(async |session| {
             barrier::open(session, &client.path(path)).await?;
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Wait { place: Place { path }, timeout } => Job::run(client, *timeout, async |job| {
-            let (session, full, give_up) = (job.client, client.path(path), job.give_up());
+        Action::Wait { place: BarrierPath { path }, timeout } => Job::run(client, *timeout, async |job| {
+            let (session, full, give_up) = (job.client, client.path(path), job.deadline());
             job.wait(barrier::wait(session, &full, give_up), || {
                 format!("timed out: the barrier {path} is still closed")
             })
             .await?;
             Ok(0)
         }),
-        Action::Pass { place: Place { path }, members, timeout, command } => Job::run(client, *timeout, async |job| {
-            let barrier = DoubleBarrier::new(job.client, &client.path(path), *members, &owner());
-            let give_up = job.give_up();
-            let place = job
-                .wait(barrier.enter(give_up), || format!("timed out: not all participants have arrived at {path}"))
-                .await?;
-            let ended = job
-                .command_while(command, &place, &format!("the membership in the barrier {path}"), Told::default())
-                .await;
-            let left = async { barrier.leave(&place).await.map(Some) };
-            job.wait(left, String::new).await?;
-            ended
-        }),
+        Action::Pass { place: BarrierPath { path }, members, timeout, command } => {
+            Job::run(client, *timeout, async |job| {
+                let barrier = DoubleBarrier::new(job.client, &client.path(path), *members, &owner());
+                let give_up = job.deadline();
+                let place = job
+                    .wait(barrier.enter(give_up), || format!("timed out: not all participants have arrived at {path}"))
+                    .await?;
+                let ended = job
+                    .command_while(
+                        command,
+                        &place,
+                        &format!("the membership in the barrier {path}"),
+                        CommandInput::default(),
+                    )
+                    .await;
+                let left = async { barrier.leave(&place).await.map(Some) };
+                job.wait(left, String::new).await?;
+                ended
+            })
+        }
     }
 }

@@ -5,14 +5,14 @@ use std::process::ExitCode;
 
 use clap::Args;
 use client::connect_string::ConnectString;
-use client::core::Wishes;
+use client::core::SessionConfig;
 use client::error::ClientError;
 use client::handle::Client;
 use client::members::follow;
 use client::{secure, sockets};
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
-use output::answer::is_reader_gone;
+use output::answer::is_pipe_closed;
 use output::errln;
 use proto::record::Acl;
 use sasl::gssapi::Service;
@@ -24,7 +24,7 @@ use super::recipe_arguments::warn_if_unprotected;
 use super::signals::{SIGNALLED, signals};
 
 /// How long the ensemble may be unreachable before a command reports it.
-pub const ANSWER_MS: i64 = 5_000;
+pub const RESPONSE_TIMEOUT_MS: i64 = 5_000;
 /// The pseudo-scheme that selects authentication with a Kerberos ticket. It may be followed by the servers' principal,
 /// which defaults to [`SERVICE`].
 const KERBEROS: &str = "kerberos";
@@ -56,40 +56,40 @@ pub struct ClientArguments {
     pub session_timeout: u32,
 }
 
-pub(super) fn scheme_and_proof(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn split_credentials(text: &str) -> Result<(String, String), &'static str> {
     let (scheme, proof) = text.split_once(':').ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
     Ok((scheme.to_owned(), proof.to_owned()))
 }
 
 /// Why a command failed, and its exit code if that differs from the default.
 #[derive(Debug)]
-pub struct Problem {
+pub struct CommandError {
     pub code: Option<u8>,
     pub text: String,
 }
 
-impl Problem {
-    pub fn new(code: u8, text: impl Into<String>) -> Problem {
-        Problem { code: Some(code), text: text.into() }
+impl CommandError {
+    pub fn new(code: u8, text: impl Into<String>) -> CommandError {
+        CommandError { code: Some(code), text: text.into() }
     }
 }
 
-impl From<ClientError> for Problem {
-    fn from(error: ClientError) -> Problem {
-        Problem { code: None, text: error.to_string() }
+impl From<ClientError> for CommandError {
+    fn from(error: ClientError) -> CommandError {
+        CommandError { code: None, text: error.to_string() }
     }
 }
 
-impl From<String> for Problem {
-    fn from(text: String) -> Problem {
-        Problem { code: None, text }
+impl From<String> for CommandError {
+    fn from(text: String) -> CommandError {
+        CommandError { code: None, text }
     }
 }
 
 impl ClientArguments {
     /// Creates a client that is not yet connected.
     pub fn client(&self) -> Client {
-        let client = sockets::client(self.server.servers.clone(), self.wishes());
+        let client = sockets::client(self.server.servers.clone(), self.session_config());
         if let Some(acl) = &self.acl {
             client.set_default_acl(acl.clone());
         }
@@ -97,7 +97,11 @@ impl ClientArguments {
     }
 
     /// Runs `work` on `client`, warns about unprotected nodes, and closes the session.
-    pub fn drive<T>(&self, client: &Client, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+    pub fn drive<T>(
+        &self,
+        client: &Client,
+        work: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, CommandError> {
         let ended = sockets::run(client, async {
             let mut warning = pin!(warn_if_unprotected(self, client));
             let mut is_checked = false;
@@ -108,16 +112,16 @@ impl ClientArguments {
             };
             let ended = future::or(work, checking).await;
             if client.has_created() && !is_checked {
-                future::or(warning, client.sleep_until(client.now().plus(ANSWER_MS))).await;
+                future::or(warning, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS))).await;
             }
             client.close().await;
             ended
         });
-        ended.unwrap_or_else(|error| Err(Problem::from(error.to_string())))
+        ended.unwrap_or_else(|error| Err(CommandError::from(error.to_string())))
     }
 
     /// Returns the session configuration for these options.
-    pub fn wishes(&self) -> Wishes {
+    pub fn session_config(&self) -> SessionConfig {
         let auth = self.auth.as_ref().or(self.credentials.0.as_ref());
         let service = auth.filter(|(scheme, _)| scheme == KERBEROS).map(|(_, principal)| Service {
             principal: if principal.is_empty() { SERVICE } else { principal }.into(),
@@ -125,7 +129,11 @@ impl ClientArguments {
         });
         let identity = |(scheme, proof): &(String, String)| (scheme.as_str().into(), proof.as_bytes().into());
         let identities = auth.into_iter().filter(|_| service.is_none()).map(identity).collect();
-        Wishes { identities, service, ..Wishes::of_timeout(i32::try_from(self.session_timeout).unwrap_or(i32::MAX)) }
+        SessionConfig {
+            identities,
+            service,
+            ..SessionConfig::with_timeout(i32::try_from(self.session_timeout).unwrap_or(i32::MAX))
+        }
     }
 
     /// Returns the absolute path for `path`, by prepending the chroot.
@@ -139,25 +147,27 @@ impl ClientArguments {
     }
 
     /// Runs a short-lived command. Fails if no server responds within [`RESPONSE_TIMEOUT_MS`].
-    pub fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, Problem>) -> ExitCode {
+    pub fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
         self.serve(async |client| {
             let silence = async {
-                client.unserved_for(ANSWER_MS).await;
-                Err(self.no_answer(client))
+                client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+                Err(self.unreachable_error(client))
             };
             future::or(work(client), silence).await
         })
     }
 
     /// Runs a long-lived command. It waits for an unreachable ensemble, and closes the session cleanly on a signal.
-    pub fn stay(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, Problem>) -> ExitCode {
+    pub fn run_until_signalled(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
         let mut signals = match signals() {
             Ok(signals) => signals,
-            Err(error) => return end(Err(Problem::from(format!("cannot set up signal handling: {error}")))),
+            Err(error) => {
+                return report_exit(Err(CommandError::from(format!("cannot set up signal handling: {error}"))));
+            }
         };
         self.serve(async |client| {
             let told = async {
-                self.complain(client).await;
+                self.warn_if_unreachable(client).await;
                 future::pending().await
             };
             let followed = async {
@@ -172,44 +182,44 @@ impl ClientArguments {
         })
     }
 
-    fn serve(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, Problem>) -> ExitCode {
+    fn serve(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
         let client = self.client();
-        end(self.drive(&client, work(&client)))
+        report_exit(self.drive(&client, work(&client)))
     }
 
     /// Calls `show` now and after every event, until stdout is closed.
-    pub fn follow(&self, mut show: impl AsyncFnMut(&Client) -> Result<(), Problem>) -> ExitCode {
-        self.stay(async |client| {
-            while !is_reader_gone() {
-                let happened = client.happened();
+    pub fn follow(&self, mut show: impl AsyncFnMut(&Client) -> Result<(), CommandError>) -> ExitCode {
+        self.run_until_signalled(async |client| {
+            while !is_pipe_closed() {
+                let happened = client.change_count();
                 show(client).await?;
-                client.happened_since(happened).await;
+                client.wait_for_change(happened).await;
             }
             Ok(ExitCode::SUCCESS)
         })
     }
 
     /// Prints a warning once the ensemble has been unreachable for [`RESPONSE_TIMEOUT_MS`].
-    pub async fn complain(&self, client: &Client) {
-        client.unserved_for(ANSWER_MS).await;
-        errln!("{}; still trying", self.no_answer(client).text);
+    pub async fn warn_if_unreachable(&self, client: &Client) {
+        client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+        errln!("{}; still trying", self.unreachable_error(client).text);
     }
 
     /// Returns the error for an unreachable ensemble, including the last connection error.
-    pub fn no_answer(&self, client: &Client) -> Problem {
-        let why = client.complaint().map_or_else(String::new, |why| format!(" ({why})"));
-        Problem::from(format!("no server responds at {}{why}", self.server))
+    pub fn unreachable_error(&self, client: &Client) -> CommandError {
+        let why = client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
+        CommandError::from(format!("no server responds at {}{why}", self.server))
     }
 }
 
-async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCode, Problem> {
+async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCode, CommandError> {
     let signal = signals.next().await.unwrap_or(SIGTERM);
     Ok(u8::try_from(SIGNALLED + signal).unwrap_or(u8::MAX).into())
 }
 
 /// Prints the error, if there is one, and returns the exit code.
-pub fn end(ended: Result<ExitCode, Problem>) -> ExitCode {
-    ended.unwrap_or_else(|Problem { code, text }| {
+pub fn report_exit(ended: Result<ExitCode, CommandError>) -> ExitCode {
+    ended.unwrap_or_else(|CommandError { code, text }| {
         errln!("error: {text}");
         code.map_or(Exit::Unexpected.into(), ExitCode::from)
     })
@@ -227,8 +237,8 @@ mod tests {
 
     /// Regression test: credentials without a scheme were silently ignored, so the request was sent unauthenticated.
     #[test]
-    fn a_proof_without_a_scheme_is_refused() {
-        assert_eq!(scheme_and_proof("digest:super:secret"), Ok(("digest".to_owned(), "super:secret".to_owned())));
-        assert!(scheme_and_proof("secret").is_err());
+    fn credentials_without_a_scheme_are_rejected() {
+        assert_eq!(split_credentials("digest:super:secret"), Ok(("digest".to_owned(), "super:secret".to_owned())));
+        assert!(split_credentials("secret").is_err());
     }
 }

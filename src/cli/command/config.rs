@@ -10,7 +10,7 @@ use client::handle::Client;
 use output::outln;
 use recipe::config::{Settings, read, write};
 
-use super::client_arguments::{ClientArguments, Problem, node_path};
+use super::client_arguments::{ClientArguments, CommandError, node_path};
 use super::job::Job;
 use super::recipe_arguments::RecipeArguments;
 
@@ -42,7 +42,7 @@ enum Action {
     /// Print all settings, or the value of one.
     Get {
         #[command(flatten)]
-        place: Place,
+        place: SettingsPaths,
         /// Key of the setting to print. By default, all settings are printed.
         #[arg(value_name = "KEY")]
         key: Option<String>,
@@ -63,13 +63,13 @@ enum Action {
         unset: Vec<String>,
     },
     /// Print all settings, then each change: + added, ~ changed, - removed.
-    Watch(Place),
+    Watch(SettingsPaths),
     Render(render::Render),
 }
 
 /// The znodes that settings are read from.
 #[derive(Debug, Args)]
-struct Place {
+struct SettingsPaths {
     /// Root znode of the settings.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -90,7 +90,7 @@ fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
     Ok((key(name)?, value.to_owned()))
 }
 
-impl Place {
+impl SettingsPaths {
     async fn read(&self, arguments: &ClientArguments, client: &Client, watch: bool) -> Result<Settings, ClientError> {
         let mut settings = Settings::new();
         for path in self.defaults.iter().chain([&self.path]) {
@@ -108,7 +108,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             match key {
                 Some(key) => {
                     let value = settings.get(key);
-                    outln!("{}", value.ok_or_else(|| Problem::from(format!("{} has no setting {key}", place.path)))?);
+                    outln!(
+                        "{}",
+                        value.ok_or_else(|| CommandError::from(format!("{} has no setting {key}", place.path)))?
+                    );
                 }
                 None if *json => {
                     outln!("{}", serde_json::to_string(&settings).expect("a map of strings is valid JSON"))

@@ -29,13 +29,13 @@ pub struct Arguments {
     action: Action,
     /// Encoding of the counter. By default, it is detected from the existing value, and a new counter uses long.
     #[arg(long, global = true, value_name = "ENCODING")]
-    form: Option<FormName>,
+    form: Option<EncodingName>,
     #[command(flatten)]
     client: RecipeArguments,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum FormName {
+enum EncodingName {
     /// 8 bytes, as in Curator's DistributedAtomicLong.
     Long,
     /// 4 bytes, as in Curator's DistributedAtomicInteger and SharedCount.
@@ -74,9 +74,9 @@ enum Action {
 
 pub fn run(arguments: &Arguments) -> ExitCode {
     let form = arguments.form.map(|form| match form {
-        FormName::Long => Form::Long,
-        FormName::Int => Form::Int,
-        FormName::Text => Form::Text,
+        EncodingName::Long => Form::Long,
+        EncodingName::Int => Form::Int,
+        EncodingName::Text => Form::Text,
     });
     arguments.client.run(async |client| {
         let counter = |path: &str| Counter::new(client, &arguments.client.path(path), form);

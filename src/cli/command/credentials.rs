@@ -12,7 +12,7 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 
-use super::client_arguments::scheme_and_proof;
+use super::client_arguments::split_credentials;
 
 const VARIABLE: &str = "RINGKEEPER_AUTH";
 const FILE_VARIABLE: &str = "RINGKEEPER_AUTH_FILE";
@@ -71,7 +71,7 @@ fn from_environment() -> Option<Result<(String, String), String>> {
 }
 
 fn parse(value: &OsStr) -> Result<(String, String), &'static str> {
-    scheme_and_proof(value.to_str().ok_or("expected UTF-8 text")?)
+    split_credentials(value.to_str().ok_or("expected UTF-8 text")?)
 }
 
 /// Parses the value of `--auth`. Unlike clap's own parsers, it does not repeat a rejected value in the error.
@@ -124,7 +124,7 @@ fn parse_file(bytes: &[u8]) -> Result<(String, String), &'static str> {
     if line != line.trim() {
         return Err("the line starts or ends with white space; remove it");
     }
-    scheme_and_proof(line)
+    split_credentials(line)
 }
 
 /// Removes the variables that hold credentials from the environment of a child process.

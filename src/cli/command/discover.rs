@@ -10,7 +10,7 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use output::{errln, outln};
 use recipe::instance::Instance;
-use recipe::services::{Known, look};
+use recipe::services::{ServiceListing, list};
 
 use super::client_arguments::node_path;
 use super::job::Job;
@@ -42,18 +42,18 @@ enum Action {
     /// List the instances of a service, or the services below a znode.
     List {
         #[command(flatten)]
-        place: Place,
+        place: ServicePath,
         /// Print each instance as one line of JSON, with all its fields.
         #[arg(long)]
         json: bool,
     },
     /// List the instances of a service, then print each change: + added, ~ changed, - removed.
-    Watch(Place),
+    Watch(ServicePath),
     Pick(pick::Pick),
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct ServicePath {
     /// Path of the service's znode. The last component is the service name.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -64,13 +64,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.action {
         Action::Register(wish) => Job::run(client, None, async |job| register::register(job, client, wish).await),
         Action::List { place, json } => client.run(async |session| {
-            show(&look(session, &client.path(&place.path), false).await?, *json);
+            show(&list(session, &client.path(&place.path), false).await?, *json);
             Ok(ExitCode::SUCCESS)
         }),
         Action::Watch(place) => {
-            let mut before = Known::default();
+            let mut before = ServiceListing::default();
             client.follow(async |session| {
-                let now = look(session, &client.path(&place.path), true).await?;
+                let now = list(session, &client.path(&place.path), true).await?;
                 show_changes(&before, &now);
                 before = now;
                 Ok(())
@@ -80,7 +80,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-fn show(known: &Known, as_json: bool) {
+fn show(known: &ServiceListing, as_json: bool) {
     for (name, problem) in &known.unreadable {
         errln!("warning: {name} is not a valid instance: {problem}");
     }
@@ -102,7 +102,7 @@ fn row(name: &str, instance: &Instance) -> [String; 3] {
     [name.to_owned(), instance.address().unwrap_or_default(), state.to_owned()]
 }
 
-fn show_changes(before: &Known, now: &Known) {
+fn show_changes(before: &ServiceListing, now: &ServiceListing) {
     let line =
         |sign, name: &str, instance| outln!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end());
     for (name, instance) in &now.instances {

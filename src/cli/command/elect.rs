@@ -8,7 +8,7 @@ use recipe::election::candidates;
 use recipe::lock::{Lock, Mode};
 
 use super::client_arguments::node_path;
-use super::job::{Job, Told, owner};
+use super::job::{CommandInput, Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
 /// Join a leader election, and run a command while this process is the leader.
@@ -62,17 +62,17 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let id = arguments.id.clone().unwrap_or_else(owner);
         loop {
             let election = Lock::new(job.client, &path, Mode::Leader, &id);
-            let give_up = job.give_up();
+            let give_up = job.deadline();
             let led = job
                 .wait(election.acquire(give_up), || {
                     format!("timed out: another candidate is the leader of {}", arguments.path)
                 })
                 .await?;
             let what = format!("the leadership of {}", arguments.path);
-            let ended = job.command_while(&arguments.command, &led, &what, Told::default()).await;
+            let ended = job.command_while(&arguments.command, &led, &what, CommandInput::default()).await;
             let was_lost = job.has_lost() || job.client.session() != Some(led.session());
             if !arguments.again || job.is_signalled() || !was_lost && !matches!(ended, Ok(0)) {
-                job.farewell(led.remove()).await;
+                job.clean_up(led.remove()).await;
                 return ended;
             }
             // No timeout here: the next candidacy would wait for any znodes that remain.

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use output::outln;
-use recipe::group::{Layout, Member, look, members, place, stay};
+use recipe::group::{Layout, Member, keep_registered, member_znode, members, read};
 use recipe::view::{Change, View};
 
-use super::client_arguments::{Problem, node_path};
+use super::client_arguments::{CommandError, node_path};
 use super::job::{Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
@@ -34,7 +34,7 @@ enum Action {
     /// Join a group until this process is stopped or COMMAND exits.
     Join {
         #[command(flatten)]
-        place: Place,
+        place: GroupPath,
         /// Name of this member. [default: host name and process id]
         #[arg(long = "as", value_name = "NAME")]
         name: Option<String>,
@@ -49,13 +49,13 @@ enum Action {
         command: Vec<String>,
     },
     /// List the members' names and data.
-    List(Place),
+    List(GroupPath),
     /// List the members, then print each change: + joined, ~ changed, - left.
-    Watch(Place),
+    Watch(GroupPath),
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct GroupPath {
     /// Path of the group's znode.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -64,19 +64,19 @@ struct Place {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Join { place: Place { path }, name, data, kazoo, command } => {
+        Action::Join { place: GroupPath { path }, name, data, kazoo, command } => {
             let member = Member { name: name.clone().unwrap_or_else(owner), data: data.clone().into_bytes() };
             let layout = if *kazoo { Layout::Kazoo } else { Layout::Curator };
             Job::run(client, None, async |job| join(job, &client.path(path), &member, layout, command).await)
         }
-        Action::List(Place { path }) => client.run(async |session| {
-            members(&look(session, &client.path(path), false).await?).iter().for_each(|member| show("", member));
+        Action::List(GroupPath { path }) => client.run(async |session| {
+            members(&read(session, &client.path(path), false).await?).iter().for_each(|member| show("", member));
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Watch(Place { path }) => {
+        Action::Watch(GroupPath { path }) => {
             let mut before = View::default();
             client.follow(async |session| {
-                let now = look(session, &client.path(path), true).await?;
+                let now = read(session, &client.path(path), true).await?;
                 for change in now.changes(&before) {
                     match change {
                         Change::Came(node, data) => show("+ ", &Member::of(node, data)),
@@ -97,12 +97,13 @@ async fn join(
     member: &Member,
     layout: Layout,
     command: &[String],
-) -> Result<u8, Problem> {
+) -> Result<u8, CommandError> {
     let client = job.client;
-    let (path, data) = place(client, group, member, layout);
+    let (path, data) = member_znode(client, group, member, layout);
     let joined = async {
-        let joined = stay(client, &path, &data, |_| tracing::info!("joined {group} as {}", member.name)).await;
-        joined.map(|never| match never {}).map_err(Problem::from)
+        let joined =
+            keep_registered(client, &path, &data, |_| tracing::info!("joined {group} as {}", member.name)).await;
+        joined.map(|never| match never {}).map_err(CommandError::from)
     };
     if command.is_empty() {
         return job.until_signalled(joined).await.unwrap_or_else(Ok);

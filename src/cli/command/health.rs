@@ -10,7 +10,7 @@ use futures_channel::mpsc;
 use super::credentials::without_credentials;
 
 /// How often a running check is polled for its exit status.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs `check` with `sh` once per interval `every`. Each result is true if the check exited with 0 before the next one
 /// was due.
@@ -20,7 +20,7 @@ pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedRecei
         loop {
             let begun = Instant::now();
             // Stop when the receiver has been dropped.
-            if sender.unbounded_send(is_well(&check, every)).is_err() {
+            if sender.unbounded_send(is_healthy(&check, every)).is_err() {
                 return;
             }
             thread::sleep(every.saturating_sub(begun.elapsed()));
@@ -29,7 +29,7 @@ pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedRecei
     thread::Builder::new().name("health".to_owned()).spawn(ask).map(|_| receiver)
 }
 
-fn is_well(check: &str, limit: Duration) -> bool {
+fn is_healthy(check: &str, limit: Duration) -> bool {
     let begun = Instant::now();
     let mut shell = Command::new("sh");
     let started =
@@ -38,7 +38,7 @@ fn is_well(check: &str, limit: Duration) -> bool {
     loop {
         match child.try_wait() {
             Ok(Some(status)) => return status.success(),
-            Ok(None) if begun.elapsed() < limit => thread::sleep(LOOK),
+            Ok(None) if begun.elapsed() < limit => thread::sleep(POLL_INTERVAL),
             _ => {
                 // The check may have just exited.
                 let _ = child.kill();

@@ -8,7 +8,7 @@ use clap::Args;
 use futures_channel::mpsc;
 use futures_lite::future;
 
-use super::client_arguments::Problem;
+use super::client_arguments::CommandError;
 
 /// Maximum number of lines that are read ahead of the consumer.
 const LINES_MAX: usize = 100;
@@ -24,12 +24,12 @@ pub struct Input {
 }
 
 /// Reads all items.
-pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, Problem> {
+pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, CommandError> {
     if !input.text.is_empty() {
         return Ok(input.text.iter().map(|text| text.clone().into_bytes()).collect());
     }
     let mut read = Vec::new();
-    io::stdin().read_to_end(&mut read).map_err(|error| Problem::from(format!("standard input: {error}")))?;
+    io::stdin().read_to_end(&mut read).map_err(|error| CommandError::from(format!("standard input: {error}")))?;
     if !input.lines {
         return Ok(vec![read]);
     }

@@ -33,12 +33,12 @@ use recipe::ephemerals::Ephemerals;
 use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 
-use super::client_arguments::{ANSWER_MS, ClientArguments, Problem, end};
+use super::client_arguments::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS, report_exit};
 use super::signals::SIGNALLED;
-use direct::Direct;
-use message::{Order, Report};
-use running::Running;
-use signals::Received;
+use direct::DirectChild;
+use message::{JobReport, SupervisorOrder};
+use running::RunningJob;
+use signals::ReceivedSignal;
 pub use supervisor::supervise_if_asked;
 
 /// Exit codes for failures other than the command's own. They match those of timeout(1) and env(1).
@@ -49,13 +49,13 @@ const NOT_FOUND: u8 = 127;
 /// The environment variable that holds the fencing token.
 const FENCE: &str = "RINGKEEPER_FENCE";
 /// The grace period between SIGTERM and SIGKILL is the session timeout divided by this.
-const NOTICE_PART: i64 = 4;
+const GRACE_PERIOD_DIVISOR: i64 = 4;
 /// How many times per session timeout the lease's expiry time is sent to the supervisor.
 const DEADLINES_PER_TIMEOUT: i64 = 32;
 
 /// The input that is passed to a command.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct CommandInput {
     /// Data for the command's stdin. With `None`, it inherits this process's stdin.
     pub input: Option<Vec<u8>>,
     /// Additional environment variables.
@@ -66,18 +66,18 @@ pub struct Told {
 pub struct Job<'a> {
     pub client: &'a Client,
     arguments: &'a ClientArguments,
-    signals: mpsc::UnboundedReceiver<Received>,
+    signals: mpsc::UnboundedReceiver<ReceivedSignal>,
     /// The timeout of each wait, in seconds.
     timeout_s: Option<u32>,
     is_signalled: bool,
-    last_signal: Option<Received>,
+    last_signal: Option<ReceivedSignal>,
     has_lost: bool,
 }
 
 /// How a wait ended.
-enum Wait<T> {
-    Over(Result<Option<T>, ClientError>),
-    Silent,
+enum WaitOutcome<T> {
+    Finished(Result<Option<T>, ClientError>),
+    Unreachable,
     Signal(i32),
 }
 
@@ -86,12 +86,12 @@ impl Job<'_> {
     pub fn run(
         arguments: &ClientArguments,
         timeout_s: Option<u32>,
-        work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, Problem>,
+        work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
     ) -> ExitCode {
         let client = arguments.client();
         let (sender, signals) = mpsc::unbounded();
         if let Err(error) = signals::listen(&[], move |signal| sender.unbounded_send(signal).is_ok()) {
-            return end(Err(Problem::new(FAILED, format!("cannot set up signal handling: {error}"))));
+            return report_exit(Err(CommandError::new(FAILED, format!("cannot set up signal handling: {error}"))));
         }
         let mut job = Job {
             client: &client,
@@ -104,11 +104,13 @@ impl Job<'_> {
         };
         let followed = async { match follow(&client, &arguments.server.servers).await {} };
         let ended = arguments.drive(&client, future::or(work(&mut job), followed));
-        let exit = end(ended
-            .map(ExitCode::from)
-            .map_err(|problem| Problem { code: problem.code.or(Some(FAILED)), ..problem }));
+        let exit = report_exit(
+            ended
+                .map(ExitCode::from)
+                .map_err(|problem| CommandError { code: problem.code.or(Some(FAILED)), ..problem }),
+        );
         let is_ctrl_c =
-            job.signals.try_recv().ok().or(job.last_signal) == Some(Received { number: SIGINT, is_typed: true });
+            job.signals.try_recv().ok().or(job.last_signal) == Some(ReceivedSignal { number: SIGINT, is_typed: true });
         // A shell aborts its loop or script on Ctrl-C only if this process dies from the signal. Process 1 cannot do
         // that.
         if is_ctrl_c && exit == code(SIGNALLED + SIGINT).into() && std::process::id() != 1 {
@@ -119,7 +121,7 @@ impl Job<'_> {
     }
 
     /// Returns the deadline for a wait that starts now.
-    pub fn give_up(&self) -> Option<Millis> {
+    pub fn deadline(&self) -> Option<Millis> {
         self.timeout_s.map(|seconds| self.client.now().plus(i64::from(seconds) * 1000))
     }
 
@@ -138,25 +140,27 @@ impl Job<'_> {
         &mut self,
         wanted: impl Future<Output = Result<Option<T>, ClientError>>,
         taken: impl FnOnce() -> String,
-    ) -> Result<T, Problem> {
-        let (client, arguments, give_up) = (self.client, self.arguments, self.give_up());
-        let wanted = async { Wait::Over(wanted.await) };
+    ) -> Result<T, CommandError> {
+        let (client, arguments, give_up) = (self.client, self.arguments, self.deadline());
+        let wanted = async { WaitOutcome::Finished(wanted.await) };
         let answered = async {
             let Some(give_up) = give_up else {
-                arguments.complain(client).await;
+                arguments.warn_if_unreachable(client).await;
                 return future::pending().await;
             };
-            client.sleep_until(give_up.plus(ANSWER_MS)).await;
-            Wait::Silent
+            client.sleep_until(give_up.plus(RESPONSE_TIMEOUT_MS)).await;
+            WaitOutcome::Unreachable
         };
-        let signalled = async { Wait::Signal(self.next_signal().await) };
+        let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
         match future::or(pin!(wanted), future::or(pin!(answered), pin!(signalled))).await {
-            Wait::Over(Ok(Some(held))) => Ok(held),
-            Wait::Over(Ok(None)) => Err(Problem::new(TIMED_OUT, taken())),
-            Wait::Over(Err(error)) => Err(error.into()),
-            Wait::Silent => Err(Problem { code: Some(TIMED_OUT), ..arguments.no_answer(client) }),
-            Wait::Signal(signal) => {
-                Err(Problem::new(code(SIGNALLED + signal), "interrupted by a signal while waiting"))
+            WaitOutcome::Finished(Ok(Some(held))) => Ok(held),
+            WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, taken())),
+            WaitOutcome::Finished(Err(error)) => Err(error.into()),
+            WaitOutcome::Unreachable => {
+                Err(CommandError { code: Some(TIMED_OUT), ..arguments.unreachable_error(client) })
+            }
+            WaitOutcome::Signal(signal) => {
+                Err(CommandError::new(code(SIGNALLED + signal), "interrupted by a signal while waiting"))
             }
         }
     }
@@ -168,8 +172,8 @@ impl Job<'_> {
         command: &[String],
         held: &Ephemerals,
         what: &str,
-        mut told: Told,
-    ) -> Result<u8, Problem> {
+        mut told: CommandInput,
+    ) -> Result<u8, CommandError> {
         let client = self.client;
         // This is usually a no-op. But a subscriber or a barrier participant may have waited without renewing the
         // lease.
@@ -177,38 +181,41 @@ impl Job<'_> {
             Ok(is_held) => is_held?,
             Err(code) => return Ok(code),
         };
-        let notice_ms = client.timeout_ms().unwrap_or_default() / NOTICE_PART;
+        let notice_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
         self.has_lost = !is_held || client.now() >= held.held_until().plus(-notice_ms);
         if self.has_lost {
             let advice = "check the ensemble, or raise --session-timeout";
-            return Err(Problem::new(FAILED, format!("cannot renew {what}, so the command was not started; {advice}")));
+            return Err(CommandError::new(
+                FAILED,
+                format!("cannot renew {what}, so the command was not started; {advice}"),
+            ));
         }
         told.variables.push((FENCE, held.token().to_string()));
         let mut is_interrupted = false;
-        let guard = async |running: &Running| {
-            danger(held, notice_ms).await;
+        let guard = async |running: &RunningJob| {
+            until_at_risk(held, notice_ms).await;
             is_interrupted = true;
-            running.order(Order::Forward(Received { number: SIGTERM, is_typed: false }));
+            running.order(SupervisorOrder::Forward(ReceivedSignal { number: SIGTERM, is_typed: false }));
             errln!("{what} was lost or cannot be renewed: sending SIGTERM to the command");
-            danger(held, 0).await;
+            until_at_risk(held, 0).await;
         };
         let report = self.supervise(command, told, held, guard).await?;
         let exit = exit_code(report, command)?;
         self.has_lost = is_interrupted || client.now() >= held.held_until();
         if exit == 0 && !self.has_lost {
-            self.has_lost = matches!(report, Report::Killed(_)) || was_deleted(client, held).await;
+            self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(client, held).await;
         }
-        if self.has_lost && (exit == 0 || matches!(report, Report::Interrupted(_))) {
+        if self.has_lost && (exit == 0 || matches!(report, JobReport::Interrupted(_))) {
             let text = format!("{what} was lost, or not renewed in time, while the command ran");
-            return Err(Problem::new(FAILED, format!("{text}; check whether its work is complete")));
+            return Err(CommandError::new(FAILED, format!("{text}; check whether its work is complete")));
         }
         Ok(exit)
     }
 
     /// Runs a command that holds no resource, and waits for it to exit. Processes that it leaves running are not waited
     /// for.
-    pub async fn command(&mut self, command: &[String], told: Told) -> Result<u8, Problem> {
-        let (direct, report) = Direct::start(command, told).map_err(|error| not_started(command, &error))?;
+    pub async fn command(&mut self, command: &[String], told: CommandInput) -> Result<u8, CommandError> {
+        let (direct, report) = DirectChild::start(command, told).map_err(|error| not_started(command, &error))?;
         exit_code(self.forward_until(report, |signal| direct.forward(signal)).await, command)
     }
 
@@ -220,23 +227,23 @@ impl Job<'_> {
         &mut self,
         command: &[String],
         awaited: Option<&str>,
-        kept: impl Future<Output = Result<u8, Problem>>,
-    ) -> Result<u8, Problem> {
+        kept: impl Future<Output = Result<u8, CommandError>>,
+    ) -> Result<u8, CommandError> {
         let client = self.client;
         let there = async {
             let Some(path) = awaited else { return };
             loop {
-                let happened = client.happened();
-                if !matches!(client.stat(path, true).await, Ok(None)) {
+                let happened = client.change_count();
+                if !matches!(client.exists(path, true).await, Ok(None)) {
                     return;
                 }
-                client.happened_since(happened).await;
+                client.wait_for_change(happened).await;
             }
         };
-        let in_time = future::or(there, client.sleep_until(client.now().plus(ANSWER_MS)));
+        let in_time = future::or(there, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS)));
         let ended = async {
             match self.until_signalled(in_time).await {
-                Ok(()) => self.command(command, Told::default()).await,
+                Ok(()) => self.command(command, CommandInput::default()).await,
                 Err(code) => Ok(code),
             }
         };
@@ -247,31 +254,35 @@ impl Job<'_> {
     async fn supervise(
         &mut self,
         command: &[String],
-        told: Told,
+        told: CommandInput,
         held: &Ephemerals,
-        guard: impl AsyncFnOnce(&Running),
-    ) -> Result<Report, Problem> {
+        guard: impl AsyncFnOnce(&RunningJob),
+    ) -> Result<JobReport, CommandError> {
         let client = self.client;
-        let started = Running::start(command, told, held.held_until());
+        let started = RunningJob::start(command, told, held.held_until());
         let (running, report) =
-            started.map_err(|error| Problem::new(FAILED, format!("cannot start {}: {error}", command[0])))?;
+            started.map_err(|error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0])))?;
         let extending = async {
             while let Some(timeout_ms) = client.timeout_ms() {
                 client.sleep_until(client.now().plus(timeout_ms / DEADLINES_PER_TIMEOUT + 1)).await;
-                running.order(Order::Deadline(held.held_until()));
+                running.order(SupervisorOrder::Deadline(held.held_until()));
             }
             future::pending().await
         };
         let guarding = async {
             future::or(guard(&running), extending).await;
-            running.order(Order::Deadline(Millis::default()));
+            running.order(SupervisorOrder::Deadline(Millis::default()));
             future::pending().await
         };
-        let ended = self.forward_until(report, |signal| running.order(Order::Forward(signal)));
+        let ended = self.forward_until(report, |signal| running.order(SupervisorOrder::Forward(signal)));
         Ok(future::or(pin!(ended), pin!(guarding)).await)
     }
 
-    async fn forward_until(&mut self, report: oneshot::Receiver<Report>, forward: impl Fn(Received)) -> Report {
+    async fn forward_until(
+        &mut self,
+        report: oneshot::Receiver<JobReport>,
+        forward: impl Fn(ReceivedSignal),
+    ) -> JobReport {
         let forwarding = async {
             while let Some(signal) = self.signals.next().await {
                 self.is_signalled |= [SIGINT, SIGTERM, SIGQUIT].contains(&signal.number);
@@ -282,7 +293,8 @@ impl Job<'_> {
         };
         let report = future::or(pin!(forwarding), report).await.expect("the waiting thread always sends a report");
         // Other signals may only request a reload, so they stop this process only if they killed the command.
-        self.is_signalled |= self.last_signal.is_some_and(|signal| report == Report::Ended(SIGNALLED + signal.number));
+        self.is_signalled |=
+            self.last_signal.is_some_and(|signal| report == JobReport::Ended(SIGNALLED + signal.number));
         report
     }
 
@@ -299,13 +311,13 @@ impl Job<'_> {
     }
 
     /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
-    pub async fn farewell(&self, told: impl Future<Output = ()>) {
-        future::or(told, self.client.sleep_until(self.client.now().plus(ANSWER_MS))).await;
+    pub async fn clean_up(&self, told: impl Future<Output = ()>) {
+        future::or(told, self.client.sleep_until(self.client.now().plus(RESPONSE_TIMEOUT_MS))).await;
     }
 }
 
 /// Waits until the lease on `held` is at risk. Znodes that cannot be checked are treated as lost.
-async fn danger(held: &Ephemerals, notice_ms: i64) {
+async fn until_at_risk(held: &Ephemerals, notice_ms: i64) {
     if let Err(error) = held.in_danger(notice_ms).await {
         errln!("error: {error}");
     }
@@ -316,23 +328,23 @@ async fn danger(held: &Ephemerals, notice_ms: i64) {
 async fn was_deleted(client: &Client, held: &Ephemerals) -> bool {
     let deleted = async { future::zip(client.sync(&held.paths()[0]), held.exist(false)).await.1 == Ok(false) };
     let unanswered = async {
-        client.sleep_until(held.held_until().min(client.now().plus(ANSWER_MS))).await;
+        client.sleep_until(held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS))).await;
         false
     };
     matches!(client.state(), State::Connected { .. }) && future::or(unanswered, deleted).await
 }
 
-fn exit_code(report: Report, command: &[String]) -> Result<u8, Problem> {
+fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> {
     match report {
-        Report::Ended(exit) | Report::Killed(exit) => Ok(code(exit)),
-        Report::Interrupted(signal) => Ok(code(SIGNALLED + signal)),
-        Report::NotStarted(number) => Err(not_started(command, &io::Error::from_raw_os_error(number))),
+        JobReport::Ended(exit) | JobReport::Killed(exit) => Ok(code(exit)),
+        JobReport::Interrupted(signal) => Ok(code(SIGNALLED + signal)),
+        JobReport::NotStarted(number) => Err(not_started(command, &io::Error::from_raw_os_error(number))),
     }
 }
 
-fn not_started(command: &[String], error: &io::Error) -> Problem {
+fn not_started(command: &[String], error: &io::Error) -> CommandError {
     let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_STARTED };
-    Problem::new(code, format!("{}: {error}", command[0]))
+    CommandError::new(code, format!("{}: {error}", command[0]))
 }
 
 fn code(code: i32) -> u8 {

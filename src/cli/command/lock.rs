@@ -7,7 +7,7 @@ use recipe::lock::{Lock, Mode};
 use recipe::stripes::{STRIPES_MAX, stripe};
 
 use super::client_arguments::node_path;
-use super::job::{Job, Told, owner};
+use super::job::{CommandInput, Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
 /// Run a command while holding a distributed lock.
@@ -63,7 +63,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     Job::run(&arguments.client, arguments.timeout, async |job| {
         let mode = if arguments.shared { Mode::Shared } else { Mode::Exclusive };
         let (client, root) = (job.client, arguments.client.path(&arguments.path));
-        let (stripes, give_up) = (arguments.stripes.zip(arguments.key.as_deref()), job.give_up());
+        let (stripes, give_up) = (arguments.stripes.zip(arguments.key.as_deref()), job.deadline());
         let acquired = async {
             let path = match stripes {
                 Some((count, key)) => stripe(client, &root, count, key).await?,
@@ -73,8 +73,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         };
         let held =
             job.wait(acquired, || format!("timed out: another client holds the lock {}", arguments.path)).await?;
-        let ended = job.command_while(&arguments.command, &held, &arguments.path, Told::default()).await;
-        job.farewell(held.remove()).await;
+        let ended = job.command_while(&arguments.command, &held, &arguments.path, CommandInput::default()).await;
+        job.clean_up(held.remove()).await;
         ended
     })
 }

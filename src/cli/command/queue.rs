@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use output::answer::{is_answer_lost, is_reader_gone, print_item};
+use output::answer::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
 use recipe::queue::{Item, PRIORITY, PRIORITY_MAX, Queue};
 
 use super::client_arguments::node_path;
 use super::input::{Input, read_input};
-use super::job::{Job, Told, owner};
+use super::job::{CommandInput, Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
 const CLAIM_LOST: &str = "the claim on the item was lost before the item was removed; it may be delivered again";
@@ -41,7 +41,7 @@ enum Action {
     /// Add items to the queue atomically.
     Push {
         #[command(flatten)]
-        place: Place,
+        place: QueuePath,
         #[command(flatten)]
         input: Input,
         /// Priority of the items. Lower values are taken first.
@@ -51,7 +51,7 @@ enum Action {
     /// Remove the next item and print it.
     Pop {
         #[command(flatten)]
-        place: Place,
+        place: QueuePath,
         /// Maximum time to wait for an item, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
@@ -59,7 +59,7 @@ enum Action {
     /// Run a command with the next item on its standard input. If the command fails, the item returns to the queue.
     Take {
         #[command(flatten)]
-        place: Place,
+        place: QueuePath,
         /// Maximum time to wait for an item, in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u32>,
@@ -71,11 +71,11 @@ enum Action {
         command: Vec<String>,
     },
     /// List the items in delivery order, with their priority, sequence number and state (waits or taken).
-    List(Place),
+    List(QueuePath),
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct QueuePath {
     /// Path of the queue's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
@@ -102,7 +102,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             let mut queue = Queue::new(job.client, &client.path(&place.path), &owner());
             let item = next(job, &mut queue, &place.path).await?;
             print_item(&item.data);
-            if is_answer_lost() || is_reader_gone() {
+            if is_output_lost() || is_pipe_closed() {
                 item.put_back().await;
                 return Ok(1);
             }
@@ -112,7 +112,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             let mut queue = Queue::new(job.client, &client.path(&place.path), &owner());
             loop {
                 let item = next(job, &mut queue, &place.path).await?;
-                let told = Told { input: Some(item.data.clone()), ..Told::default() };
+                let told = CommandInput { input: Some(item.data.clone()), ..CommandInput::default() };
                 let ended = job.command_while(command, &item.taken, "the item", told).await;
                 if let Err(problem) = &ended
                     && *each
@@ -126,7 +126,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                     }
                 }
                 if !matches!(ended, Ok(0)) {
-                    job.farewell(item.put_back()).await;
+                    job.clean_up(item.put_back()).await;
                     return ended;
                 }
                 let is_last = !each || job.is_signalled();
@@ -141,7 +141,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, super::client_arguments::Problem> {
-    let give_up = job.give_up();
+async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, super::client_arguments::CommandError> {
+    let give_up = job.deadline();
     job.wait(queue.take(give_up), || format!("timed out: no item is available in {path}")).await
 }

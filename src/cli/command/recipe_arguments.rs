@@ -14,7 +14,7 @@ use tree::acl::perms;
 
 use super::client_arguments::ClientArguments;
 use crate::show::parse_acl;
-use crate::walk::owned;
+use crate::walk::owned_acl;
 
 /// [`ClientArguments`] whose `acl` comes from the command line.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ struct RecipeOptions {
 }
 
 fn acl_list(text: &str) -> Result<AclList, String> {
-    Ok(parse_acl(text)?.into_iter().map(owned).collect())
+    Ok(parse_acl(text)?.into_iter().map(owned_acl).collect())
 }
 
 impl Args for RecipeArguments {

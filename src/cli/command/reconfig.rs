@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use clap::Args;
 use client::error::ClientError;
 use client::handle::Client;
-use client::members::{self, Outlook, Verdict};
+use client::members::{self, ReconfigPrediction, ReconfigPreview};
 use output::{errln, outln};
-use zab::change::Change;
+use zab::change::MembershipChange;
 
-use super::client_arguments::{ClientArguments, Problem};
+use super::client_arguments::{ClientArguments, CommandError};
 use super::exit::Exit;
 
 /// The minimum number of voters after a change. A single voter would treat itself as a standalone server.
@@ -62,22 +62,26 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
     let (add, remove) = (arguments.add.join(","), arguments.remove.join(","));
     let given = |text: &'_ str| !text.is_empty();
-    let change = Change {
+    let change = MembershipChange {
         joining: Some(&*add).filter(|text| given(text)),
         leaving: Some(&*remove).filter(|text| given(text)),
         members: listed.as_deref(),
     };
-    arguments.client.run(async |client| carry_out(arguments, client, &change).await)
+    arguments.client.run(async |client| apply_or_preview(arguments, client, &change).await)
 }
 
-async fn carry_out(arguments: &Arguments, client: &Client, change: &Change<'_>) -> Result<ExitCode, Problem> {
+async fn apply_or_preview(
+    arguments: &Arguments,
+    client: &Client,
+    change: &MembershipChange<'_>,
+) -> Result<ExitCode, CommandError> {
     if arguments.dry_run {
         let now = members::current(client).await?;
-        let objections = members::objections(client, change, &now, arguments.if_version).await?;
-        let survey = members::survey(&arguments.client.server.servers, &now);
-        let outlook = Outlook::new(now, change, VOTERS_MIN, survey, objections);
+        let objections = members::preflight(client, change, &now, arguments.if_version).await?;
+        let survey = members::query_leader(&arguments.client.server.servers, &now);
+        let outlook = ReconfigPreview::new(now, change, VOTERS_MIN, survey, objections);
         outln!("{outlook}");
-        let is_refused = matches!(outlook.verdict(), Verdict::Refused(_));
+        let is_refused = matches!(outlook.predict(), ReconfigPrediction::Refused(_));
         return Ok(if is_refused { Exit::Unexpected } else { Exit::Success }.into());
     }
     let changed = members::change(client, change, arguments.if_version).await.map_err(explain)?;
@@ -85,9 +89,9 @@ async fn carry_out(arguments: &Arguments, client: &Client, change: &Change<'_>) 
     Ok(Exit::Success.into())
 }
 
-fn explain(error: ClientError) -> Problem {
+fn explain(error: ClientError) -> CommandError {
     match error {
-        ClientError::Refused { code, .. } => Problem::from(format!("refused: {}", members::explain(code))),
+        ClientError::Refused { code, .. } => CommandError::from(format!("refused: {}", members::explain(code))),
         error => error.into(),
     }
 }

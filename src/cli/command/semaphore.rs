@@ -6,7 +6,7 @@ use clap::Args;
 use recipe::semaphore::{Layout, Semaphore};
 
 use super::client_arguments::node_path;
-use super::job::{Job, Told, owner};
+use super::job::{CommandInput, Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
 /// Run a command while holding one of a limited number of leases.
@@ -44,13 +44,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let layout = if arguments.kazoo { Layout::Kazoo } else { Layout::Curator };
         let path = arguments.client.path(&arguments.path);
         let semaphore = Semaphore::new(job.client, &path, arguments.leases, layout, &owner());
-        let give_up = job.give_up();
+        let give_up = job.deadline();
         let lease = job
             .wait(semaphore.acquire(give_up), || format!("timed out: all leases of {} are taken", arguments.path))
             .await?;
         let what = format!("the lease of {}", arguments.path);
-        let ended = job.command_while(&arguments.command, &lease, &what, Told::default()).await;
-        job.farewell(lease.remove()).await;
+        let ended = job.command_while(&arguments.command, &lease, &what, CommandInput::default()).await;
+        job.clean_up(lease.remove()).await;
         ended
     })
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use client::connect_string::Address;
-use client::survey::{ServerFacts, facts, survey};
+use client::survey::{ServerStats, server_stats, survey};
 use client::{members, secure};
 use futures_lite::future;
 use output::{errln, outln};
@@ -41,7 +41,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
     if !arguments.all {
-        return future::block_on(ask(arguments, named));
+        return future::block_on(print_status(arguments, named));
     }
     if secure::settings().is_some() {
         errln!(
@@ -60,12 +60,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             errln!("warning: the member list lacks the client address of some members; list them in --server");
         }
         // A standalone server has no member list.
-        Ok(ask(arguments, if members.is_empty() { named } else { &members }).await)
+        Ok(print_status(arguments, if members.is_empty() { named } else { &members }).await)
     })
 }
 
-async fn ask(arguments: &Arguments, servers: &[Address]) -> ExitCode {
-    let answers = survey(servers, facts).await;
+async fn print_status(arguments: &Arguments, servers: &[Address]) -> ExitCode {
+    let answers = survey(servers, server_stats).await;
     let last = answers.iter().flatten().map(|server| server.zxid).max().unwrap_or_default();
     let does_serve = answers.iter().all(|answer| answer.as_ref().is_ok_and(|server| !server.mode.is_empty()));
     let mut rows = Vec::new();
@@ -88,16 +88,16 @@ async fn ask(arguments: &Arguments, servers: &[Address]) -> ExitCode {
     if does_serve { Exit::Success } else { Exit::Unexpected }.into()
 }
 
-fn mode(server: &ServerFacts) -> &str {
+fn mode(server: &ServerStats) -> &str {
     if server.mode.is_empty() { "not serving" } else { &server.mode }
 }
 
 /// Returns how many transactions `server` lags behind the newest zxid `last`, or `None` if their epochs differ.
-fn behind(server: &ServerFacts, last: u64) -> Option<u64> {
+fn behind(server: &ServerStats, last: u64) -> Option<u64> {
     (server.zxid >> 32 == last >> 32).then_some(last - server.zxid)
 }
 
-fn row(address: &Address, server: &ServerFacts, last: u64) -> Vec<String> {
+fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
     let sessions = server.monitored.get("global_sessions").cloned().unwrap_or_else(|| "-".to_owned());
     let disk = server.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
     vec![
@@ -112,7 +112,7 @@ fn row(address: &Address, server: &ServerFacts, last: u64) -> Vec<String> {
     ]
 }
 
-fn as_json(address: &Address, server: &ServerFacts, last: u64) -> serde_json::Value {
+fn as_json(address: &Address, server: &ServerStats, last: u64) -> serde_json::Value {
     json!({
         "server": address.to_string(),
         "mode": Some(&server.mode).filter(|mode| !mode.is_empty()),

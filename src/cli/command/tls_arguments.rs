@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use client::secure;
-use tls::settings::{ClientAuth, Contents, Rules, client, identities};
+use tls::settings::{ClientAuth, StoreContents, TlsRules, client, identities};
 use tls::store::{self, Store};
 use tls::verify::explain_to_client;
 
@@ -28,7 +28,7 @@ pub struct TlsArguments {
 impl TlsArguments {
     /// Returns whether a TLS option was given on the command line. Environment variables are ignored, because they may
     /// be set for other commands.
-    pub fn is_asked_for(&self) -> bool {
+    pub fn is_on_command_line(&self) -> bool {
         let is_typed = |given: &Option<PathBuf>, variable| given.is_some() && std::env::var_os(variable).is_none();
         is_typed(&self.tls, "RINGKEEPER_TLS") || is_typed(&self.tls_key, "RINGKEEPER_TLS_KEY")
     }
@@ -56,8 +56,8 @@ impl TlsArguments {
             Some(file) => identities(open(file)?).map_err(|error| about(file, error))?,
             None => Vec::new(),
         };
-        let rules = Rules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
-        let contents = Contents { identities: own, trusted: trusted_by_us };
+        let rules = TlsRules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
+        let contents = StoreContents { identities: own, trusted: trusted_by_us };
         let settings = Arc::new(client(&contents, &rules, true).map_err(|error| error.to_string())?);
         secure::enable(move || Arc::clone(&settings), explain_to_client);
         Ok(())

@@ -4,19 +4,19 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::error::ClientError;
-use output::answer::{is_answer_lost, is_reader_gone, print_item};
+use output::answer::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
-use recipe::topic::{KEPT, Message, Retention, Subscription, Topic};
+use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
 use serde_json::json;
 
-use super::client_arguments::{ClientArguments, Problem, node_path};
+use super::client_arguments::{ClientArguments, CommandError, node_path};
 use super::input::{Input, read_input};
-use super::job::{Job, Told};
+use super::job::{CommandInput, Job};
 use super::recipe_arguments::RecipeArguments;
 
 /// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
 /// every message.
-const CONFIRMED_TOGETHER: i64 = 100;
+const CONFIRM_BATCH_LEN: i64 = 100;
 
 /// Publish messages to a topic, and subscribe to them.
 ///
@@ -42,11 +42,11 @@ enum Action {
     /// Publish messages, and print the offset of each.
     Publish {
         #[command(flatten)]
-        place: Place,
+        place: TopicPath,
         #[command(flatten)]
         input: Input,
         /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
-        #[arg(long, value_name = "N", default_value_t = KEPT, value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(long, value_name = "N", default_value_t = RETAINED_DEFAULT, value_parser = clap::value_parser!(u32).range(1..))]
         keep: u32,
         /// Also delete messages older than this many seconds. By default, only --keep limits retention.
         #[arg(long, value_name = "SECONDS")]
@@ -59,15 +59,15 @@ enum Action {
 #[derive(Debug, Args)]
 struct Subscribe {
     #[command(flatten)]
-    place: Place,
+    place: TopicPath,
     /// Subscriber name. Its offset is saved, so the next run resumes after the last processed message. Only one process
     /// can use a name at a time.
     #[arg(long = "as", value_name = "NAME", value_parser = reader_name)]
     name: Option<String>,
     /// Where to start: first (the oldest retained message), next (the next new message), or an offset. [default: the
     /// saved offset of --as, or next]
-    #[arg(long, value_name = "POSITION", value_parser = begin)]
-    from: Option<Begin>,
+    #[arg(long, value_name = "POSITION", value_parser = start_position)]
+    from: Option<StartPosition>,
     /// Exit after this many messages.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
@@ -84,24 +84,26 @@ struct Subscribe {
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct TopicPath {
     /// Path of the topic's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Begin {
+enum StartPosition {
     First,
     Next,
     At(i64),
 }
 
-fn begin(text: &str) -> Result<Begin, &'static str> {
+fn start_position(text: &str) -> Result<StartPosition, &'static str> {
     match text {
-        "first" => Ok(Begin::First),
-        "next" => Ok(Begin::Next),
-        number => number.parse().ok().filter(|at| *at >= 0).map(Begin::At).ok_or("expected first, next, or an offset"),
+        "first" => Ok(StartPosition::First),
+        "next" => Ok(StartPosition::Next),
+        number => {
+            number.parse().ok().filter(|at| *at >= 0).map(StartPosition::At).ok_or("expected first, next, or an offset")
+        }
     }
 }
 
@@ -131,22 +133,22 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-async fn subscribe(job: &mut Job<'_>, client: &ClientArguments, wish: &Subscribe) -> Result<u8, Problem> {
+async fn subscribe(job: &mut Job<'_>, client: &ClientArguments, wish: &Subscribe) -> Result<u8, CommandError> {
     let topic = Topic::new(job.client, &client.path(&wish.place.path), Retention::default());
     let mut place = match &wish.name {
         Some(name) => {
             let (taken, give_up) =
-                (|| format!("timed out: another subscriber is using the name {name}"), job.give_up());
+                (|| format!("timed out: another subscriber is using the name {name}"), job.deadline());
             Some(job.wait(topic.subscribe(name, give_up), taken).await?)
         }
         None => None,
     };
     let range = job.wait(async { topic.range().await.map(Some) }, String::new).await?;
     let mut next = match (wish.from, place.as_ref().and_then(|place| place.next)) {
-        (Some(Begin::First), _) => range.0,
-        (Some(Begin::At(at)), _) => at,
+        (Some(StartPosition::First), _) => range.0,
+        (Some(StartPosition::At(at)), _) => at,
         (None, Some(next)) => next,
-        (Some(Begin::Next) | None, _) => range.1,
+        (Some(StartPosition::Next) | None, _) => range.1,
     };
     if let Some(place) = &mut place {
         // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
@@ -155,7 +157,7 @@ async fn subscribe(job: &mut Job<'_>, client: &ClientArguments, wish: &Subscribe
     let ended = read(job, &topic, wish, &mut next, &mut place).await;
     if let Some(mut place) = place {
         confirm(job, &mut place, next).await?;
-        job.farewell(place.held.remove()).await;
+        job.clean_up(place.held.remove()).await;
     }
     ended
 }
@@ -168,10 +170,10 @@ async fn read(
     wish: &Subscribe,
     next: &mut i64,
     place: &mut Option<Subscription>,
-) -> Result<u8, Problem> {
+) -> Result<u8, CommandError> {
     let mut count = 0;
     while wish.count.is_none_or(|max| count < max) {
-        let give_up = job.give_up();
+        let give_up = job.deadline();
         let message = match job.until_signalled(topic.read(*next, give_up)).await {
             Ok(message) => message?,
             Err(code) => return Ok(code),
@@ -179,13 +181,13 @@ async fn read(
         let Some(message) = message else { return Ok(0) };
         if wish.command.is_empty() {
             show(&message, wish.json);
-            if is_answer_lost() || is_reader_gone() {
+            if is_output_lost() || is_pipe_closed() {
                 // The offset is not advanced, so the message is delivered again.
-                return Ok(u8::from(is_answer_lost()));
+                return Ok(u8::from(is_output_lost()));
             }
         } else {
             let variables = vec![("RINGKEEPER_OFFSET", message.offset.to_string())];
-            let told = Told { input: Some(message.data), variables };
+            let told = CommandInput { input: Some(message.data), variables };
             let ended = match &place {
                 Some(place) => job.command_while(&wish.command, &place.held, "the subscription", told).await,
                 None => job.command(&wish.command, told).await,
@@ -197,7 +199,7 @@ async fn read(
         *next = message.offset + 1;
         count += 1;
         if let Some(place) = place {
-            let is_enough = *next - place.next.unwrap_or_default() >= CONFIRMED_TOGETHER;
+            let is_enough = *next - place.next.unwrap_or_default() >= CONFIRM_BATCH_LEN;
             if !wish.command.is_empty() || is_enough || topic.range().await?.1 <= *next {
                 confirm(job, place, *next).await?;
             }
@@ -209,16 +211,16 @@ async fn read(
     Ok(0)
 }
 
-async fn confirm(job: &mut Job<'_>, place: &mut Subscription, next: i64) -> Result<(), Problem> {
+async fn confirm(job: &mut Job<'_>, place: &mut Subscription, next: i64) -> Result<(), CommandError> {
     if place.next == Some(next) {
         return Ok(());
     }
     match job.until_signalled(place.confirm(next)).await {
-        Ok(Err(ClientError::Over)) => {
-            Err(Problem::from("the subscription was lost: another subscriber may be using this name now".to_owned()))
-        }
+        Ok(Err(ClientError::SessionExpired)) => Err(CommandError::from(
+            "the subscription was lost: another subscriber may be using this name now".to_owned(),
+        )),
         Ok(confirmed) => Ok(confirmed?),
-        Err(code) => Err(Problem::new(
+        Err(code) => Err(CommandError::new(
             code,
             "interrupted before the offset was saved: the last messages will be delivered again",
         )),

@@ -30,12 +30,12 @@ use crate::words::quoted;
 /// Timeout for fetching the names for a completion, in ms.
 pub const COMPLETION_MS: i64 = 250;
 /// Maximum number of completions offered.
-const OFFERED_MAX: usize = 1_000;
+const COMPLETIONS_MAX: usize = 1_000;
 /// Maximum number of lines in the history file.
 const HISTORY_MAX: usize = 1_000;
 
 /// A message from the editor thread to the shell.
-pub enum Typed {
+pub enum EditorEvent {
     /// The user entered a line.
     Line(String),
     /// The user discarded the line with Ctrl-C.
@@ -54,7 +54,7 @@ pub enum Typed {
 /// The shell's handle to the editor thread.
 pub struct Editor {
     prompts: threads::Sender<String>,
-    typed: RefCell<mpsc::UnboundedReceiver<Typed>>,
+    typed: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
     /// Prints above the line being edited. `None` if the terminal does not support that.
     printer: RefCell<Option<Box<dyn ExternalPrinter + Send>>>,
 }
@@ -73,7 +73,7 @@ impl Editor {
                 errln!("error: the terminal cannot be used: {problem}");
             }
             // If the send fails, the shell has already exited.
-            let _ = end.unbounded_send(Typed::End);
+            let _ = end.unbounded_send(EditorEvent::End);
         })?;
         Ok(Editor { prompts, typed: RefCell::new(typed), printer: RefCell::new(printer.recv().ok()) })
     }
@@ -86,8 +86,8 @@ impl Editor {
 
     /// Waits for the next event from the editor.
     #[expect(clippy::await_holding_refcell_ref, reason = "only one task waits for events")]
-    pub async fn typed(&self) -> Typed {
-        self.typed.borrow_mut().next().await.unwrap_or(Typed::End)
+    pub async fn next_event(&self) -> EditorEvent {
+        self.typed.borrow_mut().next().await.unwrap_or(EditorEvent::End)
     }
 
     /// Prints `text` above the line being edited.
@@ -102,18 +102,18 @@ impl Editor {
 
 fn edit(
     prompts: &threads::Receiver<String>,
-    typed: mpsc::UnboundedSender<Typed>,
+    typed: mpsc::UnboundedSender<EditorEvent>,
     give: threads::Sender<Box<dyn ExternalPrinter + Send>>,
 ) -> Result<(), ReadlineError> {
     let settings = rustyline::Config::builder().max_history_size(HISTORY_MAX)?.auto_add_history(false).build();
-    let mut editor: rustyline::Editor<Names, DefaultHistory> = rustyline::Editor::with_config(settings)?;
+    let mut editor: rustyline::Editor<ShellHelper, DefaultHistory> = rustyline::Editor::with_config(settings)?;
     if let Ok(printer) = editor.create_external_printer() {
         let _ = give.send(Box::new(printer));
     }
     // Unblock `Editor::start` if there is no printer.
     drop(give);
     let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
-    editor.set_helper(Some(Names { typed: typed.clone(), has_colours }));
+    editor.set_helper(Some(ShellHelper { typed: typed.clone(), has_colours }));
     let kept = history_file();
     if let Some(kept) = &kept {
         // The file does not exist on first use.
@@ -123,7 +123,7 @@ fn edit(
         let line = match editor.readline(&prompt) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => {
-                let _ = typed.unbounded_send(Typed::Interrupted);
+                let _ = typed.unbounded_send(EditorEvent::Interrupted);
                 continue;
             }
             Err(ReadlineError::Eof) => break,
@@ -136,7 +136,7 @@ fn edit(
                 let _ = editor.append_history(kept);
             }
         }
-        if typed.unbounded_send(Typed::Line(line)).is_err() {
+        if typed.unbounded_send(EditorEvent::Line(line)).is_err() {
             break;
         }
     }
@@ -152,12 +152,12 @@ fn history_file() -> Option<PathBuf> {
 }
 
 /// Completes commands, and paths from the live tree.
-struct Names {
-    typed: mpsc::UnboundedSender<Typed>,
+struct ShellHelper {
+    typed: mpsc::UnboundedSender<EditorEvent>,
     has_colours: bool,
 }
 
-impl Completer for Names {
+impl Completer for ShellHelper {
     type Candidate = Pair;
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
@@ -174,28 +174,28 @@ impl Completer for Names {
         let (answer, names) = threads::channel();
         let parent = if parent.is_empty() { "/" } else { parent }.to_owned();
         let base = parent.trim_end_matches('/').to_owned();
-        if self.typed.unbounded_send(Typed::Asks { parent, answer }).is_err() {
+        if self.typed.unbounded_send(EditorEvent::Asks { parent, answer }).is_err() {
             return Ok((begin, Vec::new()));
         }
         let limit = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
         let mut names = names.recv_timeout(limit).unwrap_or_default();
         names.retain(|one| one.starts_with(name));
         names.sort_unstable();
-        names.truncate(OFFERED_MAX);
+        names.truncate(COMPLETIONS_MAX);
         Ok((begin, names.iter().map(|name| pair(name, quoted(&format!("{base}/{name}")))).collect()))
     }
 }
 
-impl Highlighter for Names {
+impl Highlighter for ShellHelper {
     fn highlight_prompt<'b, 's: 'b, 'p: 'b>(&'s self, prompt: &'p str, _: bool) -> Cow<'b, str> {
         if self.has_colours { Cow::Owned(format!("\x1b[2m{prompt}\x1b[0m")) } else { Cow::Borrowed(prompt) }
     }
 }
 
-impl Hinter for Names {
+impl Hinter for ShellHelper {
     type Hint = String;
 }
 
-impl Validator for Names {}
+impl Validator for ShellHelper {}
 
-impl Helper for Names {}
+impl Helper for ShellHelper {}

@@ -95,7 +95,7 @@ impl Backend {
     }
 
     /// Returns whether this backend has fewer open requests than `other`, relative to weight.
-    fn is_freer(&self, other: &Backend, now: Millis) -> bool {
+    fn is_less_loaded(&self, other: &Backend, now: Millis) -> bool {
         self.open * other.share(now) < other.open * self.share(now)
     }
 }
@@ -156,13 +156,13 @@ impl Balancer {
     /// Returns `None` if no backend is up.
     pub fn pick(&mut self, key: &[u8], now: Millis, random: &mut impl Rng) -> Option<&str> {
         let at = match self.policy {
-            Policy::RoundRobin => self.next_in_turn(now),
+            Policy::RoundRobin => self.next_round_robin(now),
             Policy::Random => self.draw(now, random, None),
-            Policy::LeastConnections => self.freest(now, random),
+            Policy::LeastConnections => self.least_loaded(now, random),
             Policy::TwoChoices => {
                 let one = self.draw(now, random, None)?;
                 let other = self.draw(now, random, Some(one)).unwrap_or(one);
-                Some(if self.backends[other].is_freer(&self.backends[one], now) { other } else { one })
+                Some(if self.backends[other].is_less_loaded(&self.backends[one], now) { other } else { one })
             }
             Policy::Crc32 | Policy::Md5 | Policy::Bounded => self.by_key(key, now),
         }?;
@@ -179,7 +179,7 @@ impl Balancer {
 
     /// Smooth weighted round robin. Every backend earns its share as credit, and the one with the most credit is chosen
     /// and charged the total. A heavier backend is chosen more often, interleaved with the others.
-    fn next_in_turn(&mut self, now: Millis) -> Option<usize> {
+    fn next_round_robin(&mut self, now: Millis) -> Option<usize> {
         let mut total = 0;
         for backend in &mut self.backends {
             let share = backend.share(now).cast_signed();
@@ -208,10 +208,13 @@ impl Balancer {
     }
 
     /// Chooses the least loaded backend. Ties are broken at random.
-    fn freest(&self, now: Millis, random: &mut impl Rng) -> Option<usize> {
+    fn least_loaded(&self, now: Millis, random: &mut impl Rng) -> Option<usize> {
         let first = self.draw(now, random, None)?;
         let able = (0..self.backends.len()).filter(|at| self.backends[*at].share(now) > 0);
-        Some(able.fold(first, |best, at| if self.backends[at].is_freer(&self.backends[best], now) { at } else { best }))
+        Some(able.fold(
+            first,
+            |best, at| if self.backends[at].is_less_loaded(&self.backends[best], now) { at } else { best },
+        ))
     }
 
     fn by_key(&self, key: &[u8], now: Millis) -> Option<usize> {
@@ -226,7 +229,7 @@ impl Balancer {
             let has_room = || backend.open < ((open + 1) * share * LOAD_MAX_PERCENT).div_ceil(total * 100);
             is_back && (self.policy != Policy::Bounded || has_room())
         };
-        let in_order = self.ring.from(key);
+        let in_order = self.ring.backends_for(key);
         let mut able = in_order.iter().copied().filter(may_take);
         // If no backend qualifies because all are ramping up, use the first that is up.
         able.next().or_else(|| in_order.into_iter().find(|at| self.backends[*at].share(now) > 0))

@@ -48,7 +48,7 @@ impl Ring {
             }
             backends = at + 1;
         }
-        Ring::of(Hash::Crc32, points, backends)
+        Ring::from_points(Hash::Crc32, points, backends)
     }
 
     /// Builds the ring that libketama uses.
@@ -63,10 +63,10 @@ impl Ring {
                 points.extend(digest.chunks_exact(4).map(|four| (little_endian(four), at)));
             }
         }
-        Ring::of(Hash::Md5, points, list.len())
+        Ring::from_points(Hash::Md5, points, list.len())
     }
 
-    fn of(hash: Hash, mut points: Vec<(u32, usize)>, backends: usize) -> Ring {
+    fn from_points(hash: Hash, mut points: Vec<(u32, usize)>, backends: usize) -> Ring {
         points.sort_unstable();
         // Keep only one of several equal points.
         points.dedup_by_key(|(point, _)| *point);
@@ -74,7 +74,7 @@ impl Ring {
     }
 
     /// Returns the backend indices in order of preference for `key`.
-    pub fn from(&self, key: &[u8]) -> Vec<usize> {
+    pub fn backends_for(&self, key: &[u8]) -> Vec<usize> {
         let hash = match self.hash {
             Hash::Crc32 => crc32fast::hash(key),
             Hash::Md5 => little_endian(&Md5::digest(key)[..4]),
@@ -117,6 +117,6 @@ mod tests {
     #[test]
     fn keys_go_where_nginx_sends_them() {
         let ring = Ring::crc32([("10.0.0.1:8080", 1), ("10.0.0.2:8080", 1), ("10.0.0.3:8080", 1)].into_iter());
-        assert_eq!(["user1", "user2", "user42"].map(|key| ring.from(key.as_bytes())[0]), [0, 2, 2]);
+        assert_eq!(["user1", "user2", "user42"].map(|key| ring.backends_for(key.as_bytes())[0]), [0, 2, 2]);
     }
 }

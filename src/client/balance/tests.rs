@@ -10,18 +10,18 @@ use super::*;
 const NAMES: [&str; 5] = ["a:1", "b:1", "c:1", "d:1", "e:1"];
 const PICKS: u64 = 20_000;
 
-struct Bench {
+struct Fixture {
     balancer: Balancer,
     random: SmallRng,
     now: Millis,
 }
 
-impl Bench {
-    fn new(policy: Policy, weights: &[u32]) -> Bench {
+impl Fixture {
+    fn new(policy: Policy, weights: &[u32]) -> Fixture {
         let mut balancer = Balancer::new(policy);
         let list: Vec<(&str, u32)> = NAMES.into_iter().zip(weights.iter().copied()).collect();
         balancer.replace(&list);
-        Bench { balancer, random: SmallRng::seed_from_u64(7), now: Millis::new(1_000_000) }
+        Fixture { balancer, random: SmallRng::seed_from_u64(7), now: Millis::new(1_000_000) }
     }
 
     fn pick(&mut self, key: u64) -> Option<String> {
@@ -55,9 +55,9 @@ fn is_near(found: u64, wanted: u64, percent: u64) -> bool {
 }
 
 #[test]
-fn each_gets_its_weight() {
+fn requests_are_distributed_by_weight() {
     every_policy(|policy| {
-        let picked = Bench::new(policy, &[1, 1, 2]).spread(true);
+        let picked = Fixture::new(policy, &[1, 1, 2]).spread(true);
         // Ring points are pseudo-random, with only 160 per unit of weight, so the tolerance is wider.
         let percent = if matches!(policy, Policy::Crc32 | Policy::Md5 | Policy::Bounded) { 27 } else { 5 };
         for (name, share) in [("a:1", 1), ("b:1", 1), ("c:1", 2)] {
@@ -67,9 +67,9 @@ fn each_gets_its_weight() {
 }
 
 #[test]
-fn who_is_down_gets_nothing_and_comes_back_gently() {
+fn a_down_backend_gets_no_requests_and_ramps_up_after_recovery() {
     every_policy(|policy| {
-        let mut bench = Bench::new(policy, &[1, 1, 1]);
+        let mut bench = Fixture::new(policy, &[1, 1, 1]);
         let before = bench.spread(false)["b:1"];
         bench.balancer.mark("b:1", false, bench.now);
         assert_eq!(bench.spread(false).get("b:1"), None, "{policy:?}");
@@ -87,9 +87,9 @@ fn who_is_down_gets_nothing_and_comes_back_gently() {
 }
 
 #[test]
-fn only_the_keys_of_who_goes_move() {
+fn only_the_keys_of_a_removed_backend_move() {
     for policy in [Policy::Crc32, Policy::Md5] {
-        let mut bench = Bench::new(policy, &[1; 5]);
+        let mut bench = Fixture::new(policy, &[1; 5]);
         let before = bench.owners();
         bench.balancer.replace(&NAMES[..4].iter().map(|name| (*name, 1)).collect::<Vec<_>>());
         let after = bench.owners();
@@ -98,7 +98,7 @@ fn only_the_keys_of_who_goes_move() {
         moved.for_each(|(before, _)| if before == "e:1" { own += 1 } else { others += 1 });
         assert!(own > 0 && others == 0, "{policy:?}: {own} and {others}");
         // Marking a backend down moves the same keys as removing it, and marking it up moves them back.
-        let mut marked = Bench::new(policy, &[1; 5]);
+        let mut marked = Fixture::new(policy, &[1; 5]);
         marked.balancer.mark("e:1", false, marked.now);
         assert_eq!(marked.owners(), after);
         marked.balancer.mark("e:1", true, marked.now);
@@ -109,7 +109,7 @@ fn only_the_keys_of_who_goes_move() {
 
 #[test]
 fn a_bounded_load_is_bounded() {
-    let mut bench = Bench::new(Policy::Bounded, &[1; 5]);
+    let mut bench = Fixture::new(Policy::Bounded, &[1; 5]);
     // All requests use the same key and stay open.
     let mut picked: BTreeMap<String, u64> = BTreeMap::new();
     (0..1000).for_each(|_| *picked.entry(bench.pick(1).unwrap()).or_default() += 1);
@@ -117,15 +117,15 @@ fn a_bounded_load_is_bounded() {
 }
 
 #[test]
-fn two_choices_keep_the_fullest_low() {
-    let fullest = |policy| *Bench::new(policy, &[1; 5]).spread(true).values().max().unwrap() - PICKS / 5;
+fn two_choices_reduce_the_maximum_load() {
+    let fullest = |policy| *Fixture::new(policy, &[1; 5]).spread(true).values().max().unwrap() - PICKS / 5;
     let (two, one) = (fullest(Policy::TwoChoices), fullest(Policy::Random));
     assert!(two * 5 < one, "{two} above the average, {one} with one choice");
 }
 
 #[test]
-fn a_round_visits_the_heavy_often_but_not_in_a_row() {
-    let mut bench = Bench::new(Policy::RoundRobin, &[1, 1, 2]);
+fn round_robin_interleaves_a_heavy_backend() {
+    let mut bench = Fixture::new(Policy::RoundRobin, &[1, 1, 2]);
     let round: Vec<String> = (0..4).map(|key| bench.pick(key).unwrap()).collect();
     assert_eq!(round, ["c:1", "a:1", "b:1", "c:1"]);
 }

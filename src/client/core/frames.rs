@@ -4,7 +4,7 @@ use proto::frame::HEADER_LEN;
 use proto::jute::{Record, Writer};
 use proto::record::{AuthPacket, Request, RequestHeader, SaslRequest, xid};
 
-use crate::watches::Kind;
+use crate::watches::WatchKind;
 
 /// Encodes a frame with a length prefix.
 fn with_len(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
@@ -29,42 +29,44 @@ pub fn framed(xid: i32, request: &Request<'_>) -> Vec<u8> {
 }
 
 /// Writes the xid into an encoded frame.
-pub fn number(frame: &mut [u8], xid: i32) {
+pub fn set_xid(frame: &mut [u8], xid: i32) {
     frame[HEADER_LEN..][..4].copy_from_slice(&xid.to_be_bytes());
 }
 
 /// Encodes an auth packet with the client's credentials.
-pub fn introduction(scheme: &str, proof: &[u8]) -> Vec<u8> {
+pub fn auth_frame(scheme: &str, proof: &[u8]) -> Vec<u8> {
     framed(xid::AUTH, &Request::Auth(AuthPacket { auth_type: 0, scheme: Some(scheme.into()), auth: Some(proof) }))
 }
 
 /// Encodes one step of a SASL exchange.
-pub fn login(token: &[u8]) -> Vec<u8> {
+pub fn sasl_frame(token: &[u8]) -> Vec<u8> {
     framed(0, &Request::Sasl(SaslRequest { token: Some(token) }))
 }
 
 /// The effect of a request on the client's watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum WatchEffect {
     /// Sets a watch of this kind.
-    Sets(Kind),
+    Sets(WatchKind),
     /// Removes watches of these kinds.
-    Ends(&'static [Kind]),
+    Ends(&'static [WatchKind]),
 }
 
 /// Returns the effect of a request on the watches, and the path that it affects.
-pub fn effect_of(request: &Request<'_>) -> Option<(Effect, Box<str>)> {
+pub fn effect_of(request: &Request<'_>) -> Option<(WatchEffect, Box<str>)> {
     let (effect, path) = match request {
-        Request::GetData(request) if request.watch => (Effect::Sets(Kind::Data), &request.path),
-        Request::Exists(request) if request.watch => (Effect::Sets(Kind::Exist), &request.path),
+        Request::GetData(request) if request.watch => (WatchEffect::Sets(WatchKind::Data), &request.path),
+        Request::Exists(request) if request.watch => (WatchEffect::Sets(WatchKind::Exist), &request.path),
         Request::GetChildren(request) | Request::GetChildren2(request) if request.watch => {
-            (Effect::Sets(Kind::Child), &request.path)
+            (WatchEffect::Sets(WatchKind::Child), &request.path)
         }
         Request::AddWatch(request) => {
-            let kind = if request.mode == 0 { Kind::Persistent } else { Kind::Recursive };
-            (Effect::Sets(kind), request.path.as_ref()?)
+            let kind = if request.mode == 0 { WatchKind::Persistent } else { WatchKind::Recursive };
+            (WatchEffect::Sets(kind), request.path.as_ref()?)
         }
-        Request::RemoveWatches(request) => (Effect::Ends(Kind::of_type(request.watcher_type)), request.path.as_ref()?),
+        Request::RemoveWatches(request) => {
+            (WatchEffect::Ends(WatchKind::of_type(request.watcher_type)), request.path.as_ref()?)
+        }
         _ => return None,
     };
     Some((effect, (&**path).into()))

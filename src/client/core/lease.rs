@@ -135,7 +135,7 @@ fn end(active: Millis, timeout_ms: i64) -> Millis {
 impl Core {
     /// The time until which no leader can expire the session. Only committed writes extend it. `None` without a session.
     pub fn lease_until(&self) -> Option<Millis> {
-        self.granted.map(|granted| granted.lives_until.min(self.lease.until))
+        self.established.map(|granted| granted.lives_until.min(self.lease.until))
     }
 
     /// Pings more often from now on, so that a `sync` and a write can prove a long lease at any moment.
@@ -150,7 +150,7 @@ impl Core {
         let patience_ms = self.lease.timeout_ms / PATIENCE_DIVISOR;
         if self.servers.count() > 1 && self.sent.front().is_some_and(|(_, sent, _)| now > sent.plus(patience_ms)) {
             self.servers.avoid(server);
-            self.leave(now, out);
+            self.disconnect(now, out);
         } else if self.has_room() {
             let ticket = self.submit(request, now, out);
             self.forget(ticket);

@@ -7,7 +7,7 @@ use crate::watches::Change;
 
 /// The configuration of a client session.
 #[derive(Clone, Debug)]
-pub struct Wishes {
+pub struct SessionConfig {
     /// The requested session timeout, in ms. The server clamps it to its allowed range.
     pub timeout_ms: i32,
     /// Whether to accept a read-only server that has lost its quorum.
@@ -25,19 +25,26 @@ pub struct Wishes {
 /// The default limit on outstanding requests.
 const REQUESTS_MAX: usize = 1_000;
 /// The default backoff. It keeps clients from flooding a server that is restarting.
-const REST_MS: i64 = 200;
+const BACKOFF_MS: i64 = 200;
 
-impl Wishes {
+impl SessionConfig {
     /// Returns a configuration with the given timeout and defaults for everything else.
-    pub fn of_timeout(timeout_ms: i32) -> Wishes {
-        let (requests_max, rest_ms) = (REQUESTS_MAX, REST_MS);
-        Wishes { timeout_ms, is_read_enough: false, identities: Vec::new(), service: None, requests_max, rest_ms }
+    pub fn with_timeout(timeout_ms: i32) -> SessionConfig {
+        let (requests_max, rest_ms) = (REQUESTS_MAX, BACKOFF_MS);
+        SessionConfig {
+            timeout_ms,
+            is_read_enough: false,
+            identities: Vec::new(),
+            service: None,
+            requests_max,
+            rest_ms,
+        }
     }
 }
 
 /// Identifies a request until it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub(super) u64);
+pub struct RequestId(pub(super) u64);
 
 /// The result of a successful request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +61,7 @@ pub enum Failure {
     /// The server replied with this error code.
     Code(i32),
     /// The connection was lost before the reply. The request may have been applied, or may still be.
-    Unknown,
+    ConnectionLoss,
     /// The session ended before the request was sent.
     SessionLost,
 }
@@ -72,7 +79,7 @@ pub enum State {
     /// The session has expired. The next `Connected` belongs to a new session.
     Lost,
     /// A server rejected the credentials. The client does not reconnect.
-    Refused,
+    AuthFailed,
     /// The client closed the session.
     Closed,
 }
@@ -100,7 +107,7 @@ pub enum Action {
     /// Ask this server whether it accepts writes (`isro`), and call `on_writable_server` if it does.
     Look(Address),
     /// A request has completed.
-    Answer(Ticket, Result<Reply, Failure>),
+    Answer(RequestId, Result<Reply, Failure>),
     /// A watch has fired.
     Event(Event),
     /// The session state has changed.

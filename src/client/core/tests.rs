@@ -10,29 +10,29 @@ use crate::watches::Change;
 
 const TIMEOUT_MS: i64 = 9_000;
 
-struct Bench {
+struct Fixture {
     core: Core,
     now: Millis,
     out: Vec<Action>,
 }
 
-impl Bench {
-    fn new(servers: u16) -> Bench {
+impl Fixture {
+    fn new(servers: u16) -> Fixture {
         let addresses = (1..=servers).map(|port| Address { host: "a".into(), port }).collect();
         let servers = Servers::new(addresses, Policy::Random, 1);
         let identities = vec![("digest".into(), b"me:secret".as_slice().into())];
-        let wishes = Wishes { identities, ..Wishes::of_timeout(TIMEOUT_MS as i32) };
+        let wishes = SessionConfig { identities, ..SessionConfig::with_timeout(TIMEOUT_MS as i32) };
         let now = Millis::new(1_000_000);
-        Bench { core: Core::new(servers, wishes, now), now, out: Vec::new() }
+        Fixture { core: Core::new(servers, wishes, now), now, out: Vec::new() }
     }
 
-    fn connected(servers: u16) -> Bench {
-        let mut bench = Bench::new(servers);
+    fn connected(servers: u16) -> Fixture {
+        let mut bench = Fixture::new(servers);
         bench.connect(7);
         bench
     }
 
-    fn pass(&mut self, ms: i64) -> Vec<Action> {
+    fn advance(&mut self, ms: i64) -> Vec<Action> {
         self.now = self.now.plus(ms);
         self.core.on_time(self.now, &mut self.out);
         self.take()
@@ -44,30 +44,30 @@ impl Bench {
 
     /// Runs from the `Connect` action through the handshake response.
     fn connect(&mut self, session: i64) -> Vec<Action> {
-        let actions = self.pass(0);
+        let actions = self.advance(0);
         assert!(matches!(actions[..], [Action::Connect(_)]), "{actions:?}");
-        self.greet(session)
+        self.handshake(session)
     }
 
-    fn greet(&mut self, session: i64) -> Vec<Action> {
+    fn handshake(&mut self, session: i64) -> Vec<Action> {
         self.core.on_connected(self.now, &mut self.out);
         self.take();
         let timeout_ms = if session == 0 { 0 } else { TIMEOUT_MS as i32 };
         let response = ConnectResponse { timeout_ms, session_id: session, ..ConnectResponse::refused(Some(false)) };
-        self.hear(&with_len(encode(&response)))
+        self.receive(&with_len(encode(&response)))
     }
 
-    fn hear(&mut self, bytes: &[u8]) -> Vec<Action> {
+    fn receive(&mut self, bytes: &[u8]) -> Vec<Action> {
         self.core.on_bytes(bytes, self.now, &mut self.out);
         self.take()
     }
 
-    fn submit(&mut self, request: &Request<'_>) -> (Ticket, Vec<Action>) {
+    fn submit(&mut self, request: &Request<'_>) -> (RequestId, Vec<Action>) {
         let ticket = self.core.submit(request, self.now, &mut self.out);
         (ticket, self.take())
     }
 
-    fn lose(&mut self) -> Vec<Action> {
+    fn drop_connection(&mut self) -> Vec<Action> {
         self.core.on_closed(self.now, &mut self.out);
         self.take()
     }
@@ -96,58 +96,58 @@ fn sent(actions: &[Action]) -> Vec<(i32, i32)> {
 
 #[test]
 fn requests_are_sent_and_answered_in_order() {
-    let mut bench = Bench::new(1);
+    let mut bench = Fixture::new(1);
     let (early, actions) = bench.submit(&sync());
     assert!(actions.is_empty(), "there is no connection yet");
     let actions = bench.connect(7);
     assert_eq!(sent(&actions), [(xid::AUTH, OpCode::Auth.to_wire()), (1, OpCode::Sync.to_wire())]);
     let (late, actions) = bench.submit(&sync());
     assert_eq!(sent(&actions), [(2, OpCode::Sync.to_wire())]);
-    let answers = bench.hear(&[reply(1, 0), reply(2, -101)].concat());
+    let answers = bench.receive(&[reply(1, 0), reply(2, -101)].concat());
     let first = Reply { zxid: 40, record: Vec::new() };
     assert_eq!(answers, [Action::Answer(early, Ok(first)), Action::Answer(late, Err(Failure::Code(-101)))]);
 }
 
 #[test]
-fn an_answer_that_nobody_waits_for_goes_to_nobody() {
-    let mut bench = Bench::connected(1);
+fn the_reply_to_a_cancelled_request_is_discarded() {
+    let mut bench = Fixture::connected(1);
     let ((given_up, _), (wanted, _)) = (bench.submit(&sync()), bench.submit(&sync()));
     bench.core.forget(given_up);
-    assert!(bench.hear(&reply(1, 0)).is_empty());
-    assert!(matches!(bench.hear(&reply(2, 0))[..], [Action::Answer(answered, Ok(_))] if answered == wanted));
+    assert!(bench.receive(&reply(1, 0)).is_empty());
+    assert!(matches!(bench.receive(&reply(2, 0))[..], [Action::Answer(answered, Ok(_))] if answered == wanted));
 }
 
 #[test]
-fn a_message_may_come_in_any_pieces() {
-    let mut bench = Bench::connected(1);
+fn a_message_may_be_split_across_reads() {
+    let mut bench = Fixture::connected(1);
     let (ticket, _) = bench.submit(&sync());
     let bytes = reply(1, 0);
     let (last, first) = bytes.split_last().unwrap();
-    assert!(first.iter().all(|byte| bench.hear(&[*byte]).is_empty()));
-    assert!(matches!(bench.hear(&[*last])[..], [Action::Answer(answered, Ok(_))] if answered == ticket));
+    assert!(first.iter().all(|byte| bench.receive(&[*byte]).is_empty()));
+    assert!(matches!(bench.receive(&[*last])[..], [Action::Answer(answered, Ok(_))] if answered == ticket));
 }
 
 #[test]
-fn a_lost_connection_leaves_requests_unknown_and_the_session_alive() {
-    let mut bench = Bench::connected(3);
+fn connection_loss_fails_requests_in_flight_but_keeps_the_session() {
+    let mut bench = Fixture::connected(3);
     let (ticket, _) = bench.submit(&sync());
-    let actions = bench.lose();
-    let unknown = Action::Answer(ticket, Err(Failure::Unknown));
+    let actions = bench.drop_connection();
+    let unknown = Action::Answer(ticket, Err(Failure::ConnectionLoss));
     assert!(
         matches!(&actions[..], [Action::Become(State::Suspended), answer, Action::Connect(_)] if *answer == unknown)
     );
     let (waiting, _) = bench.submit(&sync());
-    let actions = bench.greet(7);
+    let actions = bench.handshake(7);
     assert_eq!(sent(&actions)[1..], [(2, OpCode::Sync.to_wire())], "the queued request is sent after the reconnect");
-    assert!(matches!(bench.hear(&reply(2, 0))[..], [Action::Answer(answered, Ok(_))] if answered == waiting));
+    assert!(matches!(bench.receive(&reply(2, 0))[..], [Action::Answer(answered, Ok(_))] if answered == waiting));
 }
 
 #[test]
 fn a_session_that_cannot_be_reached_is_given_up_before_its_timeout() {
-    let mut bench = Bench::connected(1);
+    let mut bench = Fixture::connected(1);
     bench.now = bench.now.plus(500);
     let (waiting, _) = {
-        bench.lose();
+        bench.drop_connection();
         bench.submit(&sync())
     };
     let lives_until = bench.core.lives_until().unwrap();
@@ -160,7 +160,7 @@ fn a_session_that_cannot_be_reached_is_given_up_before_its_timeout() {
     while bench.now < lives_until {
         let next = bench.core.next_time().expect("the client keeps retrying").to_i64() - bench.now.to_i64();
         assert!(!seen.contains(&Action::Become(State::Lost)), "the session was lost before its deadline");
-        seen.extend(bench.pass(next));
+        seen.extend(bench.advance(next));
     }
     assert!(seen.contains(&Action::Become(State::Lost)));
     assert!(seen.contains(&Action::Answer(waiting, Err(Failure::SessionLost))));
@@ -170,14 +170,14 @@ fn a_session_that_cannot_be_reached_is_given_up_before_its_timeout() {
 /// Regression: a slow handshake resumed an abandoned session, including ephemeral znodes that the client believed were
 /// gone. A lock then stayed locked with no holder.
 #[test]
-fn a_session_that_was_given_up_is_not_taken_back() {
-    let mut bench = Bench::connected(1);
-    bench.lose();
+fn an_abandoned_session_is_not_resumed() {
+    let mut bench = Fixture::connected(1);
+    bench.drop_connection();
     bench.core.on_connected(bench.now, &mut bench.out);
     bench.take();
-    let actions = bench.pass(TIMEOUT_MS - MARGIN_MS);
+    let actions = bench.advance(TIMEOUT_MS - MARGIN_MS);
     assert_eq!(actions, [Action::Become(State::Lost), Action::Close]);
-    assert!(matches!(bench.pass(Wishes::of_timeout(0).rest_ms)[..], [Action::Connect(_)]));
+    assert!(matches!(bench.advance(SessionConfig::with_timeout(0).rest_ms)[..], [Action::Connect(_)]));
     bench.core.on_connected(bench.now, &mut bench.out);
     let actions = bench.take();
     let [Action::Send(frame)] = &actions[..] else { panic!("{actions:?}") };
@@ -185,24 +185,24 @@ fn a_session_that_was_given_up_is_not_taken_back() {
 }
 
 #[test]
-fn a_server_that_knows_the_session_no_more_gives_another() {
-    let mut bench = Bench::connected(1);
-    bench.lose();
-    let actions = bench.greet(0);
+fn an_expired_session_is_replaced_by_a_new_one() {
+    let mut bench = Fixture::connected(1);
+    bench.drop_connection();
+    let actions = bench.handshake(0);
     assert!(matches!(actions[..], [Action::Become(State::Lost), Action::Close, Action::Connect(_)]), "{actions:?}");
-    let actions = bench.greet(8);
+    let actions = bench.handshake(8);
     assert!(actions.contains(&Action::Become(State::Connected { is_read_only: false })));
     assert_eq!(bench.core.session(), Some(8));
 }
 
 #[test]
-fn watches_are_set_again_and_told_of_once() {
-    let mut bench = Bench::connected(2);
+fn watches_are_restored_after_a_reconnect_and_fire_once() {
+    let mut bench = Fixture::connected(2);
     bench.submit(&Request::GetData(GetDataRequest { path: "/there".into(), watch: true }));
     bench.submit(&Request::Exists(ExistsRequest { path: "/missing".into(), watch: true }));
-    bench.hear(&[reply(1, 0), reply(2, Code::NoNode.to_i32())].concat());
-    bench.lose();
-    let actions = bench.greet(7);
+    bench.receive(&[reply(1, 0), reply(2, Code::NoNode.to_i32())].concat());
+    bench.drop_connection();
+    let actions = bench.handshake(7);
     let Some(Action::Send(frame)) = actions.get(1) else { panic!("{actions:?}") };
     let again: SetWatches<'_> = decode(&frame[12..]).unwrap();
     assert_eq!(again.relative_zxid, 40);
@@ -211,23 +211,23 @@ fn watches_are_set_again_and_told_of_once() {
     let mut event = encode(&ReplyHeader { xid: xid::NOTIFICATION, zxid: -1, err: 0 });
     WatcherEvent::new(Change::Created as i32, "/missing").encode(&mut Writer::new(&mut event));
     let told = Event { change: Change::Created, path: "/missing".into(), zxid: -1 };
-    assert_eq!(bench.hear(&with_len(event)), [Action::Event(told)]);
-    bench.lose();
-    let actions = bench.greet(7);
+    assert_eq!(bench.receive(&with_len(event)), [Action::Event(told)]);
+    bench.drop_connection();
+    let actions = bench.handshake(7);
     let Some(Action::Send(frame)) = actions.get(1) else { panic!("{actions:?}") };
     assert_eq!(decode::<SetWatches<'_>>(&frame[12..]).unwrap().exist_watches, Some(Vec::new()));
 }
 
 #[test]
-fn a_silent_server_is_left_and_an_idle_client_pings() {
-    let mut bench = Bench::connected(2);
-    let pause = |bench: &Bench| bench.core.next_time().unwrap().to_i64() - bench.now.to_i64();
+fn an_idle_client_pings_and_disconnects_from_a_silent_server() {
+    let mut bench = Fixture::connected(2);
+    let pause = |bench: &Fixture| bench.core.next_time().unwrap().to_i64() - bench.now.to_i64();
     assert_eq!(pause(&bench), TIMEOUT_MS / 3);
-    assert_eq!(sent(&bench.pass(TIMEOUT_MS / 3)), [(xid::PING, OpCode::Ping.to_wire())]);
-    bench.hear(&reply(xid::PING, 0));
-    assert_eq!(sent(&bench.pass(TIMEOUT_MS / 3)), [(xid::PING, OpCode::Ping.to_wire())]);
+    assert_eq!(sent(&bench.advance(TIMEOUT_MS / 3)), [(xid::PING, OpCode::Ping.to_wire())]);
+    bench.receive(&reply(xid::PING, 0));
+    assert_eq!(sent(&bench.advance(TIMEOUT_MS / 3)), [(xid::PING, OpCode::Ping.to_wire())]);
     assert_eq!(pause(&bench), TIMEOUT_MS / 3);
-    let actions = bench.pass(TIMEOUT_MS / 3);
+    let actions = bench.advance(TIMEOUT_MS / 3);
     assert!(
         matches!(actions[..], [Action::Close, Action::Become(State::Suspended), Action::Connect(_)]),
         "{actions:?}"
@@ -235,62 +235,65 @@ fn a_silent_server_is_left_and_an_idle_client_pings() {
 }
 
 #[test]
-fn a_client_that_is_not_believed_stops() {
-    let mut bench = Bench::connected(1);
+fn an_authentication_failure_stops_the_client() {
+    let mut bench = Fixture::connected(1);
     let (ticket, _) = bench.submit(&sync());
-    let actions = bench.hear(&reply(xid::AUTH, Code::AuthFailed.to_i32()));
+    let actions = bench.receive(&reply(xid::AUTH, Code::AuthFailed.to_i32()));
     let lost = Action::Answer(ticket, Err(Failure::SessionLost));
-    assert_eq!(actions, [Action::Close, lost, Action::Become(State::Refused)]);
-    assert_eq!((bench.core.next_time(), bench.pass(100_000)), (None, Vec::new()));
+    assert_eq!(actions, [Action::Close, lost, Action::Become(State::AuthFailed)]);
+    assert_eq!((bench.core.next_time(), bench.advance(100_000)), (None, Vec::new()));
 }
 
 #[test]
-fn whoever_can_only_read_looks_for_a_better_server() {
-    let mut bench = Bench::new(2);
-    bench.pass(0);
+fn a_read_only_client_probes_for_a_writable_server() {
+    let mut bench = Fixture::new(2);
+    bench.advance(0);
     bench.core.on_connected(bench.now, &mut bench.out);
     bench.take();
     let granted = ConnectResponse { timeout_ms: 9_000, session_id: 7, ..ConnectResponse::refused(Some(true)) };
-    let actions = bench.hear(&with_len(encode(&granted)));
+    let actions = bench.receive(&with_len(encode(&granted)));
     assert!(actions.contains(&Action::Become(State::Connected { is_read_only: true })));
-    let actions = bench.pass(LOOKS_MS.0);
+    let actions = bench.advance(PROBE_INTERVAL_MS.0);
     let [Action::Look(other)] = &actions[..] else { panic!("{actions:?}") };
-    assert!(bench.pass(LOOKS_MS.0).len() + bench.pass(LOOKS_MS.0).len() == 1, "the probe interval grows");
-    bench.core.on_better(other.clone(), bench.now, &mut bench.out);
+    assert!(
+        bench.advance(PROBE_INTERVAL_MS.0).len() + bench.advance(PROBE_INTERVAL_MS.0).len() == 1,
+        "the probe interval grows"
+    );
+    bench.core.on_writable_server(other.clone(), bench.now, &mut bench.out);
     assert_eq!(bench.take().last(), Some(&Action::Connect(other.clone())));
 }
 
 #[test]
-fn a_frame_that_is_brought_along_has_its_number_and_no_copy() {
-    let mut bench = Bench::new(1);
+fn a_submitted_frame_gets_its_xid_in_place() {
+    let mut bench = Fixture::new(1);
     let mut frame = framed(0, &sync());
     let (early, is_sent) = bench.core.submit_frame(&mut frame, bench.now);
     assert!(!is_sent, "there is no connection yet");
     assert_eq!(sent(&bench.connect(7))[1..], [(1, OpCode::Sync.to_wire())]);
     let (late, is_sent) = bench.core.submit_frame(&mut frame, bench.now);
     assert!(is_sent && frame[4..8] == 2_i32.to_be_bytes());
-    let answers = bench.hear(&[reply(1, 0), reply(2, 0)].concat());
+    let answers = bench.receive(&[reply(1, 0), reply(2, 0)].concat());
     let nothing = || Ok(Reply { zxid: 40, record: Vec::new() });
     assert_eq!(answers, [Action::Answer(early, nothing()), Action::Answer(late, nothing())]);
 }
 
 #[test]
-fn nonsense_from_a_server_costs_its_connection_only() {
+fn a_malformed_reply_closes_the_connection_but_keeps_the_session() {
     for bytes in [&[0xff; 8][..], &reply(99, 0), &with_len(vec![1, 2, 3])] {
-        let mut bench = Bench::connected(2);
+        let mut bench = Fixture::connected(2);
         let (ticket, _) = bench.submit(&sync());
-        let actions = bench.hear(bytes);
+        let actions = bench.receive(bytes);
         let is_left = actions.first() == Some(&Action::Close) && matches!(actions.last(), Some(Action::Connect(_)));
         assert!(is_left && bench.core.session().is_some(), "{actions:?}");
-        assert!(actions.contains(&Action::Answer(ticket, Err(Failure::Unknown))), "{actions:?}");
+        assert!(actions.contains(&Action::Answer(ticket, Err(Failure::ConnectionLoss))), "{actions:?}");
     }
 }
 
 #[test]
-fn a_client_that_logs_in_asks_for_nothing_before() {
+fn sasl_completes_before_any_request_is_sent() {
     for password in ["secret", "wrong"] {
-        let mut bench = Bench::new(1);
-        bench.core.wishes.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
+        let mut bench = Fixture::new(1);
+        bench.core.config.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
         let (waiting, _) = bench.submit(&sync());
         let say = |err, token: &str| {
             let mut answer = encode(&ReplyHeader { xid: 0, zxid: 0, err });
@@ -299,23 +302,23 @@ fn a_client_that_logs_in_asks_for_nothing_before() {
         };
         let exchange = Exchange::new(CLIENTS, "nonce".to_owned());
         assert_eq!(sent(&bench.connect(7)), [(0, OpCode::Sasl.to_wire())]);
-        let actions = bench.hear(&say(0, &exchange.challenge()));
+        let actions = bench.receive(&say(0, &exchange.challenge()));
         let [Action::Send(frame)] = &actions[..] else { panic!("{actions:?}") };
         let answer: SaslRequest<'_> = decode(&frame[12..]).unwrap();
-        match exchange.judge(answer.token.unwrap(), |_| Some(password)) {
-            Some(known) => assert_eq!(sent(&bench.hear(&say(0, &known.token))), [(1, OpCode::Sync.to_wire())]),
+        match exchange.verify(answer.token.unwrap(), |_| Some(password)) {
+            Some(known) => assert_eq!(sent(&bench.receive(&say(0, &known.token))), [(1, OpCode::Sync.to_wire())]),
             None => {
-                let actions = bench.hear(&say(Code::AuthFailed.to_i32(), ""));
+                let actions = bench.receive(&say(Code::AuthFailed.to_i32(), ""));
                 let lost = Action::Answer(waiting, Err(Failure::SessionLost));
-                assert_eq!(actions, [Action::Close, lost, Action::Become(State::Refused)]);
+                assert_eq!(actions, [Action::Close, lost, Action::Become(State::AuthFailed)]);
             }
         }
     }
     // The client must reject a server that cannot prove that it knows the password.
-    let mut bench = Bench::new(1);
-    bench.core.wishes.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
+    let mut bench = Fixture::new(1);
+    bench.core.config.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
     bench.connect(7);
     let mut answer = encode(&ReplyHeader { xid: 0, zxid: 0, err: 0 });
     SaslResponse { token: Some(b"rspauth=00") }.encode(&mut Writer::new(&mut answer));
-    assert!(bench.hear(&with_len(answer)).contains(&Action::Become(State::Refused)));
+    assert!(bench.receive(&with_len(answer)).contains(&Action::Become(State::AuthFailed)));
 }

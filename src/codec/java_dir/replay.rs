@@ -9,9 +9,9 @@ use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
-use super::{BUFFER_BYTES, Found, Unreadable, unreadable};
-use crate::java_file::{FileError, LogFile, Noted, log_header};
-use crate::progress::Watched;
+use super::{BUFFER_BYTES, ImportedState, UnreadableData, unreadable};
+use crate::java_file::{FileError, LogFile, RecordedDigest, log_header};
+use crate::progress::ProgressReader;
 use crate::txn;
 
 /// An entry begins with a checksum of 8 bytes and a length of 4, and ends with this byte.
@@ -22,7 +22,7 @@ const ENTRY_END: u8 = b'B';
 pub(super) struct Replay {
     pub tree: Tree,
     /// The last digest that ZooKeeper has recorded, as long as nothing has changed since.
-    pub noted: Option<Noted>,
+    pub noted: Option<RecordedDigest>,
     /// The highest zxid that was read, also if the snapshot already had it.
     pub last_logged: Zxid,
     /// Evidence that acknowledged transactions are missing.
@@ -34,16 +34,16 @@ pub(super) struct Replay {
 }
 
 pub(super) fn open_log(path: &Path) -> io::Result<impl Read> {
-    Ok(BufReader::with_capacity(BUFFER_BYTES, Watched::open(path)?))
+    Ok(BufReader::with_capacity(BUFFER_BYTES, ProgressReader::open(path)?))
 }
 
 impl Replay {
-    pub fn new(tree: Tree, noted: Option<Noted>, upto: Zxid, warnings: Vec<String>) -> Replay {
+    pub fn new(tree: Tree, noted: Option<RecordedDigest>, upto: Zxid, warnings: Vec<String>) -> Replay {
         Replay { tree, noted, last_logged: Zxid::ZERO, doubts: Vec::new(), upto, txns: 0, warnings }
     }
 
     /// Applies the transactions after the snapshot. `files` are sorted by their first zxid.
-    pub fn logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), Unreadable> {
+    pub fn logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
         let base = self.tree.last_zxid();
         // The file that begins before the snapshot may reach beyond it.
         let first = files.iter().rposition(|(zxid, _)| *zxid <= base.to_u64().saturating_add(1)).unwrap_or(0);
@@ -57,7 +57,7 @@ impl Replay {
     fn log(&mut self, path: &Path, base: Zxid, is_last: bool) -> Result<(), FileError> {
         let mut log = match LogFile::open(open_log(path)?) {
             // The server was killed before it had written the header.
-            Err(FileError::Cut) if is_last => return Ok(()),
+            Err(FileError::Truncated) if is_last => return Ok(()),
             log => log?,
         };
         let name = path.display();
@@ -86,19 +86,19 @@ impl Replay {
     }
 
     fn apply(&mut self, txn: &Txn) {
-        self.tree.apply(txn, &mut Effects::deaf());
+        self.tree.apply(txn, &mut Effects::without_changes());
         self.txns += 1;
         match (txn.digest, &txn.op, self.noted) {
             // A snapshot may hold parts of what comes later: until then only its own digest counts.
             (_, _, Some(noted)) if txn.zxid < noted.zxid => {}
-            (Some(digest), ..) => self.noted = Some(Noted { zxid: txn.zxid, digest }),
+            (Some(digest), ..) => self.noted = Some(RecordedDigest { zxid: txn.zxid, digest }),
             (None, TxnOp::Error(_), _) => {}
             (None, ..) => self.noted = None,
         }
     }
 
     /// Returns the result, with all remaining doubts as warnings.
-    pub fn finish(self, snapshot: &Path, epochs: [Epoch; 2]) -> Found {
+    pub fn finish(self, snapshot: &Path, epochs: [Epoch; 2]) -> ImportedState {
         let Replay { tree, noted, txns, mut warnings, doubts, .. } = self;
         warnings.extend(doubts);
         if tree.lacks_acls() {
@@ -110,7 +110,7 @@ impl Replay {
         // A member that was killed may not have saved its epochs.
         let epochs = epochs.map(|epoch| epoch.max(reached.epoch()));
         let epochs = [epochs[0].max(epochs[1]), epochs[1]];
-        Found { tree, snapshot: snapshot.to_owned(), txns, is_digest_right, warnings, epochs, went_on: None }
+        ImportedState { tree, snapshot: snapshot.to_owned(), txns, is_digest_right, warnings, epochs, went_on: None }
     }
 }
 

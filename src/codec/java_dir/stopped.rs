@@ -13,7 +13,9 @@ use ids::Zxid;
 use tree::tree::{Tree, TreeOptions};
 
 use super::replay::{Replay, open_log};
-use super::{CURRENT_EPOCH, Found, LOG, SNAPSHOT, Unreadable, epochs, files, newest_state, unreadable, version_dir};
+use super::{
+    CURRENT_EPOCH, ImportedState, LOG, SNAPSHOT, UnreadableData, epochs, files, newest_state, unreadable, version_dir,
+};
 use crate::java_file::{FileError, LogFile};
 use crate::txn;
 
@@ -40,7 +42,7 @@ pub fn read_stopped(
     log: LogDir<'_>,
     options: TreeOptions,
     allow_incomplete: bool,
-) -> Result<Found, Unreadable> {
+) -> Result<ImportedState, UnreadableData> {
     let (data_dir, log_dir) = (version_dir(data_dir), version_dir(log.path));
     let snapshots = files(&data_dir, SNAPSHOT).map_err(|error| unreadable(&data_dir, error))?;
     let logs = files(&log_dir, LOG).map_err(|error| unreadable(&log_dir, error))?;
@@ -143,7 +145,7 @@ fn after_snapshot_sync(seen: Zxid) -> String {
 }
 
 /// Checks that the log reaches `seen`. `last` is the last zxid that the replay has read.
-fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Option<String>, Unreadable> {
+fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Option<String>, UnreadableData> {
     // The newest file may be empty.
     for (_, path) in logs.iter().rev() {
         if last > Zxid::ZERO {
@@ -158,7 +160,7 @@ fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Opti
 /// Returns the zxid and the time of a file's last transaction up to `upto`.
 fn last_up_to(path: &Path, upto: Zxid) -> Result<Option<(Zxid, i64)>, FileError> {
     let mut log = match LogFile::open(open_log(path)?) {
-        Err(FileError::Cut) => return Ok(None),
+        Err(FileError::Truncated) => return Ok(None),
         log => log?,
     };
     let mut last = None;

@@ -46,7 +46,7 @@ fn captured_packets_encode_to_their_own_bytes() {
 }
 
 #[test]
-fn captured_packets_mean_what_they_were() {
+fn captured_packets_decode_to_the_expected_values() {
     let zxid = |raw| Zxid::from_wire(raw);
     let hello = |name| match captured(name) {
         PeerPacket::Zab(Packet::Hello(hello)) => hello,
@@ -74,12 +74,12 @@ fn captured_packets_mean_what_they_were() {
 }
 
 #[test]
-fn a_ringkeeper_is_known_to_another() {
+fn ringkeeper_members_recognise_each_other() {
     let PeerPacket::Zab(Packet::Hello(hello)) = captured("j01") else { panic!() };
     let ours = PeerPacket::Zab(Packet::Hello(Hello { is_ringkeeper: true, ..hello.clone() }));
     assert_eq!(from_raw(raw(&encoded(&ours)), FromLearner), Ok(ours));
     let id = EnsembleId::new(u64::MAX - 7);
-    for origin in [None, Some(Origin::Unknown), Some(Origin::Tentative(id)), Some(Origin::Decided(id))] {
+    for origin in [None, Some(DataOrigin::Unknown), Some(DataOrigin::Tentative(id)), Some(DataOrigin::Decided(id))] {
         let keeper = PeerPacket::Zab(Packet::Hello(Hello { is_ringkeeper: true, origin, ..hello.clone() }));
         assert_eq!(from_raw(raw(&encoded(&keeper)), FromLearner), Ok(keeper));
     }
@@ -88,14 +88,14 @@ fn a_ringkeeper_is_known_to_another() {
 }
 
 #[test]
-fn what_only_our_kind_says_survives_the_wire() {
+fn extension_packets_round_trip() {
     let (successor, session) = (Sid::new(3), SessionId::new(0x0200_001a_5be1_0000));
     let from_leader = [
         PeerPacket::Zab(Packet::Pause),
         PeerPacket::Zab(Packet::HandOver { successor }),
-        PeerPacket::Zab(Packet::Ensemble { origin: Origin::Unknown }),
-        PeerPacket::Zab(Packet::Ensemble { origin: Origin::Tentative(EnsembleId::new(9)) }),
-        PeerPacket::Zab(Packet::Ensemble { origin: Origin::Decided(EnsembleId::new(u64::MAX)) }),
+        PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Unknown }),
+        PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Tentative(EnsembleId::new(9)) }),
+        PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Decided(EnsembleId::new(u64::MAX)) }),
         PeerPacket::Dismiss { session },
     ];
     for packet in from_leader {
@@ -106,7 +106,7 @@ fn what_only_our_kind_says_survives_the_wire() {
 }
 
 #[test]
-fn an_epoch_that_does_not_count_is_none() {
+fn a_missing_current_epoch_round_trips() {
     let again = PeerPacket::Zab(Packet::AckEpoch { last: Zxid::from_wire(9), current_epoch: None });
     let bytes = encoded(&again);
     assert_eq!(bytes[16..20], [0xff; 4]);
@@ -125,7 +125,7 @@ fn a_pong_always_has_data() {
 }
 
 #[test]
-fn every_packet_comes_from_its_own_side() {
+fn packets_from_the_wrong_side_are_rejected() {
     for (name, bytes) in testdata::from_leader() {
         let outcome = from_raw(raw(&bytes), FromLearner);
         let both_send = ["PING", "REVALIDATE"].iter().any(|word| name.contains(word));
@@ -142,7 +142,7 @@ fn every_packet_comes_from_its_own_side() {
 }
 
 #[test]
-fn nonsense_is_named() {
+fn errors_name_the_invalid_packet() {
     let line = |raw, direction| from_raw(raw, direction).unwrap_err().to_string();
     assert_eq!(line(bare(kind::PROPOSAL), FromLeader), "PROPOSAL without data");
     assert_eq!(line(bare(kind::FOLLOWER_INFO), FromLearner), "FOLLOWERINFO without data");
@@ -172,7 +172,7 @@ fn a_large_payload_is_left_for_the_caller() {
 
 /// Smoke test of the fuzz target: truncates each captured packet at every length and flips every bit.
 #[test]
-fn damaged_packets_do_no_harm() {
+fn corrupt_packets_do_not_panic() {
     for (_, bytes) in testdata::from_leader().into_iter().chain(testdata::from_learner()) {
         (0..=bytes.len()).for_each(|len| fuzz_peer_packet(&bytes[..len]));
         for bit in 0..bytes.len() * 8 {

@@ -93,7 +93,7 @@ fn an_empty_body_has_no_items_but_the_end() {
 }
 
 #[test]
-fn a_null_path_is_damage_and_says_where() {
+fn a_null_path_is_an_error_with_its_offset() {
     let mut encoder = Encoder::new(0);
     encoder.node("", None, ACL_KEY_OPEN, &StatPersisted::default());
     let mut bytes = encoder.bytes().to_vec();
@@ -109,7 +109,7 @@ fn a_null_path_is_damage_and_says_where() {
 }
 
 #[test]
-fn a_huge_claim_is_refused_before_its_bytes_are_awaited() {
+fn a_huge_length_is_rejected_before_its_bytes_arrive() {
     let mut decoder = Decoder::new();
     decoder.push(&[0; 8]);
     decoder.push(&i32::MAX.to_be_bytes());
@@ -118,7 +118,7 @@ fn a_huge_claim_is_refused_before_its_bytes_are_awaited() {
 
 /// Smoke test of the fuzz target: truncates a captured body at every length and flips every bit.
 #[test]
-fn damaged_bodies_do_no_harm() {
+fn corrupt_bodies_do_not_panic() {
     let [body, _] = testdata::snapshots().map(|file| file[FILE_HEADER_LEN..].to_vec());
     (0..body.len()).for_each(|len| fuzz_snapshot(&body[..len]));
     for bit in 0..body.len() * 8 {

@@ -37,7 +37,7 @@ fn the_log_holds_the_same_entries_as_the_wire() {
 }
 
 #[test]
-fn captured_records_say_what_was_done() {
+fn captured_records_decode_to_the_expected_operations() {
     let ops: Vec<TxnOp> = testdata::entries().iter().map(|entry| decode(entry, None).unwrap().op).collect();
     let created = |at: usize| match &ops[at] {
         TxnOp::Create(create) => create.clone(),
@@ -68,7 +68,7 @@ fn a_failed_multi_sent_again_is_all_errors() {
 }
 
 #[test]
-fn every_record_survives() {
+fn every_record_round_trips() {
     let path = || Box::from("/a");
     let set = || SetDataTxn { path: path(), data: Some(Bytes::from_static(b"x")), version: 1 };
     let ops = [
@@ -141,7 +141,7 @@ fn small_data_points_into_the_frame() {
 
 /// Smoke test of the fuzz target: truncates each captured entry at every length and flips every bit.
 #[test]
-fn damaged_entries_do_no_harm() {
+fn corrupt_entries_do_not_panic() {
     for entry in testdata::entries().iter().chain([&testdata::failed_multi_again()]) {
         (0..entry.len()).for_each(|len| fuzz_txn(&entry[..len]));
         for bit in 0..entry.len() * 8 {

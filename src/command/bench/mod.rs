@@ -55,7 +55,7 @@ const STDOUT: &str = "-";
       Compare two saved results")]
 pub(super) struct Arguments {
     #[command(subcommand)]
-    report: Option<Earlier>,
+    report: Option<BenchSubcommand>,
     #[command(flatten)]
     options: Options,
     /// Read options from a TOML file whose keys are the long option names, as in mix = "set". Options on the command
@@ -81,7 +81,7 @@ pub(super) struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
-enum Earlier {
+enum BenchSubcommand {
     /// Compare the results of earlier runs side by side.
     Report {
         /// Result files written by --json.
@@ -97,7 +97,7 @@ enum Earlier {
 /// and warnings go to stderr.
 pub(super) fn run(arguments: Arguments) -> ExitCode {
     let done = match arguments.report {
-        Some(Earlier::Report { results, html }) => compare(&results, html.as_deref()),
+        Some(BenchSubcommand::Report { results, html }) => compare(&results, html.as_deref()),
         None => measure(arguments),
     };
     done.map_or_else(
@@ -110,53 +110,54 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
 }
 
 /// An exit code and an error message.
-type Problem = (Exit, String);
+type BenchFailure = (Exit, String);
 
-fn at(path: &Path) -> impl Fn(io::Error) -> Problem + '_ {
+fn file_error(path: &Path) -> impl Fn(io::Error) -> BenchFailure + '_ {
     |error| (Exit::Configuration, format!("{}: {error}", path.display()))
 }
 
-fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), Problem> {
+fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchFailure> {
     let read = |path: &PathBuf| {
-        let text = fs::read_to_string(path).map_err(at(path))?;
-        let report: Report = serde_json::from_str(&text).map_err(|error| at(path)(error.into()))?;
+        let text = fs::read_to_string(path).map_err(file_error(path))?;
+        let report: Report = serde_json::from_str(&text).map_err(|error| file_error(path)(error.into()))?;
         let name = path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
         Ok((name, report))
     };
-    let reports = results.iter().map(read).collect::<Result<Vec<_>, Problem>>()?;
+    let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchFailure>>()?;
     let named: Vec<_> = reports.iter().map(|(name, report)| (name.as_str(), report)).collect();
     print(format!("{}\n", Comparison(&named))).map_err(|problem| (Exit::Unexpected, problem))?;
-    html.map_or(Ok(()), |path| fs::write(path, page(&named)).map_err(at(path)))
+    html.map_or(Ok(()), |path| fs::write(path, page(&named)).map_err(file_error(path)))
 }
 
-fn measure(arguments: Arguments) -> Result<(), Problem> {
+fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
     let wrong = |problem| (Exit::Configuration, problem);
     let file = arguments.file.as_deref().map_or(Ok(Options::default()), Options::read).map_err(wrong)?;
     let preset = arguments.preset.as_deref().map_or_else(Options::default, Options::preset);
     let mut load = arguments.options.or(file).or(preset).load().map_err(wrong)?;
     // Create the output files first, so that an invalid path does not waste a whole run.
-    let hdr = arguments.hdr.map(|path| HdrLog::create(&path).map_err(at(&path)).map(|log| (Arc::new(log), path)));
+    let hdr =
+        arguments.hdr.map(|path| HdrLog::create(&path).map_err(file_error(&path)).map(|log| (Arc::new(log), path)));
     let hdr = hdr.transpose()?;
     load.log = hdr.as_ref().map(|(log, _)| Arc::clone(log));
-    let create = |path: PathBuf| File::create(&path).map_err(at(&path)).map(|file| (file, path));
+    let create = |path: PathBuf| File::create(&path).map_err(file_error(&path)).map(|file| (file, path));
     let html = arguments.html.map(create).transpose()?;
     let is_told_as_json = arguments.json.as_deref() == Some(Path::new(STDOUT));
     let json = arguments.json.filter(|_| !is_told_as_json).map(create).transpose()?;
-    let rest = load.pace.rest();
+    let rest = load.pace.mean_interval();
     let host = match &arguments.disk {
-        Some(directory) => Host::read(Some(directory), rest).map_err(at(directory)),
+        Some(directory) => Host::read(Some(directory), rest).map_err(file_error(directory)),
         None => {
             let here = Host::read(Some(Path::new(".")), rest);
-            here.or_else(|_| Host::read(None, rest)).map_err(at(Path::new("/proc")))
+            here.or_else(|_| Host::read(None, rest)).map_err(file_error(Path::new("/proc")))
         }
     };
     let host = host?;
     stop_on_signals(&load);
-    let outcomes = load.run(&Line::new().listener());
+    let outcomes = load.run(&ProgressLine::new().listener());
     load.log = None;
     // An error here is reported last, so that the other outputs are still written.
-    let logged =
-        hdr.map_or(Ok(()), |(log, path)| Arc::into_inner(log).map_or(Ok(()), HdrLog::finish).map_err(at(&path)));
+    let logged = hdr
+        .map_or(Ok(()), |(log, path)| Arc::into_inner(log).map_or(Ok(()), HdrLog::finish).map_err(file_error(&path)));
     let outcomes = outcomes.map_err(|error| {
         (
             Exit::Unexpected,
@@ -178,10 +179,10 @@ fn measure(arguments: Arguments) -> Result<(), Problem> {
         errln!("WARNING: {doubt}");
     }
     if let Some((mut file, path)) = json {
-        file.write_all(as_json().as_bytes()).map_err(at(&path))?;
+        file.write_all(as_json().as_bytes()).map_err(file_error(&path))?;
     }
     if let Some((mut file, path)) = html {
-        file.write_all(page(&[("result", &report)]).as_bytes()).map_err(at(&path))?;
+        file.write_all(page(&[("result", &report)]).as_bytes()).map_err(file_error(&path))?;
     }
     printed.and(logged)
 }
@@ -206,12 +207,12 @@ fn command_line() -> String {
 }
 
 /// Shows progress: a status line that is updated in place on a terminal, and one line per phase otherwise.
-struct Line(ProgressBar);
+struct ProgressLine(ProgressBar);
 
-impl Line {
-    fn new() -> Line {
+impl ProgressLine {
+    fn new() -> ProgressLine {
         let style = ProgressStyle::with_template("{elapsed:>4} {wide_msg}").expect("a constant template");
-        Line(ProgressBar::new_spinner().with_style(style))
+        ProgressLine(ProgressBar::new_spinner().with_style(style))
     }
 
     fn listener(&self) -> impl Fn(Progress<'_>) + '_ {
@@ -231,7 +232,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.0.finish_and_clear();
     }

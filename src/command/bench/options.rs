@@ -14,7 +14,7 @@ use clap::Args;
 use client::secure;
 use load::fault::Fault;
 use load::plan::Load;
-use load::workload::{Keys, Lengths, Mixes, Pace};
+use load::workload::{KeyDistribution, Mixes, Pace, ValueLengths};
 use serde::{Deserialize, Deserializer, de};
 
 /// The name and TOML text of each preset.
@@ -72,7 +72,7 @@ pub(super) struct Options {
     /// (acquires a lock that all sessions contend for), and notify (sets a znode and waits until every watcher is
     /// notified).
     #[arg(long, value_name = "MIX")]
-    #[serde(deserialize_with = "word")]
+    #[serde(deserialize_with = "parse_value")]
     mix: Option<Mixes>,
     /// Number of znodes that operations choose from. [default: 1000]
     #[arg(long, value_name = "COUNT")]
@@ -80,12 +80,12 @@ pub(super) struct Options {
     /// How znodes are chosen: uniform, or zipf (also zipf=EXPONENT), which makes a few znodes much more popular.
     /// [default: uniform]
     #[arg(long, value_name = "DISTRIBUTION")]
-    #[serde(deserialize_with = "word")]
-    keys: Option<Keys>,
+    #[serde(deserialize_with = "parse_value")]
+    keys: Option<KeyDistribution>,
     /// Size of values in bytes: fixed (100), a range (10..1000), or weighted (100=9,10000=1). [default: 100]
     #[arg(long, value_name = "BYTES")]
-    #[serde(deserialize_with = "word")]
-    value_len: Option<Lengths>,
+    #[serde(deserialize_with = "parse_value")]
+    value_len: Option<ValueLengths>,
     /// How long to measure each mix, in seconds. [default: 10]
     #[arg(long, value_name = "SECONDS")]
     time: Option<NonZeroU32>,
@@ -97,27 +97,27 @@ pub(super) struct Options {
     keep: bool,
     /// Run a shell command at this second of each measurement, for example to inject a failure. May be repeated.
     #[arg(long, value_name = "SECOND=COMMAND", conflicts_with = "find_max")]
-    #[serde(deserialize_with = "words")]
+    #[serde(deserialize_with = "parse_values")]
     fault: Vec<Fault>,
 }
 
 /// A TOML value that may be written as a string or as a number.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Word {
+enum StringOrNumber {
     Number(i64),
     Text(String),
 }
 
-fn word<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<Option<T>, D::Error> {
-    let text = match Word::deserialize(deserializer)? {
-        Word::Number(number) => number.to_string(),
-        Word::Text(text) => text,
+fn parse_value<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    let text = match StringOrNumber::deserialize(deserializer)? {
+        StringOrNumber::Number(number) => number.to_string(),
+        StringOrNumber::Text(text) => text,
     };
     text.parse().map(Some).map_err(de::Error::custom)
 }
 
-fn words<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+fn parse_values<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     let texts = Vec::<String>::deserialize(deserializer)?;
     texts.iter().map(|text| text.parse()).collect::<Result<_, _>>().map_err(de::Error::custom)
 }
@@ -232,7 +232,7 @@ mod tests {
 
     /// Passing every default that the help states gives the same workload as passing no options.
     #[test]
-    fn the_help_tells_the_defaults() {
+    fn the_help_states_the_actual_defaults() {
         let command = Options::augment_args(Command::new("bench"));
         let told = command.get_arguments().filter_map(|argument| {
             let help = argument.get_help()?.to_string();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_preset_is_a_load() {
+    fn every_preset_is_valid() {
         for (name, _) in PRESETS {
             let load = Options::preset(name).load().unwrap();
             assert!(load.sessions >= 16, "{name}");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_wins_over_the_file() {
+    fn the_command_line_overrides_the_file() {
         let file: Options =
             toml::from_str("rate = 5\neven = true\nnodes = 7\nvalue-len = 20\nfault = ['1=true']").unwrap();
         let load = line(&["--outstanding=3", "--mix=set"]).or(file.clone()).load().unwrap();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_told_with_its_place() {
+    fn invalid_options_are_reported_with_their_location() {
         let complaint = |text: &str| toml::from_str::<Options>(text).unwrap_err().to_string();
         assert!(complaint("\nsesions = 1").contains("line 2"));
         assert!(complaint("mix = 'put'").contains("expected shares of get, set"));

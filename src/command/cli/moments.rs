@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use backup::moment::Moment;
+use backup::moment::PointInTime;
 use client::connect_string::{Address, ConnectString};
 
 /// Opens the backup states named at the end of a command. Returns the address to connect to, and the command to run
@@ -12,14 +12,14 @@ use client::connect_string::{Address, ConnectString};
 /// A point in time is invalid, there are too many, or `open` fails.
 pub(super) fn resolve(
     words: &[String],
-    mut open: impl FnMut(Moment) -> Result<SocketAddr, String>,
+    mut open: impl FnMut(PointInTime) -> Result<SocketAddr, String>,
 ) -> Result<(ConnectString, Vec<String>), String> {
     let count = words.iter().rev().take_while(|word| word.starts_with('@')).count();
     let (command, moments) = words.split_at(words.len() - count);
-    let moments = moments.iter().map(|word| word[1..].parse()).collect::<Result<Vec<Moment>, _>>()?;
+    let moments = moments.iter().map(|word| word[1..].parse()).collect::<Result<Vec<PointInTime>, _>>()?;
     let mut command = command.to_vec();
     let address = match moments[..] {
-        [] => open(Moment::Newest)?,
+        [] => open(PointInTime::Newest)?,
         [one] => open(one)?,
         [one, other] if command.first().is_some_and(|word| word == "diff") && command.len() < 3 => {
             let path = command.get(1).cloned().unwrap_or_else(|| "/".to_owned());
@@ -43,13 +43,13 @@ mod tests {
 
     fn resolved(line: &str) -> Result<String, String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let open = |moment| Ok(SocketAddr::from(([127, 0, 0, 1], if moment == Moment::Newest { 1 } else { 2 })));
+        let open = |moment| Ok(SocketAddr::from(([127, 0, 0, 1], if moment == PointInTime::Newest { 1 } else { 2 })));
         let (server, words) = resolve(&words, open)?;
         Ok(format!("{server} {}", words.join(" ")))
     }
 
     #[test]
-    fn a_command_has_one_moment_and_diff_two() {
+    fn a_command_takes_one_point_in_time_and_diff_takes_two() {
         assert_eq!(resolved("ls /"), Ok("127.0.0.1:1 ls /".to_owned()));
         assert_eq!(resolved("get -s /a@b @0x5"), Ok("127.0.0.1:2 get -s /a@b".to_owned()));
         let both = "127.0.0.1:2 diff 127.0.0.1:2/a 127.0.0.1:1/a";

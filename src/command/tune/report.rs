@@ -5,34 +5,34 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tuning::host::{Finding, Severity, Subject};
-use tuning::knobs::{Fault, Figure, Knob, Risk, Verdict};
-use tuning::probe::{self, SYNC_BYTES, Times, WakeUps};
+use tuning::host::{Finding, FindingSubject, Severity};
+use tuning::knobs::{Knob, KnobProblem, KnobStatus, ProbeMetric, Risk};
+use tuning::probe::{self, Percentiles, SYNC_BYTES, WakeUps};
 
 /// All results of a host check.
-pub(super) struct Report {
+pub(super) struct TuneReport {
     /// The executor layout, as the server logs it at startup.
     pub plan: String,
-    pub figures: Figures,
+    pub figures: HostMeasurements,
     /// Unmet requirements that prevent the server from starting, or limit its connections.
     pub lacks: Vec<Finding>,
     pub knobs: Vec<Knob>,
 }
 
 /// Latencies measured on this host.
-pub(super) struct Figures {
+pub(super) struct HostMeasurements {
     /// The directory in which fsync latency was measured.
     pub directory: PathBuf,
-    pub sync: io::Result<Times>,
-    pub round_trip: io::Result<Times>,
+    pub sync: io::Result<Percentiles>,
+    pub round_trip: io::Result<Percentiles>,
     pub wake_ups: WakeUps,
     pub clock: Duration,
 }
 
-impl Figures {
+impl HostMeasurements {
     /// Takes the measurements, which needs about half a second.
-    pub fn take(directory: &Path) -> Figures {
-        Figures {
+    pub fn measure(directory: &Path) -> HostMeasurements {
+        HostMeasurements {
             directory: directory.to_owned(),
             sync: probe::sync(directory, 1, Duration::ZERO),
             round_trip: probe::round_trip(Duration::ZERO),
@@ -42,37 +42,37 @@ impl Figures {
     }
 
     /// Formats one measurement with its label.
-    fn tell(&self, figure: Figure) -> String {
+    fn tell(&self, figure: ProbeMetric) -> String {
         let WakeUps { sleep_late, thread } = &self.wake_ups;
         match figure {
-            Figure::Sync => {
+            ProbeMetric::Sync => {
                 format!("write of {SYNC_BYTES} bytes and fsync in {}: {}", self.directory.display(), tell(&self.sync))
             }
-            Figure::SleepLate => format!("timer wake-up delay: {}", both(sleep_late)),
-            Figure::WakeUp => format!("thread wake-up latency: {}", both(thread)),
-            Figure::Clock => format!("clock read: {} ns", self.clock.as_nanos()),
+            ProbeMetric::SleepLate => format!("timer wake-up delay: {}", format_percentiles(sleep_late)),
+            ProbeMetric::WakeUp => format!("thread wake-up latency: {}", format_percentiles(thread)),
+            ProbeMetric::Clock => format!("clock read: {} ns", self.clock.as_nanos()),
         }
     }
 }
 
-fn tell(times: &io::Result<Times>) -> String {
-    times.as_ref().map_or_else(|error| format!("not measured ({error})"), both)
+fn tell(times: &io::Result<Percentiles>) -> String {
+    times.as_ref().map_or_else(|error| format!("not measured ({error})"), format_percentiles)
 }
 
-fn both(times: &Times) -> String {
+fn format_percentiles(times: &Percentiles) -> String {
     format!("p50 {} µs, p99 {} µs", times.p50.as_micros(), times.p99.as_micros())
 }
 
-impl Report {
+impl TuneReport {
     /// Returns the number of problems found.
-    pub fn wrong_count(&self) -> usize {
+    pub fn problem_count(&self) -> usize {
         self.lacks.len() + self.faults().count()
     }
 
-    fn faults(&self) -> impl Iterator<Item = (&Knob, &Fault)> {
+    fn faults(&self) -> impl Iterator<Item = (&Knob, &KnobProblem)> {
         self.knobs.iter().filter_map(|knob| match &knob.verdict {
-            Verdict::Wrong(fault) => Some((knob, fault)),
-            Verdict::Right | Verdict::Unknown => None,
+            KnobStatus::Wrong(fault) => Some((knob, fault)),
+            KnobStatus::Right | KnobStatus::Unknown => None,
         })
     }
 
@@ -98,32 +98,32 @@ impl Report {
         Ok(())
     }
 
-    fn write_knobs(&self, f: &mut fmt::Formatter<'_>, verdict: &Verdict) -> fmt::Result {
+    fn write_knobs(&self, f: &mut fmt::Formatter<'_>, verdict: &KnobStatus) -> fmt::Result {
         let mut knobs = self.knobs.iter().filter(|knob| knob.verdict == *verdict);
         knobs.try_for_each(|Knob { name, found, .. }| writeln!(f, "  {name}: {found}"))
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for TuneReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "layout\n  {}\n\nmeasured on this host", self.plan.replace('\n', "\n  "))?;
-        for figure in [Figure::Sync, Figure::SleepLate, Figure::WakeUp, Figure::Clock] {
+        for figure in [ProbeMetric::Sync, ProbeMetric::SleepLate, ProbeMetric::WakeUp, ProbeMetric::Clock] {
             writeln!(f, "  {}", self.figures.tell(figure))?;
         }
         writeln!(f, "  loopback round trip: {}", tell(&self.figures.round_trip))?;
-        writeln!(f, "\nproblems: {}", self.wrong_count())?;
+        writeln!(f, "\nproblems: {}", self.problem_count())?;
         self.write_lacks(f)?;
         self.write_faults(f, Risk::Data)?;
         self.write_faults(f, Risk::Latency)?;
-        if self.knobs.iter().any(|knob| knob.verdict == Verdict::Unknown) {
+        if self.knobs.iter().any(|knob| knob.verdict == KnobStatus::Unknown) {
             writeln!(f, "\ncould not be checked")?;
-            self.write_knobs(f, &Verdict::Unknown)?;
+            self.write_knobs(f, &KnobStatus::Unknown)?;
         }
         writeln!(f, "\npassed")?;
-        let enough = |subject: &Subject| self.lacks.iter().all(|lack| lack.subject != *subject);
-        let enough: Vec<&str> = Subject::ALL.into_iter().filter(enough).map(Subject::name).collect();
+        let enough = |subject: &FindingSubject| self.lacks.iter().all(|lack| lack.subject != *subject);
+        let enough: Vec<&str> = FindingSubject::ALL.into_iter().filter(enough).map(FindingSubject::name).collect();
         writeln!(f, "  startup requirements: {}", enough.join(", "))?;
-        self.write_knobs(f, &Verdict::Right)
+        self.write_knobs(f, &KnobStatus::Right)
     }
 }
 
@@ -131,32 +131,32 @@ impl fmt::Display for Report {
 mod tests {
     use super::*;
 
-    fn report(knobs: Vec<Knob>) -> Report {
-        let times = Times { p50: Duration::from_micros(100), p99: Duration::from_micros(250) };
-        let figures = Figures {
+    fn report(knobs: Vec<Knob>) -> TuneReport {
+        let times = Percentiles { p50: Duration::from_micros(100), p99: Duration::from_micros(250) };
+        let figures = HostMeasurements {
             directory: PathBuf::from("/data"),
             sync: Ok(times),
             round_trip: Err(io::ErrorKind::PermissionDenied.into()),
             wake_ups: WakeUps { sleep_late: times, thread: times },
             clock: Duration::from_nanos(25),
         };
-        Report { plan: "1 executor".to_owned(), figures, lacks: Vec::new(), knobs }
+        TuneReport { plan: "1 executor".to_owned(), figures, lacks: Vec::new(), knobs }
     }
 
-    fn wrong(name: &'static str, risk: Risk, shows_in: Option<Figure>) -> Knob {
-        let fault = Fault { risk, why: "it is".to_owned(), shows_in, mend: "true".to_owned() };
-        Knob { name, found: "odd".to_owned(), verdict: Verdict::Wrong(fault) }
+    fn wrong(name: &'static str, risk: Risk, shows_in: Option<ProbeMetric>) -> Knob {
+        let fault = KnobProblem { risk, why: "it is".to_owned(), shows_in, mend: "true".to_owned() };
+        Knob { name, found: "odd".to_owned(), verdict: KnobStatus::Wrong(fault) }
     }
 
     #[test]
-    fn what_endangers_data_comes_first_and_slowness_has_its_figure() {
+    fn data_risks_come_first_and_latency_problems_include_their_measurement() {
         let report = report(vec![
-            wrong("scheduler", Risk::Latency, Some(Figure::Sync)),
+            wrong("scheduler", Risk::Latency, Some(ProbeMetric::Sync)),
             wrong("barriers", Risk::Data, None),
-            Knob { name: "governor", found: "unseen".to_owned(), verdict: Verdict::Unknown },
+            Knob { name: "governor", found: "unseen".to_owned(), verdict: KnobStatus::Unknown },
         ]);
         let text = report.to_string();
-        assert_eq!(report.wrong_count(), 2);
+        assert_eq!(report.problem_count(), 2);
         let places =
             ["problems: 2", "barriers: odd", "CAN BE LOST", "scheduler: odd", "and fsync in /data: p50 100 µs"];
         let mut rest = text.as_str();

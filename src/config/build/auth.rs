@@ -4,12 +4,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::comma_list;
-use super::sasl::{self, Logins};
+use super::sasl::{self, LoginFile};
 use crate::auth::{Auth, DigestAlgorithm, Secret};
 use crate::settings::Settings;
 
 /// Builds the authentication settings. An unsupported setting is a problem, and one without effect is a warning.
-pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Auth {
+pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Auth {
     let digest_enabled = settings.bool("DigestAuthenticationProvider.enabled");
     let mut available = vec!["ip"];
     if digest_enabled {

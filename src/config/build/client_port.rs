@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::path::Path;
 
-use crate::members::Listed;
-use crate::origin::{Origin, Remark};
+use crate::members::ServerLine;
+use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::Settings;
 
 /// The client port of a server that has no zoo.cfg.
@@ -17,7 +17,7 @@ const DEFAULT: u16 = 2181;
 
 /// Returns the listen addresses (empty for all interfaces) and the port. Conflicting settings are added to the
 /// problems.
-pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&Listed>) -> (Vec<IpAddr>, u16) {
+pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&ServerLine>) -> (Vec<IpAddr>, u16) {
     let port = settings.int_if_set("clientPort").unwrap_or(0);
     let port = u16::try_from(port).expect("the key's range is that of a port");
     let host = settings.text_if_set("clientPortAddress");
@@ -73,7 +73,7 @@ fn text(addresses: &[IpAddr]) -> String {
 pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host: &str) -> Vec<IpAddr> {
     if host.is_empty() {
         let text = "is empty, which means loopback only, as in ZooKeeper; remove the line to listen on all addresses";
-        settings.warnings.push(Remark::new(origin, key, text));
+        settings.warnings.push(ConfigDiagnostic::new(origin, key, text));
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -84,7 +84,7 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
     };
     if found.is_empty() {
         let text = format!("found {host:?}; allowed: an address or name of this host");
-        settings.problems.push(Remark::new(origin, key, text));
+        settings.problems.push(ConfigDiagnostic::new(origin, key, text));
     }
     // In ZooKeeper, 0.0.0.0 means all addresses, including IPv6.
     if found.iter().any(IpAddr::is_unspecified) { Vec::new() } else { found.into_iter().collect() }

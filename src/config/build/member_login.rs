@@ -3,48 +3,47 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sasl::gssapi::{self, Client, Service, Source};
+use sasl::gssapi::{self, KerberosIdentity, Service, Source};
 
 use super::sasl::{
-    FIPS_ADVICE, KRB5_CONF, KRB5_CONF_PROPERTY, LOGIN_FILES, Logins, MEMBERS_LOG_IN, Section, is_forbidden, keytab,
-    users,
+    FIPS_ADVICE, KRB5_CONF, KRB5_CONF_PROPERTY, LOGIN_FILES, LoginFile, QUORUM_SASL, Section, is_digest_forbidden,
+    keytab, users,
 };
-use crate::auth::{MemberJudge, MemberLogin, MemberProof, MemberTicket, Secret, TicketReader};
+use crate::auth::{MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Secret, TicketVerifier};
 use crate::settings::Settings;
 
-const OWN: &str = "quorum.auth.learner.saslLoginContext";
-const OTHERS: &str = "quorum.auth.server.saslLoginContext";
+const LEARNER_CONTEXT: &str = "quorum.auth.learner.saslLoginContext";
+const SERVER_CONTEXT: &str = "quorum.auth.server.saslLoginContext";
 
 /// Reads the members' sections of the login file. Anything that would keep this member from authenticating is a
 /// problem.
-pub(super) fn build(settings: &mut Settings, logins: Option<&Logins>) -> Option<MemberLogin> {
-    if !settings.bool(MEMBERS_LOG_IN) {
+pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Option<MemberLogin> {
+    if !settings.bool(QUORUM_SASL) {
         return None;
     }
     let Some(logins) = logins else {
         // An unreadable login file has already been reported.
         if LOGIN_FILES.iter().all(|key| !settings.is_set(key)) {
-            settings
-                .problem(MEMBERS_LOG_IN, "needs a login file, as in ringkeeper.loginFile=/etc/ringkeeper/logins.conf");
+            settings.problem(QUORUM_SASL, "needs a login file, as in ringkeeper.loginFile=/etc/ringkeeper/logins.conf");
         }
         return None;
     };
-    let (own, others) = (section(settings, logins, OWN), section(settings, logins, OTHERS));
+    let (own, others) = (section(settings, logins, LEARNER_CONTEXT), section(settings, logins, SERVER_CONTEXT));
     if [&own, &others].iter().any(|section| matches!(section, Section::Options(_))) {
         check_passwords(settings);
     }
-    let (own, others) = (proof(settings, logins, own), judge(settings, logins, others));
+    let (own, others) = (credentials(settings, logins, own), verifier(settings, logins, others));
     let proves = settings.bool("quorum.auth.learnerRequireSasl");
     let is_required = settings.bool("quorum.auth.serverRequireSasl");
     if !is_required {
         let text = "unauthenticated members are still accepted; set quorum.auth.serverRequireSasl=true to reject them";
-        settings.warning(MEMBERS_LOG_IN, text);
+        settings.warning(QUORUM_SASL, text);
     }
     Some(MemberLogin { own: own.filter(|_| proves), others, is_required })
 }
 
 /// Returns the section that the setting `key` names.
-fn section(settings: &mut Settings, logins: &Logins, key: &str) -> Section {
+fn section(settings: &mut Settings, logins: &LoginFile, key: &str) -> Section {
     let name = settings.text(key);
     let section = logins.section(&name);
     if matches!(section, Section::None) {
@@ -55,25 +54,25 @@ fn section(settings: &mut Settings, logins: &Logins, key: &str) -> Section {
 
 /// Checks that DIGEST-MD5 is allowed. Recent ZooKeeper members use it only if FIPS mode is disabled.
 fn check_passwords(settings: &mut Settings) {
-    if is_forbidden(settings) {
+    if is_digest_forbidden(settings) {
         settings.problem("fips-mode", "forbids DIGEST-MD5, which members use to authenticate; allowed: false");
     } else if !settings.is_set("fips-mode") {
         let text = format!("members that run ZooKeeper 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}");
-        settings.warning(MEMBERS_LOG_IN, text);
+        settings.warning(QUORUM_SASL, text);
     }
 }
 
 /// Returns this member's own credentials.
-fn proof(settings: &mut Settings, logins: &Logins, section: Section) -> Option<MemberProof> {
+fn credentials(settings: &mut Settings, logins: &LoginFile, section: Section) -> Option<MemberLoginMethod> {
     match section {
         Section::None => None,
         Section::Options(options) => {
             let own = options.get("username").zip(options.get("password"));
             if own.is_none() {
                 let text = format!("{}: the section needs username=\"…\" password=\"…\"", logins.path);
-                settings.problem(OWN, text);
+                settings.problem(LEARNER_CONTEXT, text);
             }
-            own.map(|(user, password)| MemberProof::Password(user.as_str().into(), Secret::new(password)))
+            own.map(|(user, password)| MemberLoginMethod::Password(user.as_str().into(), Secret::new(password)))
         }
         Section::Kerberos(options) => {
             let is = |option: &str| options.get(option).is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -81,27 +80,28 @@ fn proof(settings: &mut Settings, logins: &Logins, section: Section) -> Option<M
                 Source::Cache(options.get("ticketCache").map(Into::into))
             } else {
                 let keytab = keytab(&options);
-                check_keys(settings, logins, OWN, &keytab);
+                check_keytab(settings, logins, LEARNER_CONTEXT, &keytab);
                 Source::Keytab(keytab)
             };
             check_realm(settings);
-            let client = Client { principal: options.get("principal").map(|name| name.as_str().into()), source };
+            let client =
+                KerberosIdentity { principal: options.get("principal").map(|name| name.as_str().into()), source };
             let principal = settings.text("quorum.auth.kerberos.servicePrincipal");
-            let service = Service { principal, is_canonical: has_own_names(settings) };
-            Some(MemberProof::Ticket(MemberTicket { client, service }))
+            let service = Service { principal, is_canonical: canonicalizes_host_names(settings) };
+            Some(MemberLoginMethod::Ticket(MemberTicket { client, service }))
         }
     }
 }
 
 /// Returns how the credentials of other members are verified.
-fn judge(settings: &mut Settings, logins: &Logins, section: Section) -> MemberJudge {
+fn verifier(settings: &mut Settings, logins: &LoginFile, section: Section) -> MemberVerifier {
     match section {
-        Section::None => MemberJudge::Users(BTreeMap::new()),
-        Section::Options(options) => MemberJudge::Users(users(&options)),
+        Section::None => MemberVerifier::Users(BTreeMap::new()),
+        Section::Options(options) => MemberVerifier::Users(users(&options)),
         Section::Kerberos(options) => {
             let keytab = keytab(&options);
-            check_keys(settings, logins, OTHERS, &keytab);
-            MemberJudge::Tickets(TicketReader { keytab, is_canonical: has_own_names(settings) })
+            check_keytab(settings, logins, SERVER_CONTEXT, &keytab);
+            MemberVerifier::Tickets(TicketVerifier { keytab, is_canonical: canonicalizes_host_names(settings) })
         }
     }
 }
@@ -118,11 +118,11 @@ fn check_realm(settings: &mut Settings) {
     }
 }
 
-fn has_own_names(settings: &Settings) -> bool {
+fn canonicalizes_host_names(settings: &Settings) -> bool {
     settings.bool("kerberos.canonicalizeHostNames")
 }
 
-fn check_keys(settings: &mut Settings, logins: &Logins, key: &str, keytab: &Path) {
+fn check_keytab(settings: &mut Settings, logins: &LoginFile, key: &str, keytab: &Path) {
     if let Err(error) = gssapi::check(keytab) {
         settings.problem(key, format!("{}: {}: {error}", logins.path, keytab.display()));
     }

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 
 use ids::Sid;
 
-use super::sasl::Logins;
+use super::sasl::LoginFile;
 use super::{member_login, tls};
-use crate::members::{Groups, Listed};
+use crate::members::{Groups, ServerLine};
 use crate::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
-use crate::origin::{Origin, Remark};
+use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::Settings;
 
 /// The highest server id that fits in the one byte that session ids reserve for it.
@@ -65,7 +65,7 @@ pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path) -> MyId {
 }
 
 /// Returns this server's entry in the list: the one that `myid` names, or the only one if there is no `myid`.
-pub(super) fn ours<'a>(members: &'a [Listed], my_id: &MyId) -> Option<&'a Member> {
+pub(super) fn own_entry<'a>(members: &'a [ServerLine], my_id: &MyId) -> Option<&'a Member> {
     let listed = match my_id.id {
         Some(id) => members.iter().find(|listed| listed.member.sid == Sid::new(id)),
         None => members.first().filter(|_| members.len() == 1),
@@ -76,16 +76,16 @@ pub(super) fn ours<'a>(members: &'a [Listed], my_id: &MyId) -> Option<&'a Member
 /// Builds the membership, or returns `None` for a standalone server. Errors are added to `settings.problems`.
 pub(super) fn build(
     settings: &mut Settings,
-    listed: &[Listed],
+    listed: &[ServerLine],
     groups: Groups,
     my_id: &MyId,
     tick_time_ms: u32,
-    logins: Option<&Logins>,
+    logins: Option<&LoginFile>,
 ) -> Option<Membership> {
     if !is_ensemble(settings, listed) {
         return None;
     }
-    refuse_what_is_not_yet(settings);
+    reject_unsupported(settings);
     check_lines(settings, listed);
     check_my_id(settings, listed, my_id);
     let quorum = quorum(settings, listed, groups);
@@ -129,7 +129,7 @@ pub(super) fn build(
 
 /// Returns whether the list describes an ensemble. Some tools write a list with one voter, which means a standalone
 /// server unless `standaloneEnabled=false`.
-fn is_ensemble(settings: &mut Settings, listed: &[Listed]) -> bool {
+fn is_ensemble(settings: &mut Settings, listed: &[ServerLine]) -> bool {
     let alone_allowed = settings.bool("standaloneEnabled");
     let voters = listed.iter().filter(|listed| !listed.member.is_observer).count();
     let observers = listed.len() - voters;
@@ -149,14 +149,14 @@ fn is_ensemble(settings: &mut Settings, listed: &[Listed]) -> bool {
     false
 }
 
-fn refuse_what_is_not_yet(settings: &mut Settings) {
+fn reject_unsupported(settings: &mut Settings) {
     if settings.is_set("oraclePath") {
         settings.problem("oraclePath", "is set, but oracle quorums are not supported; remove the line");
     }
 }
 
 /// Reports invalid and conflicting lines as problems, and risky lists as warnings.
-fn check_lines(settings: &mut Settings, listed: &[Listed]) {
+fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
     let (mut sids, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for line in listed {
         let member = &line.member;
@@ -193,7 +193,7 @@ fn check_lines(settings: &mut Settings, listed: &[Listed]) {
     settings.warnings.push(last.remark(&unwise));
 }
 
-fn check_my_id(settings: &mut Settings, listed: &[Listed], my_id: &MyId) {
+fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
     let path = my_id.path.display();
     let Some(id) = my_id.id else {
         if !settings.problems.iter().any(|problem| &*problem.key == "myid") {
@@ -205,7 +205,7 @@ fn check_my_id(settings: &mut Settings, listed: &[Listed], my_id: &MyId) {
     if settings.bool("extendedTypesEnabled") && id > ID_EXTENDED_MAX {
         settings.problem("myid", format!("found {id} in {path}; allowed: at most 254 with extendedTypesEnabled"));
     }
-    let Some(ours) = ours(listed, my_id) else {
+    let Some(ours) = own_entry(listed, my_id) else {
         let known: Vec<String> = listed.iter().map(|listed| listed.member.sid.to_u64().to_string()).collect();
         let text = format!("found {id} in {path}, which has no line in the server list; allowed: {}", known.join(", "));
         settings.problem("myid", text);
@@ -243,7 +243,7 @@ fn election(settings: &mut Settings, sync_limit_ms: u64) -> ElectionTimes {
 }
 
 /// Returns whether the leader accepts clients.
-fn leader_serves(settings: &mut Settings, listed: &[Listed]) -> bool {
+fn leader_serves(settings: &mut Settings, listed: &[ServerLine]) -> bool {
     let serves = &*settings.text("leaderServes") == "yes";
     if !serves && listed.len() == 1 {
         settings.warning(
@@ -293,7 +293,7 @@ fn version(settings: &Settings) -> u64 {
 
 /// Builds the quorum rule. Any `group.N` or `weight.N` line selects hierarchical quorums, where every voter must be in
 /// a group.
-fn quorum(settings: &mut Settings, listed: &[Listed], given: Groups) -> Quorum {
+fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quorum {
     if given.groups.is_empty() && given.weights.is_empty() {
         return Quorum::Majority;
     }
@@ -302,7 +302,7 @@ fn quorum(settings: &mut Settings, listed: &[Listed], given: Groups) -> Quorum {
         for sid in sids {
             if homes.insert(*sid, *group).is_some() {
                 let text = format!("server {} is in another group too", sid.to_u64());
-                settings.problems.push(Remark::new(origin, &format!("group.{group}"), text));
+                settings.problems.push(ConfigDiagnostic::new(origin, &format!("group.{group}"), text));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::{comma_list, tls};
-use crate::operators::Operators;
+use crate::operators::AdminSettings;
 use crate::settings::Settings;
 
 /// ZooKeeper's provider class for Prometheus metrics over HTTP.
@@ -14,7 +14,7 @@ const BUILT_IN: [&str; 2] = [
     "org.apache.zookeeper.metrics.impl.NullMetricsProvider",
 ];
 
-pub(super) fn build(settings: &mut Settings) -> Operators {
+pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     let provider = settings.text("metricsProvider.className");
     if &*provider != PROMETHEUS && !BUILT_IN.contains(&&*provider) {
         let text = format!(
@@ -24,8 +24,8 @@ pub(super) fn build(settings: &mut Settings) -> Operators {
     }
     let admin = settings.bool("admin.enableServer");
     let command_url = settings.text("admin.commandURL");
-    let tls = if admin { tls::operators(settings) } else { None };
-    Operators {
+    let tls = if admin { tls::admin(settings) } else { None };
+    AdminSettings {
         needs_certificate: admin && needs_certificate(settings),
         host_names: host_names(settings),
         admin: admin.then(|| address(settings, "admin.serverAddress", "admin.serverPort")).flatten(),

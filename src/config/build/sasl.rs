@@ -9,7 +9,7 @@ use sasl::gssapi;
 use sasl::login_file::{self, Sections};
 
 use crate::auth::{Sasl, Secret};
-use crate::kerberos::principal::Names;
+use crate::kerberos::principal::PrincipalMapping;
 use crate::kerberos::realm;
 use crate::settings::Settings;
 
@@ -25,13 +25,13 @@ pub(super) const KRB5_CONF: &str = "/etc/krb5.conf";
 pub(super) const KRB5_CONF_PROPERTY: &str = "java.security.krb5.conf";
 const RULES: &str = "security.auth_to_local";
 const SUPER_PASSWORD: &str = "SASLAuthenticationProvider.superPassword";
-pub(super) const MEMBERS_LOG_IN: &str = "quorum.auth.enableSasl";
+pub(super) const QUORUM_SASL: &str = "quorum.auth.enableSasl";
 pub(super) const FIPS_ADVICE: &str = "with -Dzookeeper.fips-mode=false; set the same here to silence this warning";
 /// The maximum size of a login file, far above any real one.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// A parsed login file.
-pub(super) struct Logins {
+pub(super) struct LoginFile {
     /// The setting that named the file.
     key: &'static str,
     pub(super) path: String,
@@ -48,7 +48,7 @@ pub(super) enum Section {
     Options(BTreeMap<String, String>),
 }
 
-impl Logins {
+impl LoginFile {
     pub(super) fn section(&self, name: &str) -> Section {
         let entries = self.sections.get(name).map(Vec::as_slice).unwrap_or_default();
         if entries.is_empty() {
@@ -63,7 +63,7 @@ impl Logins {
 }
 
 /// Reads the login file, if one is configured. A file that Java would reject is a problem.
-pub(super) fn read(settings: &mut Settings) -> Option<Logins> {
+pub(super) fn read(settings: &mut Settings) -> Option<LoginFile> {
     let key = LOGIN_FILES.into_iter().find(|key| settings.is_set(key))?;
     // Java also accepts a URL, and an extra leading `=`, which means that no other file is read.
     let given = settings.text_if_set(key)?;
@@ -74,7 +74,7 @@ pub(super) fn read(settings: &mut Settings) -> Option<Logins> {
         Err(problem) => (path.to_owned(), Err(problem)),
     };
     match text.and_then(|text| login_file::parse(&text, property).map_err(|error| error.to_string())) {
-        Ok(sections) => Some(Logins { key, path, sections }),
+        Ok(sections) => Some(LoginFile { key, path, sections }),
         Err(error) => {
             settings.problem(key, format!("{path}: {error}"));
             None
@@ -83,14 +83,14 @@ pub(super) fn read(settings: &mut Settings) -> Option<Logins> {
 }
 
 /// Builds the SASL settings for the client port.
-pub(super) fn clients(settings: &mut Settings, logins: Option<&Logins>) -> Sasl {
+pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sasl {
     let super_users = settings.text_if_set("superUser").into_iter();
     let super_users = super_users.chain(settings.family("superUser.").map(|(_, name, _)| name.into())).collect();
-    let mut names = match Names::new(&settings.text(RULES)) {
+    let mut names = match PrincipalMapping::new(&settings.text(RULES)) {
         Ok(names) => names,
         Err(error) => {
             settings.problem(RULES, error.to_string());
-            Names::default()
+            PrincipalMapping::default()
         }
     };
     names.warnings().into_iter().for_each(|warning| settings.warning(RULES, warning));
@@ -105,7 +105,7 @@ pub(super) fn clients(settings: &mut Settings, logins: Option<&Logins>) -> Sasl 
         is_failure_allowed: settings.bool("allowSaslFailedClients"),
     };
     match logins.map(|logins| (logins, logins.section(&settings.text("sasl.serverconfig")))) {
-        Some((logins, Section::Kerberos(options))) => with_tickets(settings, logins, &options, sasl),
+        Some((logins, Section::Kerberos(options))) => with_kerberos(settings, logins, &options, sasl),
         Some((logins, _)) => Sasl { users: client_users(settings, logins), ..sasl },
         None => sasl,
     }
@@ -132,7 +132,12 @@ pub(super) fn keytab(options: &BTreeMap<String, String>) -> PathBuf {
 
 /// Enables Kerberos for clients. An unreadable keytab is only a warning, because the file is opened again for each
 /// login.
-fn with_tickets(settings: &mut Settings, logins: &Logins, options: &BTreeMap<String, String>, mut sasl: Sasl) -> Sasl {
+fn with_kerberos(
+    settings: &mut Settings,
+    logins: &LoginFile,
+    options: &BTreeMap<String, String>,
+    mut sasl: Sasl,
+) -> Sasl {
     let keytab = keytab(options);
     if let Err(error) = gssapi::check(&keytab) {
         let text = format!("{}: Kerberos authentication will fail: {}: {error}", logins.path, keytab.display());
@@ -144,13 +149,13 @@ fn with_tickets(settings: &mut Settings, logins: &Logins, options: &BTreeMap<Str
     sasl
 }
 
-fn client_users(settings: &mut Settings, logins: &Logins) -> Option<Users> {
-    let Logins { key, path, .. } = logins;
+fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
+    let LoginFile { key, path, .. } = logins;
     let name = settings.text("sasl.serverconfig");
     let options = match logins.section(&name) {
         Section::Options(options) => options,
         // The file may be meant for members only.
-        Section::None if settings.bool(MEMBERS_LOG_IN) => return None,
+        Section::None if settings.bool(QUORUM_SASL) => return None,
         Section::None => {
             settings.warning(key, format!("{path} has no section {name}: clients cannot authenticate with SASL"));
             return None;
@@ -166,7 +171,7 @@ fn client_users(settings: &mut Settings, logins: &Logins) -> Option<Users> {
         }
         (_, None) => {}
     }
-    if is_forbidden(settings) {
+    if is_digest_forbidden(settings) {
         settings.warning("fips-mode", format!("forbids DIGEST-MD5: the users in {path} cannot authenticate"));
         users.clear();
     } else if !settings.is_set("fips-mode") {
@@ -179,7 +184,7 @@ fn client_users(settings: &mut Settings, logins: &Logins) -> Option<Users> {
     Some(users)
 }
 
-pub(super) fn is_forbidden(settings: &Settings) -> bool {
+pub(super) fn is_digest_forbidden(settings: &Settings) -> bool {
     settings.is_set("fips-mode") && settings.bool("fips-mode")
 }
 
@@ -223,11 +228,11 @@ fn user_name() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Define, Loaded, load};
+    use crate::{Define, LoadedConfig, load};
 
     const SECTION: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
-    fn loaded(text: &str, defines: &[&str]) -> Result<Loaded, String> {
+    fn loaded(text: &str, defines: &[&str]) -> Result<LoadedConfig, String> {
         let dir = tempfile::TempDir::new().unwrap();
         let file = dir.path().join("jaas.conf");
         std::fs::write(&file, text).unwrap();
@@ -238,7 +243,7 @@ mod tests {
     }
 
     fn users(text: &str, defines: &[&str]) -> (Vec<(String, String)>, Vec<String>) {
-        let Loaded { config, warnings, .. } = loaded(text, defines).unwrap();
+        let LoadedConfig { config, warnings, .. } = loaded(text, defines).unwrap();
         let users = config.local.auth.sasl.users.unwrap_or_default();
         let shown = users.iter().map(|(name, password)| (name.to_string(), password.reveal().to_owned())).collect();
         (shown, warnings.iter().map(ToString::to_string).collect())
@@ -258,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_log_in_is_told_why() {
+    fn an_unusable_login_file_gives_a_warning_with_the_reason() {
         let text = format!("Server {{ {SECTION} user_bob=\"b\"; }};");
         for (text, define, reason) in [
             (&*text, "zookeeper.fips-mode=true", "fips-mode: forbids DIGEST-MD5"),

@@ -14,7 +14,7 @@ const DEFAULT_KIB: u64 = 64 * 1024;
 const SEGMENTS_PER_VOLUME: u64 = 32;
 
 /// The smallest default. Smaller segments would roll over too often.
-const LEAST_KIB: u64 = 2 * 1024;
+const DEFAULT_MIN_KIB: u64 = 2 * 1024;
 
 /// The largest request that a normal segment is sized for. A larger one gets its own segment, created on demand.
 const USUAL_FRAME_KIB: u64 = 1024;
@@ -45,7 +45,7 @@ fn default_kib(settings: &Settings) -> u64 {
 
 fn for_volume(volume_kib: u64) -> u64 {
     // Round down to whole MiB, for readability.
-    (volume_kib / SEGMENTS_PER_VOLUME / 1024 * 1024).clamp(LEAST_KIB, DEFAULT_KIB)
+    (volume_kib / SEGMENTS_PER_VOLUME / 1024 * 1024).clamp(DEFAULT_MIN_KIB, DEFAULT_KIB)
 }
 
 /// Returns the size of the volume that holds the directory, or will hold it. Returns `None` if the volume has no size
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn the_volume_of_a_directory_that_is_not_there_is_its_parents() {
+    fn a_missing_directory_uses_the_volume_of_its_parent() {
         assert_eq!(volume_kib(Path::new("/no/such/directory")), volume_kib(Path::new("/")));
     }
 }

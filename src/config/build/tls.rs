@@ -6,14 +6,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::CertificateDer;
 use tls::name;
-use tls::settings::{ClientAuth, Contents, Rules, SettingsError, server};
+use tls::settings::{ClientAuth, SettingsError, StoreContents, TlsRules, server};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 use super::{absolute, client_port, comma_list};
 use crate::auth::Secret;
-use crate::operators::OperatorsTls;
+use crate::operators::AdminTlsSettings;
 use crate::settings::Settings;
-use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, Stores, read};
+use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, TlsStores, read};
 
 /// A certificate that expires within this many seconds causes a warning.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
@@ -88,7 +88,7 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
 
 /// Builds the TLS settings for the admin port, if TLS is enabled. A client certificate is requested only if it is
 /// required.
-pub(super) fn operators(settings: &mut Settings) -> Option<OperatorsTls> {
+pub(super) fn admin(settings: &mut Settings) -> Option<AdminTlsSettings> {
     let is_forced = settings.bool("admin.forceHttps");
     if !is_forced && !settings.bool("admin.portUnification") {
         return None;
@@ -96,11 +96,11 @@ pub(super) fn operators(settings: &mut Settings) -> Option<OperatorsTls> {
     let mut stores =
         stores(settings, "ssl.quorum.", if is_forced { "admin.forceHttps" } else { "admin.portUnification" })?;
     stores.rules.client_auth = if settings.bool("admin.needClientAuth") { ClientAuth::Need } else { ClientAuth::None };
-    Some(OperatorsTls { is_forced, stores })
+    Some(AdminTlsSettings { is_forced, stores })
 }
 
 /// Loads the stores and rules whose keys begin with `prefix`. Anything that makes them unusable is a problem.
-pub(super) fn stores(settings: &mut Settings, prefix: &str, asked_by: &str) -> Option<Stores> {
+pub(super) fn stores(settings: &mut Settings, prefix: &str, asked_by: &str) -> Option<TlsStores> {
     let supplier = format!("{prefix}context.supplier.class");
     if settings.is_set(&supplier) {
         settings.problem(&supplier, "names a Java class, which Ringkeeper cannot load; remove the line");
@@ -127,13 +127,13 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, asked_by: &str) -> O
         Err(error @ SettingsError::Ciphers(_)) => settings.problem(&format!("{prefix}ciphersuites"), error.to_string()),
         Err(error) => settings.problem(&format!("{prefix}keyStore.location"), error.to_string()),
     }
-    remark(settings, prefix, &contents);
+    warn_about_certificates(settings, prefix, &contents);
     let revocation = match ["ocsp", "crl"].map(|key| settings.bool(&format!("{prefix}{key}"))) {
         [true, _] => Revocation::Responders,
         [false, true] => Revocation::Lists,
         [false, false] => Revocation::Ignored,
     };
-    Some(Stores { key_store, trust_store, rules, revocation, contents: Arc::new(contents) })
+    Some(TlsStores { key_store, trust_store, rules, revocation, contents: Arc::new(contents) })
 }
 
 fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
@@ -147,7 +147,7 @@ fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
     Some(StoreFile { path: absolute(Path::new(&*path)), password, is_bcfks })
 }
 
-fn rules(settings: &mut Settings, prefix: &str) -> Option<Rules> {
+fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
     let (listed, single) = (format!("{prefix}enabledProtocols"), format!("{prefix}protocol"));
     let key = if settings.is_set(&listed) { listed } else { single };
     let names = comma_list(&settings.text_if_set(&key).unwrap_or_default());
@@ -168,7 +168,7 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<Rules> {
         "want" => ClientAuth::Want,
         _ => ClientAuth::Need,
     };
-    let rules = Rules { versions, ciphers, client_auth };
+    let rules = TlsRules { versions, ciphers, client_auth };
     let unknown: Vec<&str> = rules.unknown_ciphers().collect();
     if !unknown.is_empty() {
         settings.warning(&key, format!("contains unsupported ciphers: {}", unknown.join(", ")));
@@ -177,7 +177,7 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<Rules> {
 }
 
 /// Warns about certificates that load but are expired, close to expiry or otherwise risky.
-fn remark(settings: &mut Settings, prefix: &str, contents: &Contents) {
+fn warn_about_certificates(settings: &mut Settings, prefix: &str, contents: &StoreContents) {
     let own = format!("{prefix}keyStore.location");
     let trusted = format!("{prefix}trustStore.location");
     let chains = contents.identities.iter().flat_map(|identity| &identity.chain).map(|certificate| (&own, certificate));
@@ -197,7 +197,7 @@ fn remark(settings: &mut Settings, prefix: &str, contents: &Contents) {
         settings.warning(&trusted, text);
     }
     for identity in &contents.identities {
-        for text in identity.chain.first().into_iter().flat_map(objections) {
+        for text in identity.chain.first().into_iter().flat_map(server_certificate_problems) {
             settings.warning(&own, text);
         }
     }
@@ -215,7 +215,7 @@ fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
 }
 
 /// Returns the reasons why Java clients would reject this server certificate.
-fn objections(certificate: &CertificateDer<'_>) -> Vec<String> {
+fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
     let who = name::text(parsed.subject());
     let mut found = Vec::new();
@@ -239,10 +239,10 @@ fn objections(certificate: &CertificateDer<'_>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Define, Loaded, load};
+    use crate::{Define, LoadedConfig, load};
 
     /// Loads a zoo.cfg with these lines. `@` is replaced by the directory of the test stores.
-    fn loaded(lines: &str) -> Result<Loaded, Vec<String>> {
+    fn loaded(lines: &str) -> Result<LoadedConfig, Vec<String>> {
         let folder = tempfile::TempDir::new().unwrap();
         let file = folder.path().join("zoo.cfg");
         let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
@@ -256,16 +256,16 @@ mod tests {
         ssl.trustStore.location=@both.jks\nssl.trustStore.password=storesecret\n";
 
     #[test]
-    fn a_port_for_tls_has_what_its_stores_hold() {
-        let Loaded { config, warnings, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
+    fn a_tls_port_loads_its_stores() {
+        let LoadedConfig { config, warnings, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
         let (local, tls) = (&config.local, config.local.tls.clone().unwrap());
         assert_eq!((local.client_port, &tls.port), (0, &Some((vec![], 2281))), "there is no plaintext port");
-        let Contents { identities, trusted } = &*tls.stores.contents;
+        let StoreContents { identities, trusted } = &*tls.stores.contents;
         assert_eq!((identities.len(), trusted.len()), (1, 1));
         assert_eq!(tls.stores.rules.versions, [true, true]);
         let old = format!("{STORES}secureClientPort=2281\nclientPort=2181\nssl.protocol=TLSv1.2\nssl.clientAuth=WANT");
-        let Loaded { config, .. } = loaded(&old).unwrap();
+        let LoadedConfig { config, .. } = loaded(&old).unwrap();
         let rules = config.local.tls.unwrap().stores.rules;
         assert_eq!(
             (config.local.client_port, rules.versions, rules.client_auth),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_at_the_start_by_its_key() {
+    fn an_invalid_tls_setting_is_reported_with_its_key() {
         for (line, expected) in [
             ("ssl.keyStore.location=/nowhere.pem", "ssl.keyStore.location: /nowhere.pem: No such file"),
             ("ssl.keyStore.passwordPath=/nowhere", "ssl.keyStore.location: /nowhere: No such file"),
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_works_and_may_surprise_is_a_warning() {
+    fn a_usable_but_risky_tls_setting_is_a_warning() {
         for (line, expected) in [
             ("ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_OLD", "contains unsupported ciphers: TLS_OLD"),
             ("ssl.enabledProtocols=TLSv1.1, TLSv1.3", "contains TLSv1.1"),

@@ -30,7 +30,7 @@ impl Principal<'_> {
 
 /// The rules that map authenticated names to identities.
 #[derive(Clone, Debug)]
-pub struct Names {
+pub struct PrincipalMapping {
     rules: Vec<Rule>,
     /// The text of the setting. It is used to compare rule lists.
     text: String,
@@ -42,17 +42,19 @@ pub struct Names {
     pub removes_realm: bool,
 }
 
-impl PartialEq for Names {
-    fn eq(&self, other: &Names) -> bool {
-        let all = |names: &Names| (names.text.clone(), names.realm.clone(), names.removes_host, names.removes_realm);
+impl PartialEq for PrincipalMapping {
+    fn eq(&self, other: &PrincipalMapping) -> bool {
+        let all = |names: &PrincipalMapping| {
+            (names.text.clone(), names.realm.clone(), names.removes_host, names.removes_realm)
+        };
         all(self) == all(other)
     }
 }
 
-impl Default for Names {
+impl Default for PrincipalMapping {
     /// Returns the mapping that applies when nothing is configured.
-    fn default() -> Names {
-        Names::new("DEFAULT").expect("DEFAULT is a valid rule")
+    fn default() -> PrincipalMapping {
+        PrincipalMapping::new("DEFAULT").expect("DEFAULT is a valid rule")
     }
 }
 
@@ -61,19 +63,19 @@ impl Default for Names {
 #[error("{0}")]
 pub struct RuleError(String);
 
-impl Names {
+impl PrincipalMapping {
     /// Parses a list of rules.
     ///
     /// # Errors
     /// If a rule is invalid, or its regular expression is not supported.
-    pub fn new(text: &str) -> Result<Names, RuleError> {
+    pub fn new(text: &str) -> Result<PrincipalMapping, RuleError> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {
             let (rule, after) = Rule::parse(rest).map_err(|problem| RuleError(format!("found {rest:?}; {problem}")))?;
             rules.push(rule);
             rest = after.trim_start();
         }
-        Ok(Names { rules, text: text.to_owned(), realm: None, removes_host: false, removes_realm: false })
+        Ok(PrincipalMapping { rules, text: text.to_owned(), realm: None, removes_host: false, removes_realm: false })
     }
 
     /// Describes the rules that ZooKeeper accepts at startup, but that fail for every name.
@@ -107,8 +109,8 @@ impl Names {
 /// If an identity is empty, which is a bug.
 pub fn fuzz_auth_to_local(bytes: &[u8]) {
     let mut lines = std::str::from_utf8(bytes).unwrap_or_default().lines();
-    let Ok(names) = Names::new(lines.next().unwrap_or_default()) else { return };
-    let names = Names { removes_host: true, removes_realm: true, ..names };
+    let Ok(names) = PrincipalMapping::new(lines.next().unwrap_or_default()) else { return };
+    let names = PrincipalMapping { removes_host: true, removes_realm: true, ..names };
     lines.for_each(|name| assert_ne!(names.identity(name).as_deref(), Some("")));
 }
 
@@ -117,17 +119,17 @@ mod tests {
     use super::*;
 
     fn identity(rules: &str, name: &str) -> Option<String> {
-        let names = Names { realm: Some("OURS".to_owned()), ..Names::new(rules).unwrap() };
+        let names = PrincipalMapping { realm: Some("OURS".to_owned()), ..PrincipalMapping::new(rules).unwrap() };
         names.identity(name)
     }
 
     #[test]
     fn names_keep_what_no_setting_removes() {
-        let names = |removes_host, removes_realm| Names {
+        let names = |removes_host, removes_realm| PrincipalMapping {
             realm: Some("OURS".to_owned()),
             removes_host,
             removes_realm,
-            ..Names::new("DEFAULT").unwrap()
+            ..PrincipalMapping::new("DEFAULT").unwrap()
         };
         for (name, with_all, alone) in [
             ("bob", "bob", "bob"),
@@ -160,14 +162,14 @@ mod tests {
     #[test]
     fn what_java_reads_differently_is_refused_and_defects_are_reported() {
         for pattern in ["(?!a)b", r"(a)\1", "a*+a", r"\v", "[+--]", r"\p{InGreek}"] {
-            let error = Names::new(&format!("RULE:[1:$1]s/{pattern}/x/")).unwrap_err();
+            let error = PrincipalMapping::new(&format!("RULE:[1:$1]s/{pattern}/x/")).unwrap_err();
             assert!(error.to_string().contains("not supported"), "{pattern}: {error}");
         }
-        assert_eq!(Names::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/").unwrap().warnings().len(), 2);
+        assert_eq!(PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/").unwrap().warnings().len(), 2);
     }
 
     #[test]
-    fn the_first_rule_that_applies_counts() {
+    fn the_first_matching_rule_is_used() {
         let rules = "RULE:[2:$1;$2](^admin;.*)s/;.*// RULE:[1:$1@$0](.*@THEIRS)s/@.*/-guest/ DEFAULT";
         assert_eq!(identity(rules, "admin/one@THEIRS").as_deref(), Some("admin/one@THEIRS"));
         assert_eq!(identity(rules, "eve@THEIRS").as_deref(), Some("eve-guest@THEIRS"));
@@ -179,7 +181,7 @@ mod tests {
         );
         for wrong in ["default", "RULE:[1:$1", "RULE:[x:$1]", "RULE:[1:$1](", "RULE:[1:$1]s/a/b", "RULE:[1:$1]s/a/b/x"]
         {
-            assert!(Names::new(wrong).is_err(), "{wrong}");
+            assert!(PrincipalMapping::new(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Keys for ensembles: connections between members, elections and replication.
 
 use super::Scope::{File, Jvm, Property, PropertyOrBare};
-use super::{I32_MAX, Key, Kind, from_minus_one, int, natural, positive};
+use super::{I32_MAX, Key, ValueKind, from_minus_one, int, natural, positive};
 
-const fn key(name: &'static str, scope: super::Scope, kind: Kind, default: &'static str) -> Key {
+const fn key(name: &'static str, scope: super::Scope, kind: ValueKind, default: &'static str) -> Key {
     super::key(name, scope, kind, default).among_members()
 }
 
-const fn unset(name: &'static str, scope: super::Scope, kind: Kind) -> Key {
+const fn unset(name: &'static str, scope: super::Scope, kind: ValueKind) -> Key {
     super::unset(name, scope, kind).among_members()
 }
 
@@ -25,31 +25,31 @@ pub(super) const KEYS: &[Key] = &[
     key("syncLimit", File, natural("ticks"), "0"),
     key("connectToLearnerMasterLimit", File, natural("ticks; 0 means initLimit"), "0"),
     key("electionAlg", File, int(3, 3, "fast leader election, the only supported algorithm"), "3"),
-    key("peerType", File, Kind::Word(&["participant", "observer"], true), "participant"),
-    unset("group.*", File, Kind::Text),
-    unset("weight.*", File, Kind::Text),
+    key("peerType", File, ValueKind::Word(&["participant", "observer"], true), "participant"),
+    unset("group.*", File, ValueKind::Text),
+    unset("weight.*", File, ValueKind::Text),
     unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less means not set")).not_yet(OBSERVER_MASTER),
-    key("quorumListenOnAllIPs", File, Kind::Bool, "false"),
-    key("localSessionsEnabled", File, Kind::Bool, "false"),
-    key("localSessionsUpgradingEnabled", File, Kind::Bool, "false"),
-    key("quorum.auth.enableSasl", File, Kind::Bool, "false").among_members(),
-    key("quorum.auth.serverRequireSasl", File, Kind::Bool, "false").among_members(),
-    key("quorum.auth.learnerRequireSasl", File, Kind::Bool, "false").among_members(),
-    key("quorum.auth.learner.saslLoginContext", File, Kind::Text, "QuorumLearner").among_members(),
-    key("quorum.auth.server.saslLoginContext", File, Kind::Text, "QuorumServer").among_members(),
-    key("quorum.auth.kerberos.servicePrincipal", File, Kind::Text, "zkquorum/localhost"),
+    key("quorumListenOnAllIPs", File, ValueKind::Bool, "false"),
+    key("localSessionsEnabled", File, ValueKind::Bool, "false"),
+    key("localSessionsUpgradingEnabled", File, ValueKind::Bool, "false"),
+    key("quorum.auth.enableSasl", File, ValueKind::Bool, "false").among_members(),
+    key("quorum.auth.serverRequireSasl", File, ValueKind::Bool, "false").among_members(),
+    key("quorum.auth.learnerRequireSasl", File, ValueKind::Bool, "false").among_members(),
+    key("quorum.auth.learner.saslLoginContext", File, ValueKind::Text, "QuorumLearner").among_members(),
+    key("quorum.auth.server.saslLoginContext", File, ValueKind::Text, "QuorumServer").among_members(),
+    key("quorum.auth.kerberos.servicePrincipal", File, ValueKind::Text, "zkquorum/localhost"),
     key("quorum.cnxn.threads.size", File, natural("threads"), "20").never(NO_THREADS),
-    key("multiAddress.enabled", File, Kind::Bool, "false").not_yet(MULTI_ADDRESS),
+    key("multiAddress.enabled", File, ValueKind::Bool, "false").not_yet(MULTI_ADDRESS),
     key("multiAddress.reachabilityCheckTimeoutMs", File, natural("ms"), "1000").not_yet(MULTI_ADDRESS),
-    key("multiAddress.reachabilityCheckEnabled", File, Kind::Bool, "true").not_yet(MULTI_ADDRESS),
-    unset("oraclePath", File, Kind::Text),
-    key("leaderServes", Property, Kind::Word(&["yes", "no"], false), "yes"),
+    key("multiAddress.reachabilityCheckEnabled", File, ValueKind::Bool, "true").not_yet(MULTI_ADDRESS),
+    unset("oraclePath", File, ValueKind::Text),
+    key("leaderServes", Property, ValueKind::Word(&["yes", "no"], false), "yes"),
     key("cnxTimeout", Property, positive("ms"), "5000"),
     key("quorumCnxnTimeoutMs", Property, from_minus_one("ms"), "-1"),
     key("electionPortBindRetry", Property, natural("retries; 0 retries forever"), "3"),
     key("fastleader.minNotificationInterval", Property, positive("ms"), "200"),
     key("fastleader.maxNotificationInterval", Property, positive("ms"), "60000"),
-    key("tcpKeepAlive", Property, Kind::Bool, "false"),
+    key("tcpKeepAlive", Property, ValueKind::Bool, "false"),
     key("observer.reconnectDelayMs", Property, natural("ms"), "0"),
     key("observer.election.DelayMs", Property, natural("ms"), "200"),
     key("observerMaster.sizeLimit", Property, int(-1, I32_MAX, "bytes"), "33554432").not_yet(OBSERVER_MASTER),
@@ -59,17 +59,18 @@ pub(super) const KEYS: &[Key] = &[
     key("leader.maxTimeToWaitForEpoch", Property, from_minus_one("ms; -1 means initLimit"), "-1"),
     key("testingonly.initialZxid", Property, int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"), "0"),
     key("leader.ackLoggingFrequency", Property, natural("proposals"), "1000").never(NO_TRACKER),
-    key("leader.closeSocketAsync", PropertyOrBare, Kind::Bool, "false").never(NO_BLOCKING),
-    key("learner.closeSocketAsync", PropertyOrBare, Kind::Bool, "false").never(NO_BLOCKING),
-    key("learner.asyncSending", PropertyOrBare, Kind::Bool, "false").never(NO_BLOCKING),
-    key("leader.nodelay", Jvm, Kind::Bool, "true").never(ALWAYS_NODELAY),
-    key("follower.nodelay", Jvm, Kind::Bool, "true").never(ALWAYS_NODELAY),
-    key("forward_learner_requests_to_commit_processor_disabled", Property, Kind::Bool, "false").never(NO_PROCESSORS),
-    key("follower.skipLearnerRequestToNextProcessor", Property, Kind::Bool, "false").never(NO_PROCESSORS),
+    key("leader.closeSocketAsync", PropertyOrBare, ValueKind::Bool, "false").never(NO_BLOCKING),
+    key("learner.closeSocketAsync", PropertyOrBare, ValueKind::Bool, "false").never(NO_BLOCKING),
+    key("learner.asyncSending", PropertyOrBare, ValueKind::Bool, "false").never(NO_BLOCKING),
+    key("leader.nodelay", Jvm, ValueKind::Bool, "true").never(ALWAYS_NODELAY),
+    key("follower.nodelay", Jvm, ValueKind::Bool, "true").never(ALWAYS_NODELAY),
+    key("forward_learner_requests_to_commit_processor_disabled", Property, ValueKind::Bool, "false")
+        .never(NO_PROCESSORS),
+    key("follower.skipLearnerRequestToNextProcessor", Property, ValueKind::Bool, "false").never(NO_PROCESSORS),
     unset("commitProcessor.numWorkerThreads", Property, natural("threads")).never(NO_PROCESSORS),
     key("commitProcessor.maxReadBatchSize", Property, from_minus_one("reads"), "-1").never(NO_PROCESSORS),
     key("commitProcessor.maxCommitBatchSize", Property, natural("commits"), "1").never(NO_PROCESSORS),
     key("commitProcessor.shutdownTimeout", Property, natural("ms"), "5000").never(NO_PROCESSORS),
-    key("messageTracker.Enabled", Property, Kind::Bool, "false").never(NO_TRACKER),
+    key("messageTracker.Enabled", Property, ValueKind::Bool, "false").never(NO_TRACKER),
     key("messageTracker.BufferSize", Property, natural("messages"), "10").never(NO_TRACKER),
 ];

@@ -1,7 +1,7 @@
 //! Keys for TLS on the client port (`ssl.`) and between members (`ssl.quorum.`).
 
 use super::Scope::{File, Property};
-use super::{Key, Kind, int, key, natural, unset};
+use super::{Key, ValueKind, int, key, natural, unset};
 
 /// The settings that enable TLS for clients.
 pub(super) const FOR_CLIENTS: &[&str] = &["secureClientPort", "client.portUnification"];
@@ -16,33 +16,33 @@ macro_rules! both_sides {
     ($($prefix:literal, $switches:expr, client_host_verification $hosts:literal;)*) => {
         &[
             unset("secureClientPort", File, int(0, 65_535, "0 means not set")),
-            unset("secureClientPortAddress", File, Kind::Text),
-            key("sslQuorum", File, Kind::Bool, "false").among_members(),
-            key("portUnification", File, Kind::Bool, "false").among_members(),
-            key("sslQuorumReloadCertFiles", File, Kind::Bool, "false").never(super::RELOADED),
-            key("ssl.authProvider", Property, Kind::Text, "x509").with(FOR_CLIENTS),
-            key("ssl.sslProvider", Property, Kind::Text, "JDK").never(ONE_TLS),
-            key("fips-mode", Property, Kind::Bool, "true"),
-            key("ssl.allowReverseDnsLookup", Property, Kind::Bool, "false").never(ADDRESSES),
-            key("ssl.quorum.allowReverseDnsLookup", Property, Kind::Bool, "true").with(FOR_MEMBERS),
+            unset("secureClientPortAddress", File, ValueKind::Text),
+            key("sslQuorum", File, ValueKind::Bool, "false").among_members(),
+            key("portUnification", File, ValueKind::Bool, "false").among_members(),
+            key("sslQuorumReloadCertFiles", File, ValueKind::Bool, "false").never(super::RELOADED),
+            key("ssl.authProvider", Property, ValueKind::Text, "x509").with(FOR_CLIENTS),
+            key("ssl.sslProvider", Property, ValueKind::Text, "JDK").never(ONE_TLS),
+            key("fips-mode", Property, ValueKind::Bool, "true"),
+            key("ssl.allowReverseDnsLookup", Property, ValueKind::Bool, "false").never(ADDRESSES),
+            key("ssl.quorum.allowReverseDnsLookup", Property, ValueKind::Bool, "true").with(FOR_MEMBERS),
             $(
-                unset(concat!($prefix, "keyStore.location"), Property, Kind::Text).with($switches),
-                unset(concat!($prefix, "keyStore.password"), Property, Kind::Secret).with($switches),
-                unset(concat!($prefix, "keyStore.passwordPath"), Property, Kind::Text).with($switches),
+                unset(concat!($prefix, "keyStore.location"), Property, ValueKind::Text).with($switches),
+                unset(concat!($prefix, "keyStore.password"), Property, ValueKind::Secret).with($switches),
+                unset(concat!($prefix, "keyStore.passwordPath"), Property, ValueKind::Text).with($switches),
                 unset(concat!($prefix, "keyStore.type"), Property, STORES).with($switches),
-                unset(concat!($prefix, "trustStore.location"), Property, Kind::Text).with($switches),
-                unset(concat!($prefix, "trustStore.password"), Property, Kind::Secret).with($switches),
-                unset(concat!($prefix, "trustStore.passwordPath"), Property, Kind::Text).with($switches),
+                unset(concat!($prefix, "trustStore.location"), Property, ValueKind::Text).with($switches),
+                unset(concat!($prefix, "trustStore.password"), Property, ValueKind::Secret).with($switches),
+                unset(concat!($prefix, "trustStore.passwordPath"), Property, ValueKind::Text).with($switches),
                 unset(concat!($prefix, "trustStore.type"), Property, STORES).with($switches),
-                unset(concat!($prefix, "protocol"), Property, Kind::Text).with($switches),
-                unset(concat!($prefix, "enabledProtocols"), Property, Kind::Text).with($switches),
-                unset(concat!($prefix, "ciphersuites"), Property, Kind::Text).with($switches),
-                unset(concat!($prefix, "context.supplier.class"), Property, Kind::Text).with($switches),
-                key(concat!($prefix, "hostnameVerification"), Property, Kind::Bool, "true").with($switches),
-                key(concat!($prefix, "clientHostnameVerification"), Property, Kind::Bool, $hosts).with($switches),
-                key(concat!($prefix, "crl"), Property, Kind::Bool, "false").with($switches),
-                key(concat!($prefix, "ocsp"), Property, Kind::Bool, "false").with($switches),
-                key(concat!($prefix, "clientAuth"), Property, Kind::Word(&["none", "want", "need"], true), "need")
+                unset(concat!($prefix, "protocol"), Property, ValueKind::Text).with($switches),
+                unset(concat!($prefix, "enabledProtocols"), Property, ValueKind::Text).with($switches),
+                unset(concat!($prefix, "ciphersuites"), Property, ValueKind::Text).with($switches),
+                unset(concat!($prefix, "context.supplier.class"), Property, ValueKind::Text).with($switches),
+                key(concat!($prefix, "hostnameVerification"), Property, ValueKind::Bool, "true").with($switches),
+                key(concat!($prefix, "clientHostnameVerification"), Property, ValueKind::Bool, $hosts).with($switches),
+                key(concat!($prefix, "crl"), Property, ValueKind::Bool, "false").with($switches),
+                key(concat!($prefix, "ocsp"), Property, ValueKind::Bool, "false").with($switches),
+                key(concat!($prefix, "clientAuth"), Property, ValueKind::Word(&["none", "want", "need"], true), "need")
                     .with($switches),
                 key(concat!($prefix, "handshakeDetectionTimeoutMillis"), Property, natural("ms"), "5000").never(ONE_TIME),
             )*
@@ -50,7 +50,7 @@ macro_rules! both_sides {
     };
 }
 
-const STORES: Kind = Kind::Word(&["", "JKS", "PEM", "PKCS12", "BCFKS"], true);
+const STORES: ValueKind = ValueKind::Word(&["", "JKS", "PEM", "PKCS12", "BCFKS"], true);
 
 pub(super) const KEYS: &[Key] = both_sides! {
     "ssl.", FOR_CLIENTS, client_host_verification "false";

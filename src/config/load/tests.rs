@@ -37,7 +37,7 @@ impl Folder {
         text.to_string().replace(&format!("{}/", self.path().display()), "")
     }
 
-    fn load(&self, defines: &[&str]) -> Result<Loaded, Vec<String>> {
+    fn load(&self, defines: &[&str]) -> Result<LoadedConfig, Vec<String>> {
         let defines: Vec<Define> = defines.iter().map(|text| Define::parse(text)).collect();
         load(Some(&self.file()), &defines).map_err(|error| error.problems.iter().map(|p| self.strip(p)).collect())
     }
@@ -48,10 +48,10 @@ impl Folder {
 }
 
 /// The minimal valid zoo.cfg.
-const LEAST: &str = "dataDir=/d\nclientPort=2181\n";
+const MINIMAL: &str = "dataDir=/d\nclientPort=2181\n";
 
 fn with(lines: &str) -> Folder {
-    Folder::with(&format!("{LEAST}{lines}\n"))
+    Folder::with(&format!("{MINIMAL}{lines}\n"))
 }
 
 fn problems(lines: &str) -> Vec<String> {
@@ -74,7 +74,7 @@ fn without_a_file_there_is_a_server_on_2181() {
 }
 
 #[test]
-fn a_silent_file_has_zookeepers_defaults() {
+fn a_minimal_file_has_zookeepers_defaults() {
     let Config { ensemble, local, membership } = config("", &[]);
     assert_eq!(membership, None);
     assert_eq!(ensemble.tick_time_ms, 3000);
@@ -117,7 +117,7 @@ fn the_sample_file_of_zookeeper_is_read() {
 }
 
 #[test]
-fn a_file_beats_a_define_and_says_so() {
+fn a_file_overrides_a_define_with_a_warning() {
     let folder = with("snapCount=5000");
     assert_eq!(folder.load(&["zookeeper.snapCount=7000"]).unwrap().config.local.storage.snap_count, 5000);
     let said = "-Dzookeeper.snapCount: has no effect: line 3 of the file sets it too";
@@ -208,7 +208,7 @@ fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
 }
 
 #[test]
-fn so_many_unknown_names_are_looked_at_for_misspellings_and_no_more() {
+fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
     // Regression: a megabyte of unknown names took seconds, because each was compared with every known key.
     let unknown = |count: usize| (0..count).map(|number| format!("plugin.{number}=x\n")).collect::<String>();
     let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
@@ -222,7 +222,7 @@ fn so_many_unknown_names_are_looked_at_for_misspellings_and_no_more() {
 }
 
 #[test]
-fn all_problems_are_told_in_the_file_s_order() {
+fn all_problems_are_reported_in_line_order() {
     let text = "tickTime=0\nmaxClientCnxns=many\nclientPort=65536\nringkeeper.layuot=auto\n";
     let found = Folder::with(text).load(&[]).map(|_| ()).unwrap_err();
     assert_eq!(
@@ -311,7 +311,7 @@ fn the_server_list_may_name_the_client_port() {
 }
 
 #[test]
-fn a_name_stands_for_all_its_addresses() {
+fn a_host_name_resolves_to_all_its_addresses() {
     let addresses = |lines: &str| config(lines, &[]).local.client_addresses;
     let mut found: Vec<IpAddr> = ("localhost", 0).to_socket_addrs().unwrap().map(|address| address.ip()).collect();
     found.sort_unstable();
@@ -436,7 +436,7 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
 }
 
 #[test]
-fn relative_directories_become_absolute_with_a_word() {
+fn relative_directories_become_absolute_with_a_warning() {
     let folder = Folder::with("dataDir=data\nclientPort=2181");
     assert!(folder.load(&[]).unwrap().config.local.data_dir.is_absolute());
     assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to the server's working directory"));

@@ -23,7 +23,7 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
 /// The queue of lines to be written.
-pub struct Lines {
+pub struct LineQueue {
     state: Mutex<State>,
     /// Signalled when there are lines to write.
     filled: Condvar,
@@ -39,11 +39,16 @@ struct State {
     has_writer: bool,
 }
 
-impl Lines {
+impl LineQueue {
     /// Creates an empty queue. The writer thread starts with the first line.
-    pub const fn new() -> Lines {
+    pub const fn new() -> LineQueue {
         let state = State { waiting: VecDeque::new(), waiting_bytes: 0, is_writing: false, has_writer: false };
-        Lines { state: Mutex::new(state), filled: Condvar::new(), emptied: Condvar::new(), dropped: AtomicU64::new(0) }
+        LineQueue {
+            state: Mutex::new(state),
+            filled: Condvar::new(),
+            emptied: Condvar::new(),
+            dropped: AtomicU64::new(0),
+        }
     }
 
     /// Returns the number of dropped lines.
@@ -91,7 +96,7 @@ impl Lines {
             // The report is queued after the lines now waiting, which is where the dropped lines would have been.
             if lost == 0 && dropped > told {
                 told = dropped;
-                tell_lost(dropped);
+                report_lost(dropped);
             }
         }
     }
@@ -113,7 +118,7 @@ impl Lines {
 
 /// Reports dropped lines through the log, so that the report has the usual format. It is an error, so that no level
 /// except `off` hides it.
-fn tell_lost(lost: u64) {
+fn report_lost(lost: u64) {
     tracing::error!(
         lost,
         "messages were lost since startup: standard error is full, closed or not being read; check the process \

@@ -18,10 +18,10 @@ const EVENTS_MAX: usize = 100;
 /// The maximum length of an event's text in bytes.
 const TEXT_LEN_MAX: usize = 1000;
 
-static KEPT: Mutex<Kept> = Mutex::new(Kept { last: 0, events: VecDeque::new() });
+static KEPT: Mutex<RecentEvents> = Mutex::new(RecentEvents { last: 0, events: VecDeque::new() });
 
 #[derive(Default)]
-struct Kept {
+struct RecentEvents {
     last: u64,
     events: VecDeque<Warning>,
 }
@@ -37,7 +37,7 @@ pub struct Warning {
     pub text: String,
 }
 
-fn kept() -> MutexGuard<'static, Kept> {
+fn kept() -> MutexGuard<'static, RecentEvents> {
     KEPT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -52,9 +52,9 @@ pub fn warnings_count() -> u64 {
 }
 
 /// The tracing layer that records warnings and errors.
-pub(super) struct Keeper;
+pub(super) struct RecentLayer;
 
-impl<S: Subscriber> Layer<S> for Keeper {
+impl<S: Subscriber> Layer<S> for RecentLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
         // More severe levels compare as smaller.
@@ -66,7 +66,7 @@ impl<S: Subscriber> Layer<S> for Keeper {
         let warning = Warning {
             at_ms: Timestamp::now().as_millisecond(),
             is_error: level == Level::ERROR,
-            text: cut(text.message + &text.fields),
+            text: truncate(text.message + &text.fields),
         };
         let mut kept = kept();
         kept.last += 1;
@@ -77,7 +77,7 @@ impl<S: Subscriber> Layer<S> for Keeper {
     }
 }
 
-fn cut(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     if text.len() > TEXT_LEN_MAX {
         let end = (0..=TEXT_LEN_MAX).rev().find(|at| text.is_char_boundary(*at));
         text.truncate(end.expect("the beginning is a boundary"));
@@ -114,8 +114,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_warnings_are_kept_and_cut() {
-        let subscriber = tracing_subscriber::registry().with(Keeper);
+    fn the_latest_warnings_are_kept_and_truncated() {
+        let subscriber = tracing_subscriber::registry().with(RecentLayer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!("nothing to see");
             (0..EVENTS_MAX).for_each(|number| tracing::warn!(number, "a warning"));

@@ -15,8 +15,8 @@ use std::{fmt, ptr, slice};
 type Handle = *mut c_void;
 
 const INDEFINITE: u32 = u32::MAX;
-const ASKS: c_int = 1;
-const ACCEPTS: c_int = 2;
+const GSS_C_INITIATE: c_int = 1;
+const GSS_C_ACCEPT: c_int = 2;
 /// `GSS_C_INTEG_FLAG`: the context must be able to sign messages.
 const INTEGRITY: u32 = 32;
 /// `GSS_KRB5_NT_PRINCIPAL_NAME`: the name type of a Kerberos principal.
@@ -25,8 +25,8 @@ const PRINCIPAL: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
 const ERRORS: u32 = 0xffff_0000;
 const CONTINUE_NEEDED: u32 = 1;
 /// The status types for `gss_display_status`: a major (GSS-API) code or a minor (mechanism) code.
-const OF_INTERFACE: c_int = 1;
-const OF_MECHANISM: c_int = 2;
+const GSS_C_GSS_CODE: c_int = 1;
+const GSS_C_MECH_CODE: c_int = 2;
 
 #[repr(C)]
 struct Buffer {
@@ -145,7 +145,7 @@ impl Functions {
             String::from_utf8_lossy(&self.take(buffer)).into_owned()
         };
         // The major code says little about the cause, so prefer the minor code.
-        let text = if minor == 0 { explain(major, OF_INTERFACE) } else { explain(minor, OF_MECHANISM) };
+        let text = if minor == 0 { explain(major, GSS_C_GSS_CODE) } else { explain(minor, GSS_C_MECH_CODE) };
         Err(GssError(text))
     }
 }
@@ -154,7 +154,7 @@ fn empty() -> Buffer {
     Buffer { len: 0, value: ptr::null_mut() }
 }
 
-fn lent(bytes: &[u8]) -> Buffer {
+fn input_buffer(bytes: &[u8]) -> Buffer {
     // The library never writes to an input buffer, so the cast to `*mut` is harmless.
     Buffer { len: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
 }
@@ -168,7 +168,7 @@ impl Name {
         let kind = Oid { len: PRINCIPAL.len() as u32, elements: PRINCIPAL.as_ptr() };
         let (mut minor, mut name) = (0, ptr::null_mut());
         // SAFETY: the text and the name type outlive the call, which copies both.
-        let major = unsafe { (library.import_name)(&mut minor, &lent(principal.as_bytes()), &kind, &mut name) };
+        let major = unsafe { (library.import_name)(&mut minor, &input_buffer(principal.as_bytes()), &kind, &mut name) };
         library.check(major, minor).map(|()| Name(name))
     }
 }
@@ -196,7 +196,7 @@ impl Credentials {
     /// # Errors
     /// If the file is missing or has no key, or the library cannot be loaded.
     pub fn of_keytab(keytab: &Path) -> Result<Credentials, GssError> {
-        Credentials::acquire(None, ACCEPTS, &[(c"keytab", keytab.as_os_str())])
+        Credentials::acquire(None, GSS_C_ACCEPT, &[(c"keytab", keytab.as_os_str())])
     }
 
     /// Acquires a client's credentials for `principal`, or for the first principal in the store. `store` locates the
@@ -205,7 +205,7 @@ impl Credentials {
     /// # Errors
     /// If the store yields no ticket, or the library cannot be loaded.
     pub fn of_client(principal: Option<&str>, store: &[(&CStr, &OsStr)]) -> Result<Credentials, GssError> {
-        Credentials::acquire(principal, ASKS, store)
+        Credentials::acquire(principal, GSS_C_INITIATE, store)
     }
 
     fn acquire(principal: Option<&str>, usage: c_int, store: &[(&CStr, &OsStr)]) -> Result<Credentials, GssError> {
@@ -319,7 +319,7 @@ impl Context {
                 &mut minor,
                 &mut self.handle,
                 credentials.0,
-                &lent(token),
+                &input_buffer(token),
                 nothing,
                 &mut peer,
                 mechanism,
@@ -357,7 +357,7 @@ impl Context {
     /// # Errors
     /// If the context is not established.
     pub fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
-        self.turn(message, |library, minor, message, turned| {
+        self.transform(message, |library, minor, message, turned| {
             // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
             unsafe { (library.wrap)(minor, self.handle, 0, 0, message, ptr::null_mut(), turned) }
         })
@@ -368,13 +368,13 @@ impl Context {
     /// # Errors
     /// If the signature is not valid.
     pub fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
-        self.turn(message, |library, minor, message, turned| {
+        self.transform(message, |library, minor, message, turned| {
             // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
             unsafe { (library.unwrap)(minor, self.handle, message, turned, ptr::null_mut(), ptr::null_mut()) }
         })
     }
 
-    fn turn(
+    fn transform(
         &self,
         message: &[u8],
         turn: impl Fn(&Functions, &mut u32, &Buffer, &mut Buffer) -> u32,
@@ -384,7 +384,7 @@ impl Context {
         }
         let library = library()?;
         let (mut minor, mut turned) = (0, empty());
-        let major = turn(library, &mut minor, &lent(message), &mut turned);
+        let major = turn(library, &mut minor, &input_buffer(message), &mut turned);
         let turned = library.take(turned);
         library.check(major, minor).map(|()| turned)
     }

@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use config::{Config, Local};
+use config::{Config, LocalSettings};
 use hyper::header::HOST;
 use hyper::{HeaderMap, StatusCode};
 use tls::settings::ClientAuth;
@@ -17,9 +17,9 @@ use tree::scheme::Schemes;
 
 use super::caller::{Caller, Header};
 use super::secure::{Certificate, Peer};
-use super::{Office, PAUSE, ask, host_name};
+use super::{ACCEPT_RETRY_PAUSE, AdminState, host_name, query_status};
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::word::FourLetterCommand;
 use crate::serve::settings::schemes;
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.
@@ -87,7 +87,7 @@ impl Denied {
 }
 
 /// The parts of a request that determine its access.
-pub(super) struct Attempt<'r> {
+pub(super) struct AccessRequest<'r> {
     pub peer: &'r Peer,
     pub caller: &'r Caller,
     pub headers: &'r HeaderMap,
@@ -95,12 +95,12 @@ pub(super) struct Attempt<'r> {
 
 /// Checks a request against the current configuration.
 pub(super) async fn authorize(
-    office: &Office,
+    office: &AdminState,
     config: &Config,
-    attempt: &Attempt<'_>,
+    attempt: &AccessRequest<'_>,
     access: Access,
 ) -> Result<(), Denied> {
-    let Attempt { peer, caller, headers } = *attempt;
+    let AccessRequest { peer, caller, headers } = *attempt;
     match (access, caller.header) {
         (Access::Public, _) => return Ok(()),
         (Access::Root, Header::Missing) => return Err(Denied::MissingHeader),
@@ -128,7 +128,7 @@ pub(super) async fn authorize(
     if access != Access::Root && (admitted.is_ok() || !caller.has("digest")) {
         return admitted;
     }
-    let root_acl = ask(office, Word::Ruok).await.ok_or(Denied::Unavailable)?.root_acl;
+    let root_acl = query_status(office, FourLetterCommand::Ruok).await.ok_or(Denied::Unavailable)?.root_acl;
     if grants_all_by_password(&root_acl, &caller.identities) {
         return Ok(());
     }
@@ -144,7 +144,7 @@ fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
 }
 
 /// Logs a warning if callers on other hosts can download or change the data because of the root's ACL.
-pub(super) async fn warn_if_exposed(office: Arc<Office>) {
+pub(super) async fn warn_if_exposed(office: Arc<AdminState>) {
     let operators = &office.config.local.operators;
     let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else { return };
     let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
@@ -153,9 +153,9 @@ pub(super) async fn warn_if_exposed(office: Arc<Office>) {
     }
     let root_acl = loop {
         // A member knows the current ACL only after it has joined a leader.
-        match ask(&office, Word::Ruok).await {
+        match query_status(&office, FourLetterCommand::Ruok).await {
             Some(report) if report.mode != Mode::Idle => break report.root_acl,
-            _ => sleep(10 * PAUSE).await,
+            _ => sleep(10 * ACCEPT_RETRY_PAUSE).await,
         }
     };
     if grants_all(&schemes(&office.config), &root_acl, &[]) {
@@ -168,7 +168,7 @@ pub(super) async fn warn_if_exposed(office: Arc<Office>) {
 }
 
 /// Checks that the client port would serve this caller.
-fn meets_client_port_rules(local: &Local, caller: &Caller) -> Result<(), Denied> {
+fn meets_client_port_rules(local: &LocalSettings, caller: &Caller) -> Result<(), Denied> {
     if needs_client_certificate(local, caller.address) && !caller.has("x509") {
         return Err(Denied::NoClientCertificate);
     }
@@ -181,7 +181,7 @@ fn meets_client_port_rules(local: &Local, caller: &Caller) -> Result<(), Denied>
 }
 
 /// Whether every client port that `address` can reach requires a certificate.
-fn needs_client_certificate(local: &Local, address: IpAddr) -> bool {
+fn needs_client_certificate(local: &LocalSettings, address: IpAddr) -> bool {
     let addresses = &local.client_addresses;
     let is_local_only = !addresses.is_empty() && addresses.iter().copied().all(is_loopback);
     let reaches_plain_port = local.client_port != 0 && (!is_local_only || is_loopback(address));

@@ -9,14 +9,14 @@ use proto::VERSION_TEXT;
 use serde_json::{Map, Value, json};
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 
-use super::Office;
+use super::AdminState;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::mailbox::messages::Mode;
 use crate::metrics::{RequestLatency, Sizes};
-use crate::serve::four_letter::facts::{MemberFacts, MemberState};
+use crate::serve::four_letter::facts::{LearnerStatus, MemberState};
 use crate::serve::four_letter::host::directory_bytes;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::report::{ConnFacts, Summary};
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::report::{ConnStatus, ServerSummary};
 use crate::serve::four_letter::{environment as host_environment, mntr, watch_totals};
 
 const DIGEST_VERSION: i32 = 2;
@@ -24,7 +24,7 @@ const DIGEST_VERSION: i32 = 2;
 /// The fields of a response, or an error message.
 pub(super) type Fields = Result<Value, String>;
 
-pub(super) fn configuration(office: &Office, _: &Report) -> Fields {
+pub(super) fn configuration(office: &AdminState, _: &StatusReport) -> Fields {
     let (local, ensemble) = (&office.config.local, &office.config.ensemble);
     let dir = |dir: &PathBuf| dir.join("version-2").display().to_string();
     Ok(json!({
@@ -43,27 +43,27 @@ pub(super) fn configuration(office: &Office, _: &Report) -> Fields {
     }))
 }
 
-fn my_id(office: &Office) -> Option<Sid> {
+fn my_id(office: &AdminState) -> Option<Sid> {
     office.config.membership.as_ref().map(|membership| membership.my_id)
 }
 
-pub(super) fn connections(_: &Office, report: &Report) -> Fields {
+pub(super) fn connections(_: &AdminState, report: &StatusReport) -> Fields {
     Ok(by_port(report, true))
 }
 
 /// Lists plaintext and TLS connections separately.
-fn by_port(report: &Report, is_full: bool) -> Value {
-    let (secure, plain): (Vec<&ConnFacts>, Vec<_>) = all_connections(report).partition(|conn| conn.is_secure);
+fn by_port(report: &StatusReport, is_full: bool) -> Value {
+    let (secure, plain): (Vec<&ConnStatus>, Vec<_>) = all_connections(report).partition(|conn| conn.is_secure);
     let list =
-        |conns: Vec<&ConnFacts>| -> Vec<Value> { conns.into_iter().map(|conn| connection(conn, is_full)).collect() };
+        |conns: Vec<&ConnStatus>| -> Vec<Value> { conns.into_iter().map(|conn| connection(conn, is_full)).collect() };
     json!({ "connections": list(plain), "secure_connections": list(secure) })
 }
 
-fn all_connections(report: &Report) -> impl Iterator<Item = &ConnFacts> {
+fn all_connections(report: &StatusReport) -> impl Iterator<Item = &ConnStatus> {
     report.serve.iter().flat_map(|core| &core.conns)
 }
 
-fn connection(conn: &ConnFacts, is_full: bool) -> Value {
+fn connection(conn: &ConnStatus, is_full: bool) -> Value {
     let mut fields = json!({
         "remote_socket_address": conn.peer.to_string(),
         "interest_ops": u8::from(conn.reading) | u8::from(conn.writing) << 2,
@@ -97,17 +97,17 @@ fn join(fields: &mut Value, more: Value) {
     }
 }
 
-fn sizes(office: &Office) -> (u64, u64) {
+fn sizes(office: &AdminState) -> (u64, u64) {
     let paths = DataPaths::new(&office.config);
     (directory_bytes(&paths.base), directory_bytes(&paths.log_base))
 }
 
-pub(super) fn dirs(office: &Office, _: &Report) -> Fields {
+pub(super) fn dirs(office: &AdminState, _: &StatusReport) -> Fields {
     let (data, log) = sizes(office);
     Ok(json!({ "datadir_size": data, "logdir_size": log }))
 }
 
-pub(super) fn dump(_: &Office, report: &Report) -> Fields {
+pub(super) fn dump(_: &AdminState, report: &StatusReport) -> Fields {
     let by_time = |(due, sessions): &(ids::Millis, Vec<SessionId>)| {
         let ids: Vec<i64> = sessions.iter().map(|id| id.to_i64()).collect();
         (due.to_i64().to_string(), ids.into())
@@ -118,22 +118,22 @@ pub(super) fn dump(_: &Office, report: &Report) -> Fields {
     Ok(json!({ "expiry_time_to_session_ids": expiries, "session_id_to_ephemeral_paths": ephemerals }))
 }
 
-pub(super) fn environment(_: &Office, _: &str) -> Fields {
+pub(super) fn environment(_: &AdminState, _: &str) -> Fields {
     Ok(host_environment().into_iter().collect())
 }
 
 /// Returns the JVM system properties that describe the host.
-pub(super) fn system_properties(_: &Office, _: &str) -> Fields {
+pub(super) fn system_properties(_: &AdminState, _: &str) -> Fields {
     let is_one = |name: &str| name.starts_with("os.") && !name.starts_with("os.memory") || name.starts_with("user.");
     let all = host_environment().into_iter().filter(|(name, _)| is_one(name));
     Ok(all.collect())
 }
 
-pub(super) fn trace_mask(office: &Office, _: &str) -> Fields {
+pub(super) fn trace_mask(office: &AdminState, _: &str) -> Fields {
     Ok(json!({ "tracemask": office.shared.trace_mask() }))
 }
 
-pub(super) fn set_trace_mask(office: &Office, query: &str) -> Fields {
+pub(super) fn set_trace_mask(office: &AdminState, query: &str) -> Fields {
     const WANTED: &str = "setTraceMask requires long traceMask argument";
     let found = query.split('&').find_map(|pair| pair.strip_prefix("traceMask="));
     let found = found.ok_or_else(|| WANTED.to_owned())?;
@@ -142,20 +142,20 @@ pub(super) fn set_trace_mask(office: &Office, query: &str) -> Fields {
     trace_mask(office, query)
 }
 
-pub(super) fn hash(_: &Office, report: &Report) -> Fields {
+pub(super) fn hash(_: &AdminState, report: &StatusReport) -> Fields {
     let digest = |(zxid, digest): &(Zxid, u64)| json!({ "zxid": zxid.to_wire(), "digest": digest.cast_signed(), "digest_version": DIGEST_VERSION });
     Ok(json!({ "digests": report.digests.iter().map(digest).collect::<Vec<_>>() }))
 }
 
-pub(super) fn initial_configuration(office: &Office, _: &Report) -> Fields {
+pub(super) fn initial_configuration(office: &AdminState, _: &StatusReport) -> Fields {
     Ok(json!({ "initial_configuration": office.file.as_ref().filter(|_| my_id(office).is_none()) }))
 }
 
-pub(super) fn is_read_only(_: &Office, report: &Report) -> Fields {
+pub(super) fn is_read_only(_: &AdminState, report: &StatusReport) -> Fields {
     Ok(json!({ "read_only": report.mode == Mode::ReadOnly }))
 }
 
-pub(super) fn last_snapshot(office: &Office, _: &Report) -> Fields {
+pub(super) fn last_snapshot(office: &AdminState, _: &StatusReport) -> Fields {
     // Search all subdirectories. One holds the snapshots; the others hold logs or are about to be deleted.
     let dirs = fs::read_dir(DataPaths::new(&office.config).base).into_iter().flatten().flatten();
     let files = dirs.flat_map(|dir| fs::read_dir(dir.path()).into_iter().flatten().flatten());
@@ -166,12 +166,12 @@ pub(super) fn last_snapshot(office: &Office, _: &Report) -> Fields {
     Ok(json!({ "zxid": format!("{zxid:x}"), "timestamp": seconds }))
 }
 
-fn members(report: &Report) -> BTreeMap<Sid, MemberSpec> {
+fn members(report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
     let text = String::from_utf8_lossy(&report.membership);
     EnsembleConfig::parse(&text).map(|config| config.members().clone()).unwrap_or_default()
 }
 
-pub(super) fn leader(_: &Office, report: &Report) -> Fields {
+pub(super) fn leader(_: &AdminState, report: &StatusReport) -> Fields {
     let ensemble = report.replica.ensemble.as_ref().ok_or("server is not initialized")?;
     let members = members(report);
     let host = ensemble.leader.and_then(|leader| Some(members.get(&leader)?.addresses.first()?.host.to_string()));
@@ -182,7 +182,7 @@ pub(super) fn leader(_: &Office, report: &Report) -> Fields {
     }))
 }
 
-pub(super) fn monitor(office: &Office, report: &Report) -> Fields {
+pub(super) fn monitor(office: &AdminState, report: &StatusReport) -> Fields {
     let text = mntr::text(&report.gauges, &report.metrics, office.config.local.operators.metrics.is_some());
     let pairs = text.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
     let value =
@@ -190,11 +190,11 @@ pub(super) fn monitor(office: &Office, report: &Report) -> Fields {
     Ok(pairs.map(|(name, text)| (name.to_owned(), value(text))).collect())
 }
 
-pub(super) fn observers(_: &Office, report: &Report) -> Fields {
+pub(super) fn observers(_: &AdminState, report: &StatusReport) -> Fields {
     let all = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
-    let observers: Vec<&MemberFacts> =
+    let observers: Vec<&LearnerStatus> =
         all.filter(|member| member.is_observer && member.state != MemberState::Down).collect();
-    let one = |member: &&MemberFacts| json!({ "sid": member.sid.to_u64(), "last_zxid": member.last.to_wire() });
+    let one = |member: &&LearnerStatus| json!({ "sid": member.sid.to_u64(), "last_zxid": member.last.to_wire() });
     Ok(json!({
         "synced_observers": observers.iter().filter(|member| member.is_serving).count(),
         "observers": observers.iter().map(one).collect::<Vec<_>>(),
@@ -205,9 +205,19 @@ fn buffers(sizes: Sizes) -> Value {
     json!({ "last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max })
 }
 
-pub(super) fn server_stats(office: &Office, report: &Report) -> Fields {
-    let Summary { latency, received, sent, connections, outstanding, zxid, mode, is_read_only, node_count, proposals } =
-        &report.summary;
+pub(super) fn server_stats(office: &AdminState, report: &StatusReport) -> Fields {
+    let ServerSummary {
+        latency,
+        received,
+        sent,
+        connections,
+        outstanding,
+        zxid,
+        mode,
+        is_read_only,
+        node_count,
+        proposals,
+    } = &report.summary;
     let (data, log) = sizes(office);
     let [plain_from_here, plain_from_afar] = office.shared.plain_connections();
     let mut fields = json!({
@@ -246,13 +256,13 @@ fn average(latency: &RequestLatency) -> f64 {
     latency.average_text().parse().unwrap_or_default()
 }
 
-pub(super) fn stats(office: &Office, report: &Report) -> Fields {
+pub(super) fn stats(office: &AdminState, report: &StatusReport) -> Fields {
     let mut fields = server_stats(office, report)?;
     join(&mut fields, by_port(report, false));
     Ok(fields)
 }
 
-pub(super) fn voting_view(_: &Office, report: &Report) -> Fields {
+pub(super) fn voting_view(_: &AdminState, report: &StatusReport) -> Fields {
     let address = |host: &str, port: u16| format!("{host}:{port}");
     let one = |(sid, member): (Sid, MemberSpec)| {
         let all = |port: fn(&MemberAddress) -> u16| -> Vec<String> {
@@ -270,18 +280,18 @@ pub(super) fn voting_view(_: &Office, report: &Report) -> Fields {
     Ok(json!({ "current_config": voters.map(one).collect::<Map<_, _>>() }))
 }
 
-pub(super) fn watch_summary(_: &Office, report: &Report) -> Fields {
+pub(super) fn watch_summary(_: &AdminState, report: &StatusReport) -> Fields {
     let totals = watch_totals(&report.serve);
     Ok(json!({ "num_connections": totals.connections, "num_paths": totals.paths, "num_total_watches": totals.watches }))
 }
 
-pub(super) fn watches(_: &Office, report: &Report) -> Fields {
+pub(super) fn watches(_: &AdminState, report: &StatusReport) -> Fields {
     let all = report.serve.iter().flat_map(|core| &core.by_session);
     let all: Map<String, Value> = all.map(|(session, paths)| (session.to_i64().to_string(), json!(paths))).collect();
     Ok(json!({ "session_id_to_watched_paths": all }))
 }
 
-pub(super) fn watches_by_path(_: &Office, report: &Report) -> Fields {
+pub(super) fn watches_by_path(_: &AdminState, report: &StatusReport) -> Fields {
     let mut all: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     for (path, sessions) in report.serve.iter().flat_map(|core| &core.by_path) {
         all.entry(path).or_default().extend(sessions.iter().map(|session| session.to_i64()));
@@ -307,7 +317,7 @@ fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
     })
 }
 
-pub(super) fn zab_state(office: &Office, report: &Report) -> Fields {
+pub(super) fn zab_state(office: &AdminState, report: &StatusReport) -> Fields {
     let Some(me) = my_id(office) else { return Ok(json!({ "voting": false, "zabstate": "" })) };
     let members = members(report);
     let spec = members.get(&me);

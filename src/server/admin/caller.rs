@@ -21,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use tree::acl::Identity;
 
 use super::secure::{Certificate, Peer};
-use crate::serve::auth::{Verdict, authenticate, java_address, login};
+use crate::serve::auth::{AuthOutcome, authenticate, java_address, login};
 
 /// What the `Authorization` header of a request proves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,7 +105,9 @@ impl Caller {
     }
 
     fn add_digest(&mut self, auth: &Auth, password: &str) -> Option<()> {
-        let Verdict::Added(identities) = authenticate(auth, "digest", Some(password.as_bytes())) else { return None };
+        let AuthOutcome::Added(identities) = authenticate(auth, "digest", Some(password.as_bytes())) else {
+            return None;
+        };
         self.identities.extend(identities);
         self.password = Some(password.to_owned());
         Some(())

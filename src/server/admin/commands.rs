@@ -9,63 +9,63 @@ use serde_json::{Value, json};
 
 use super::access::Access::{self, Change, Data, Status};
 use super::answers::{self as answer, Fields};
-use super::{Answer, JSON, Office, ask};
+use super::{AdminResponse, AdminState, JSON, query_status};
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
 
 /// One command.
 pub(super) struct Command {
     /// Responses carry the first name.
     pub names: &'static [&'static str],
     pub access: Access,
-    make: Make,
+    handler: Handler,
 }
 
-const fn command(names: &'static [&'static str], access: Access, make: Make) -> Command {
-    Command { names, access, make }
+const fn command(names: &'static [&'static str], access: Access, make: Handler) -> Command {
+    Command { names, access, handler: make }
 }
 
-enum Make {
+enum Handler {
     /// Built from the admin thread's own state. The string is the URL query.
-    Here(fn(&Office, &str) -> Fields),
+    Here(fn(&AdminState, &str) -> Fields),
     /// Built from a status query. Fails if the server is not serving.
-    Asked(Word, fn(&Office, &Report) -> Fields),
+    Asked(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
     /// Built from a status query, even if the member has no leader.
-    AskedAlways(Word, fn(&Office, &Report) -> Fields),
+    AskedAlways(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
 }
 
-use Make::{Asked, AskedAlways, Here};
+use Handler::{Asked, AskedAlways, Here};
 
-const NOTHING: fn(&Office, &Report) -> Fields = |_, _| Ok(json!({}));
+const NO_FIELDS: fn(&AdminState, &StatusReport) -> Fields = |_, _| Ok(json!({}));
 
 pub(super) static ALL: &[Command] = &[
-    command(&["configuration", "conf", "config"], Status, Asked(Word::Ruok, answer::configuration)),
-    command(&["connection_stat_reset", "crst"], Change, Asked(Word::Crst, NOTHING)),
-    command(&["connections", "cons"], Data, Asked(Word::Cons, answer::connections)),
-    command(&["dirs"], Status, Asked(Word::Ruok, answer::dirs)),
-    command(&["dump"], Data, Asked(Word::Dump, answer::dump)),
+    command(&["configuration", "conf", "config"], Status, Asked(FourLetterCommand::Ruok, answer::configuration)),
+    command(&["connection_stat_reset", "crst"], Change, Asked(FourLetterCommand::Crst, NO_FIELDS)),
+    command(&["connections", "cons"], Data, Asked(FourLetterCommand::Cons, answer::connections)),
+    command(&["dirs"], Status, Asked(FourLetterCommand::Ruok, answer::dirs)),
+    command(&["dump"], Data, Asked(FourLetterCommand::Dump, answer::dump)),
     command(&["environment", "env", "envi"], Data, Here(answer::environment)),
     command(&["get_trace_mask", "gtmk"], Status, Here(answer::trace_mask)),
-    command(&["hash"], Status, Asked(Word::Hash, answer::hash)),
-    command(&["initial_configuration", "icfg"], Data, Asked(Word::Ruok, answer::initial_configuration)),
-    command(&["is_read_only", "isro"], Status, Asked(Word::Ruok, answer::is_read_only)),
-    command(&["last_snapshot", "lsnp"], Status, Asked(Word::Ruok, answer::last_snapshot)),
-    command(&["leader", "lead"], Status, Asked(Word::Mntr, answer::leader)),
-    command(&["monitor", "mntr"], Status, Asked(Word::Mntr, answer::monitor)),
-    command(&["observer_connection_stat_reset", "orst"], Change, Asked(Word::Ruok, NOTHING)),
-    command(&["observers", "obsr"], Status, Asked(Word::Mntr, answer::observers)),
-    command(&["ruok"], Status, Asked(Word::Ruok, NOTHING)),
-    command(&["server_stats", "srvr"], Status, Asked(Word::Srvr, answer::server_stats)),
+    command(&["hash"], Status, Asked(FourLetterCommand::Hash, answer::hash)),
+    command(&["initial_configuration", "icfg"], Data, Asked(FourLetterCommand::Ruok, answer::initial_configuration)),
+    command(&["is_read_only", "isro"], Status, Asked(FourLetterCommand::Ruok, answer::is_read_only)),
+    command(&["last_snapshot", "lsnp"], Status, Asked(FourLetterCommand::Ruok, answer::last_snapshot)),
+    command(&["leader", "lead"], Status, Asked(FourLetterCommand::Mntr, answer::leader)),
+    command(&["monitor", "mntr"], Status, Asked(FourLetterCommand::Mntr, answer::monitor)),
+    command(&["observer_connection_stat_reset", "orst"], Change, Asked(FourLetterCommand::Ruok, NO_FIELDS)),
+    command(&["observers", "obsr"], Status, Asked(FourLetterCommand::Mntr, answer::observers)),
+    command(&["ruok"], Status, Asked(FourLetterCommand::Ruok, NO_FIELDS)),
+    command(&["server_stats", "srvr"], Status, Asked(FourLetterCommand::Srvr, answer::server_stats)),
     command(&["set_trace_mask", "stmk"], Change, Here(answer::set_trace_mask)),
-    command(&["stat_reset", "srst"], Change, Asked(Word::Srst, NOTHING)),
-    command(&["stats", "stat"], Data, Asked(Word::Stat, answer::stats)),
+    command(&["stat_reset", "srst"], Change, Asked(FourLetterCommand::Srst, NO_FIELDS)),
+    command(&["stats", "stat"], Data, Asked(FourLetterCommand::Stat, answer::stats)),
     command(&["system_properties", "sysp"], Data, Here(answer::system_properties)),
-    command(&["voting_view"], Status, Asked(Word::Ruok, answer::voting_view)),
-    command(&["watch_summary", "wchs"], Status, Asked(Word::Wchs, answer::watch_summary)),
-    command(&["watches", "wchc"], Data, Asked(Word::Wchc, answer::watches)),
-    command(&["watches_by_path", "wchp"], Data, Asked(Word::Wchp, answer::watches_by_path)),
-    command(&["zabstate"], Status, AskedAlways(Word::Mntr, answer::zab_state)),
+    command(&["voting_view"], Status, Asked(FourLetterCommand::Ruok, answer::voting_view)),
+    command(&["watch_summary", "wchs"], Status, Asked(FourLetterCommand::Wchs, answer::watch_summary)),
+    command(&["watches", "wchc"], Data, Asked(FourLetterCommand::Wchc, answer::watches)),
+    command(&["watches_by_path", "wchp"], Data, Asked(FourLetterCommand::Wchp, answer::watches_by_path)),
+    command(&["zabstate"], Status, AskedAlways(FourLetterCommand::Mntr, answer::zab_state)),
 ];
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
@@ -82,12 +82,12 @@ pub(super) fn list(url: &str) -> String {
 }
 
 /// Runs a command. As in ZooKeeper, most failures have status 200 and an `error` field.
-pub(super) async fn run(office: &Office, command: &Command, query: &str) -> Answer {
+pub(super) async fn run(office: &AdminState, command: &Command, query: &str) -> AdminResponse {
     let name = command.names[0];
-    let fields = match &command.make {
+    let fields = match &command.handler {
         Here(make) => make(office, query),
-        Asked(word, make) | AskedAlways(word, make) => match ask(office, *word).await {
-            Some(report) if matches!(command.make, AskedAlways(..)) || report.mode != Mode::Idle => {
+        Asked(word, make) | AskedAlways(word, make) => match query_status(office, *word).await {
+            Some(report) if matches!(command.handler, AskedAlways(..)) || report.mode != Mode::Idle => {
                 make(office, &report)
             }
             _ => Err(NOT_SERVING.to_owned()),
@@ -99,18 +99,18 @@ pub(super) async fn run(office: &Office, command: &Command, query: &str) -> Answ
     }
 }
 
-pub(super) fn unknown(name: &str) -> Answer {
+pub(super) fn unknown(name: &str) -> AdminResponse {
     failure(name, StatusCode::OK, &format!("Unknown command: {name}"))
 }
 
 /// The response of a command that succeeded. `fields` is an object.
-pub(super) fn success(name: &str, mut fields: Value) -> Answer {
+pub(super) fn success(name: &str, mut fields: Value) -> AdminResponse {
     fields["command"] = name.into();
     fields["error"] = Value::Null;
-    Answer::new(StatusCode::OK, JSON, format!("{fields:#}\n"))
+    AdminResponse::new(StatusCode::OK, JSON, format!("{fields:#}\n"))
 }
 
 /// The response of a command that failed.
-pub(super) fn failure(name: &str, status: StatusCode, error: &str) -> Answer {
-    Answer::new(status, JSON, format!("{:#}\n", json!({ "command": name, "error": error })))
+pub(super) fn failure(name: &str, status: StatusCode, error: &str) -> AdminResponse {
+    AdminResponse::new(status, JSON, format!("{:#}\n", json!({ "command": name, "error": error })))
 }

@@ -6,19 +6,22 @@ use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 
-use super::access::{Access, Attempt, Denied, authorize};
+use super::access::{Access, AccessRequest, Denied, authorize};
 use super::caller::{Caller, Header};
 use super::request_log::{self, Entry};
 use super::restore::{self, PendingReply};
 use super::route::{self, Route};
 use super::secure::Peer;
-use super::{Answer, HTML, Office, PROMETHEUS, Port, ask, commands, log, page, prometheus, silent, snapshot};
+use super::{
+    AdminResponse, AdminState, HTML, HttpPort, PROMETHEUS, commands, log, not_responding, page, prometheus,
+    query_status, snapshot,
+};
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::word::FourLetterCommand;
 
 /// The state that the requests of one HTTP connection share.
 pub(super) struct Connection {
-    port: Port,
+    port: HttpPort,
     peer: Peer,
     /// The last `/log` request that was logged as a success. A continuous backup repeats it every second.
     logged: Mutex<Option<Entry>>,
@@ -27,21 +30,22 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(port: Port, peer: Peer) -> Connection {
+    pub(super) fn new(port: HttpPort, peer: Peer) -> Connection {
         Connection { port, peer, logged: Mutex::default(), pending_reply: Mutex::default() }
     }
 
     /// Handles one request.
-    pub(super) async fn answer(&self, office: &Office, request: Request<Incoming>) -> Answer {
+    pub(super) async fn answer(&self, office: &AdminState, request: Request<Incoming>) -> AdminResponse {
         let reloaded = office.reloads.latest();
         let config = reloaded.as_deref().unwrap_or(&office.config);
         let found = route::resolve(request.method(), request.uri().path(), &config.local.operators.command_url);
-        let Some((route, access)) = found.filter(|(_, access)| self.port == Port::Admin || *access == Access::Public)
+        let Some((route, access)) =
+            found.filter(|(_, access)| self.port == HttpPort::Admin || *access == Access::Public)
         else {
             return no_route(&request);
         };
         let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
-        let attempt = Attempt { peer: &self.peer, caller: &caller, headers: request.headers() };
+        let attempt = AccessRequest { peer: &self.peer, caller: &caller, headers: request.headers() };
         match authorize(office, config, &attempt, access).await {
             Ok(()) => self.run(office, config, route, &caller, request).await,
             Err(denied) => reject(config, (route, access), &caller, &denied),
@@ -50,23 +54,25 @@ impl Connection {
 
     async fn run(
         &self,
-        office: &Office,
+        office: &AdminState,
         config: &Config,
         route: Route,
         caller: &Caller,
         request: Request<Incoming>,
-    ) -> Answer {
+    ) -> AdminResponse {
         let operators = &config.local.operators;
         let query = request.uri().query().unwrap_or_default();
         match route {
-            Route::Metrics => match ask(office, Word::Mntr).await {
-                Some(report) => Answer::new(StatusCode::OK, PROMETHEUS, prometheus::text(&report)),
-                None => silent(),
+            Route::Metrics => match query_status(office, FourLetterCommand::Mntr).await {
+                Some(report) => AdminResponse::new(StatusCode::OK, PROMETHEUS, prometheus::text(&report)),
+                None => not_responding(),
             },
-            Route::Live => ask(office, Word::Ruok).await.map_or_else(silent, |_| Answer::text(StatusCode::OK, "live")),
+            Route::Live => query_status(office, FourLetterCommand::Ruok)
+                .await
+                .map_or_else(not_responding, |_| AdminResponse::text(StatusCode::OK, "live")),
             Route::Ready => ready(office).await,
             Route::Page(route) => page::answer(office, route, caller, request).await,
-            Route::CommandList => Answer::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),
+            Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),
             Route::Command(command) => commands::run(office, command, query).await,
             Route::UnknownCommand => commands::unknown(&request.uri().path()[operators.command_url.len() + 1..]),
             Route::Snapshot | Route::Log if !operators.snapshot_enabled => {
@@ -88,7 +94,7 @@ impl Connection {
         }
     }
 
-    fn logged_once(&self, entry: Entry, answer: Answer) -> Answer {
+    fn logged_once(&self, entry: Entry, answer: AdminResponse) -> AdminResponse {
         let mut last = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if answer.status != StatusCode::OK {
             return logged(&entry, answer);
@@ -100,7 +106,7 @@ impl Connection {
     }
 }
 
-fn logged(entry: &Entry, answer: Answer) -> Answer {
+fn logged(entry: &Entry, answer: AdminResponse) -> AdminResponse {
     match answer.status {
         StatusCode::OK => entry.succeeded(),
         status => entry.failed(&status.to_string()),
@@ -119,7 +125,7 @@ fn name(route: Route) -> &'static str {
     }
 }
 
-fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, denied: &Denied) -> Answer {
+fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, denied: &Denied) -> AdminResponse {
     let (status, reason) = (denied.status(access), denied.to_string());
     match access {
         Access::Root => Entry::new(name(route), caller, config).failed(&reason),
@@ -128,31 +134,33 @@ fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, de
         _ => request_log::rejected(caller, denied),
     }
     match route {
-        Route::Page(_) if denied.accepts_password() => Answer::text(status, &reason)
+        Route::Page(_) if denied.accepts_password() => AdminResponse::text(status, &reason)
             .with_header("www-authenticate", r#"Basic realm="Ringkeeper", charset="UTF-8""#),
-        _ if name(route).is_empty() => Answer::text(status, &reason),
+        _ if name(route).is_empty() => AdminResponse::text(status, &reason),
         _ => commands::failure(name(route), status, &reason),
     }
 }
 
-async fn ready(office: &Office) -> Answer {
-    match ask(office, Word::Ruok).await.map(|report| report.mode) {
-        Some(Mode::Idle | Mode::ReadOnly) => Answer::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader"),
-        Some(mode) => Answer::text(StatusCode::OK, mode.name()),
-        None => silent(),
+async fn ready(office: &AdminState) -> AdminResponse {
+    match query_status(office, FourLetterCommand::Ruok).await.map(|report| report.mode) {
+        Some(Mode::Idle | Mode::ReadOnly) => {
+            AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader")
+        }
+        Some(mode) => AdminResponse::text(StatusCode::OK, mode.name()),
+        None => not_responding(),
     }
 }
 
-fn no_route(request: &Request<Incoming>) -> Answer {
+fn no_route(request: &Request<Incoming>) -> AdminResponse {
     let path = request.uri().path();
     let is_page = path == "/" || path.starts_with("/page/");
     match *request.method() {
         // As in ZooKeeper.
-        Method::TRACE => Answer::text(StatusCode::FORBIDDEN, "TRACE is not allowed"),
+        Method::TRACE => AdminResponse::text(StatusCode::FORBIDDEN, "TRACE is not allowed"),
         ref method if is_page || method == Method::GET || method == Method::HEAD => {
-            Answer::text(StatusCode::NOT_FOUND, "not found")
+            AdminResponse::text(StatusCode::NOT_FOUND, "not found")
         }
-        _ => Answer::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
+        _ => AdminResponse::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
             .with_header("allow", "GET, HEAD"),
     }
 }

@@ -21,11 +21,11 @@ use hyper::StatusCode;
 use ids::Zxid;
 use tokio::time::timeout;
 
-use super::{Answer, BYTES, Office, ask, silent};
-use crate::backup_source::Part;
-use crate::backup_source::retention::Position;
+use super::{AdminResponse, AdminState, BYTES, not_responding, query_status};
+use crate::backup_source::LogRange;
+use crate::backup_source::retention::BackupPosition;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::word::FourLetterCommand;
 use crate::task::clock::Now;
 
 /// Timeout of a sync, unless a tick is longer. A leader hears from an idle Java follower only twice per tick.
@@ -34,46 +34,50 @@ const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles an authorized request.
-pub(super) async fn answer(office: &Office, query: &str) -> Answer {
+pub(super) async fn answer(office: &AdminState, query: &str) -> AdminResponse {
     respond(office, query).await.unwrap_or_else(|refusal| refusal)
 }
 
-async fn respond(office: &Office, query: &str) -> Result<Answer, Answer> {
+async fn respond(office: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
     let parameter = |prefix| query.split('&').find_map(|pair| pair.strip_prefix(prefix));
     let after = parameter("after=0x").and_then(|zxid| u64::from_str_radix(zxid, 16).ok()).map(Zxid::from_u64);
     let usage = "the parameter after must be a zxid, as in /log?after=0x5";
-    let after = after.ok_or_else(|| Answer::text(StatusCode::BAD_REQUEST, usage))?;
+    let after = after.ok_or_else(|| AdminResponse::text(StatusCode::BAD_REQUEST, usage))?;
     let synced_at = (parameter("sync=") == Some("true")).then(|| Now::read().wall.to_i64());
     let upto = if synced_at.is_some() { sync(office).await? } else { last_applied(office).await? };
     let backup = parameter("backup=").and_then(|id| id.parse().ok()).unwrap_or(0);
     let read = async {
-        office.copies.positions.ask(Position { backup, after: after.min(upto) }).await?;
-        if after < upto { office.copies.log.ask(Part { after, upto }).await } else { Some(Some(Vec::new())) }
+        office.copies.positions.request(BackupPosition { backup, after: after.min(upto) }).await?;
+        if after < upto { office.copies.log.request(LogRange { after, upto }).await } else { Some(Some(Vec::new())) }
     };
-    let entries = timeout(READ_TIMEOUT, read).await.ok().flatten().ok_or_else(silent)?;
-    let entries = entries
-        .ok_or_else(|| Answer::text(StatusCode::GONE, "the log no longer contains the transactions after this zxid"))?;
+    let entries = timeout(READ_TIMEOUT, read).await.ok().flatten().ok_or_else(not_responding)?;
+    let entries = entries.ok_or_else(|| {
+        AdminResponse::text(StatusCode::GONE, "the log no longer contains the transactions after this zxid")
+    })?;
     let mut body = log_header().to_vec();
     entries.iter().for_each(|(_, entry)| push_log_entry(entry, &mut body));
     let mut headers = vec![("last_zxid", format!("0x{:x}", upto.to_u64()))];
     headers.extend(synced_at.map(|time| ("synced_at", time.to_string())));
     if after > upto {
-        let report = ask(office, Word::Mntr).await.ok_or_else(silent)?;
+        let report = query_status(office, FourLetterCommand::Mntr).await.ok_or_else(not_responding)?;
         headers.extend(report.replica.ensemble.as_ref().map(|ensemble| ("epoch", ensemble.epoch.to_string())));
     }
-    Ok(Answer { headers, ..Answer::new(StatusCode::OK, BYTES, body) })
+    Ok(AdminResponse { headers, ..AdminResponse::new(StatusCode::OK, BYTES, body) })
 }
 
-async fn last_applied(office: &Office) -> Result<Zxid, Answer> {
-    let report = ask(office, Word::Srvr).await.ok_or_else(silent)?;
-    if matches!(report.mode, Mode::Idle | Mode::ReadOnly) { Err(cut_off()) } else { Ok(report.summary.zxid) }
+async fn last_applied(office: &AdminState) -> Result<Zxid, AdminResponse> {
+    let report = query_status(office, FourLetterCommand::Srvr).await.ok_or_else(not_responding)?;
+    if matches!(report.mode, Mode::Idle | Mode::ReadOnly) { Err(no_quorum()) } else { Ok(report.summary.zxid) }
 }
 
-async fn sync(office: &Office) -> Result<Zxid, Answer> {
+async fn sync(office: &AdminState) -> Result<Zxid, AdminResponse> {
     let limit = SYNC_TIMEOUT_MIN.max(Duration::from_millis(office.config.ensemble.tick_time_ms.into()));
-    timeout(limit, office.copies.barriers.ask(())).await.ok().flatten().ok_or_else(cut_off)
+    timeout(limit, office.copies.barriers.request(())).await.ok().flatten().ok_or_else(no_quorum)
 }
 
-fn cut_off() -> Answer {
-    Answer::text(StatusCode::SERVICE_UNAVAILABLE, "this member cannot reach a leader with a quorum: use another member")
+fn no_quorum() -> AdminResponse {
+    AdminResponse::text(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "this member cannot reach a leader with a quorum: use another member",
+    )
 }

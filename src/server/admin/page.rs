@@ -17,7 +17,7 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use config::{Config, Effective, Origin};
+use config::{Config, EffectiveSetting, Origin};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
@@ -29,13 +29,13 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
 use super::caller::{self, Caller};
-use super::{Answer, HTML, JSON, Office, PATIENCE, ask, host_name, silent};
-use crate::serve::four_letter::word::Word;
+use super::{AdminResponse, AdminState, HTML, JSON, QUERY_TIMEOUT, host_name, not_responding, query_status};
+use crate::serve::four_letter::word::FourLetterCommand;
 
 /// Maximum request body in bytes: enough for node data of the default maximum size with every second byte escaped.
-const QUESTION_LEN_MAX: usize = 2 << 20;
+const REQUEST_BODY_LEN_MAX: usize = 2 << 20;
 /// A header that the page's script sends. Forms and links cannot set it.
-const OWN_HEADER: &str = "ringkeeper-page";
+const PAGE_HEADER: &str = "ringkeeper-page";
 
 const MARKUP: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
@@ -86,7 +86,12 @@ pub(super) enum PageRoute {
 }
 
 /// Handles an authorized request.
-pub(super) async fn answer(office: &Office, route: PageRoute, caller: &Caller, request: Request<Incoming>) -> Answer {
+pub(super) async fn answer(
+    office: &AdminState,
+    route: PageRoute,
+    caller: &Caller,
+    request: Request<Incoming>,
+) -> AdminResponse {
     let answer = run(office, route, caller, request).await.unwrap_or_else(|refusal| refusal);
     answer
         .with_header("content-security-policy", &PAGE.policy)
@@ -95,22 +100,29 @@ pub(super) async fn answer(office: &Office, route: PageRoute, caller: &Caller, r
         .with_header("x-content-type-options", "nosniff")
 }
 
-async fn run(office: &Office, route: PageRoute, caller: &Caller, request: Request<Incoming>) -> Result<Answer, Answer> {
+async fn run(
+    office: &AdminState,
+    route: PageRoute,
+    caller: &Caller,
+    request: Request<Incoming>,
+) -> Result<AdminResponse, AdminResponse> {
     let value = match route {
-        PageRoute::Html => return Ok(Answer::new(StatusCode::OK, HTML, PAGE.html.as_str())),
+        PageRoute::Html => return Ok(AdminResponse::new(StatusCode::OK, HTML, PAGE.html.as_str())),
         PageRoute::Now => {
             let since = request.uri().query().and_then(|query| query.strip_prefix("since=")?.parse().ok());
             office.record.since(&office.config, since.unwrap_or(0)).await
         }
         PageRoute::Heaviest => office.record.heaviest(),
-        PageRoute::Connections => connections::list(&ask(office, Word::Cons).await.ok_or_else(silent)?),
+        PageRoute::Connections => {
+            connections::list(&query_status(office, FourLetterCommand::Cons).await.ok_or_else(not_responding)?)
+        }
         PageRoute::Warnings => warnings(),
         PageRoute::Settings => settings(office),
-        PageRoute::Node => node::look(office, caller, question(request).await?).await,
+        PageRoute::Node => node::get(office, caller, parse_request(request).await?).await,
         PageRoute::Change => {
-            let change = question(request).await?;
+            let change = parse_request(request).await?;
             if !office.config.local.operators.is_page_writable {
-                return Err(Answer::text(
+                return Err(AdminResponse::text(
                     StatusCode::FORBIDDEN,
                     "changes from the web page are disabled: set ringkeeper.page.writable=true to allow them",
                 ));
@@ -118,22 +130,22 @@ async fn run(office: &Office, route: PageRoute, caller: &Caller, request: Reques
             change::make(office, caller, change).await
         }
     };
-    Ok(Answer::new(StatusCode::OK, JSON, value.to_string()))
+    Ok(AdminResponse::new(StatusCode::OK, JSON, value.to_string()))
 }
 
 /// Parses a JSON request from the page's script. Scripts of other sites cannot send the required header, because their
 /// browser makes a CORS preflight request first, which is not granted.
-async fn question<Q: DeserializeOwned>(request: Request<Incoming>) -> Result<Q, Answer> {
-    let wrong = |text: &str| Answer::text(StatusCode::BAD_REQUEST, text);
-    if !request.headers().contains_key(OWN_HEADER)
+async fn parse_request<Q: DeserializeOwned>(request: Request<Incoming>) -> Result<Q, AdminResponse> {
+    let wrong = |text: &str| AdminResponse::text(StatusCode::BAD_REQUEST, text);
+    if !request.headers().contains_key(PAGE_HEADER)
         || request.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != JSON)
     {
-        return Err(Answer::text(
+        return Err(AdminResponse::text(
             StatusCode::FORBIDDEN,
             "this endpoint is for the web page only: it requires a JSON body and the ringkeeper-page header",
         ));
     }
-    let body = timeout(PATIENCE, Limited::new(request.into_body(), QUESTION_LEN_MAX).collect());
+    let body = timeout(QUERY_TIMEOUT, Limited::new(request.into_body(), REQUEST_BODY_LEN_MAX).collect());
     let body = body
         .await
         .map_err(|_| wrong("the request body did not arrive in time"))?
@@ -147,8 +159,8 @@ fn warnings() -> Value {
 }
 
 /// Returns the settings as `check-config` prints them.
-fn settings(office: &Office) -> Value {
-    let one = |Effective { key, value, origin }: &Effective| json!({ "key": key, "value": value, "origin": origin.to_string(), "is_default": *origin == Origin::Default });
+fn settings(office: &AdminState) -> Value {
+    let one = |EffectiveSetting { key, value, origin }: &EffectiveSetting| json!({ "key": key, "value": value, "origin": origin.to_string(), "is_default": *origin == Origin::Default });
     let latest = office.reloads.latest_settings();
     latest.as_deref().unwrap_or(&office.settings).iter().map(one).collect()
 }
@@ -159,7 +171,7 @@ pub fn fuzz_page(bytes: &[u8]) {
         let proxied = config::Define::parse("zookeeper.IPAuthenticationProvider.usexforwardedfor=true");
         config::load(None, &[proxied]).expect("the setting is valid").config
     });
-    drop(serde_json::from_slice::<node::Question>(bytes));
+    drop(serde_json::from_slice::<node::NodeRequest>(bytes));
     drop(serde_json::from_slice::<change::Change>(bytes));
     let host = String::from_utf8_lossy(bytes);
     assert!(host.contains(host_name::without_port(&host)), "the host name is a substring of the header");
@@ -172,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_whole() {
+    fn the_page_is_complete_and_self_contained() {
         let html = &PAGE.html;
         assert!(html.contains(STYLE) && SCRIPTS.iter().all(|script| html.contains(script)));
         // A closing tag inside the style or script would turn the rest into text.

@@ -8,11 +8,11 @@
 
 use std::fmt::Write as _;
 
-use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::known::StatusReport;
 use crate::serve::four_letter::samples::{Decimal, Group, groups, labels};
 
 /// Formats all metrics.
-pub fn text(report: &Report) -> String {
+pub fn text(report: &StatusReport) -> String {
     let mut out = String::new();
     for Group { name, kind, samples } in groups(&report.gauges, &report.metrics) {
         // Writing into a String cannot fail.

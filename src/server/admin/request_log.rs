@@ -6,13 +6,13 @@ use config::{Audit, Config};
 
 use super::access::Denied;
 use super::caller::Caller;
-use crate::security::audit::{Batch, Event, Outcome};
+use crate::security::audit::{AuditBatch, AuditEvent, AuditOutcome};
 use crate::serve::auth::java_address;
 use crate::task::clock::Now;
-use crate::task::log_throttle::Troubles;
+use crate::task::log_throttle::LogThrottle;
 
 /// Limits the warnings per address, so that a caller that retries cannot flood the server's log.
-static THROTTLE: LazyLock<Mutex<Troubles>> = LazyLock::new(|| Mutex::new(Troubles::of_clients()));
+static THROTTLE: LazyLock<Mutex<LogThrottle>> = LazyLock::new(|| Mutex::new(LogThrottle::of_clients()));
 
 /// A snapshot, log or restore request, with the caller as the logs name it.
 #[derive(Clone, PartialEq)]
@@ -32,21 +32,22 @@ impl Entry {
 
     pub(super) fn succeeded(&self) {
         tracing::info!(user = ?self.user, ip = %self.address, "admin port: {} request succeeded", self.operation);
-        self.audit(Outcome::Success);
+        self.audit(AuditOutcome::Success);
     }
 
     pub(super) fn failed(&self, reason: &str) {
         if is_due(&self.address, &format!("{}: {reason}", self.operation)) {
             tracing::warn!(user = ?self.user, ip = %self.address, "admin port: {} request failed: {reason}", self.operation);
         }
-        self.audit(Outcome::Failure);
+        self.audit(AuditOutcome::Failure);
     }
 
-    fn audit(&self, outcome: Outcome) {
+    fn audit(&self, outcome: AuditOutcome) {
         let Some((settings, user)) = &self.audit else { return };
         let (operation, ip) = (self.operation, Some(&*self.address));
-        let event = Event { session: None, user, ip, operation, znode: None, znode_type: None, acl: None, outcome };
-        let mut batch = Batch::default();
+        let event =
+            AuditEvent { session: None, user, ip, operation, znode: None, znode_type: None, acl: None, outcome };
+        let mut batch = AuditBatch::default();
         batch.add(settings, &event);
         batch.write();
     }

@@ -26,11 +26,11 @@ use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 use tokio::time::timeout;
 
 use super::request_log::Entry;
-use super::{Answer, Office, PATIENCE, ask, commands};
+use super::{AdminResponse, AdminState, QUERY_TIMEOUT, commands, query_status};
 use crate::log::recovery::restored;
 use crate::metrics::Counter;
-use crate::process::signals::Reason;
-use crate::serve::four_letter::word::Word;
+use crate::process::signals::StopReason;
+use crate::serve::four_letter::word::FourLetterCommand;
 
 const COMMAND: &str = "restore";
 const UPLOAD_NAME: &str = "received";
@@ -51,7 +51,7 @@ impl RestoreGate {
     /// Signals that the server has stopped serving, and waits up to a few seconds until a restore's response is sent.
     pub fn on_stopped(&self) {
         self.stopped.send_replace(true);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + QUERY_TIMEOUT;
         while !self.stopped.is_closed() && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(1));
         }
@@ -77,11 +77,11 @@ enum RestoreError {
 
 /// Handles an authorized request. The connection keeps `pending_reply` until it closes.
 pub(super) async fn answer(
-    office: &Office,
+    office: &AdminState,
     entry: Entry,
     body: Incoming,
     pending_reply: &Mutex<Option<PendingReply>>,
-) -> Answer {
+) -> AdminResponse {
     let mut stopped = office.restore_gate.stopped.subscribe();
     match restore(office, &entry, body).await {
         Ok(zxid) => {
@@ -99,19 +99,19 @@ pub(super) async fn answer(
                 }
                 RestoreError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
             };
-            counter.into_iter().for_each(|counter| office.shared.count_copy(counter));
+            counter.into_iter().for_each(|counter| office.shared.count_admin(counter));
             entry.failed(&error.to_string());
             commands::failure(COMMAND, status, &error.to_string())
         }
     }
 }
 
-async fn restore(office: &Office, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
+async fn restore(office: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
     let upload =
         Upload { _running: admit(office)?, path: version_dir(&office.config.local.data_dir).join(UPLOAD_NAME) };
     let idle_max = Duration::from_millis(office.config.local.operators.idle_timeout_ms.into());
     receive(&upload.path, body, idle_max).await.map_err(RestoreError::Failed)?;
-    let report = ask(office, Word::Srvr).await;
+    let report = query_status(office, FourLetterCommand::Srvr).await;
     let reached = report.ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?.summary.zxid;
     let (config, stop, entry) = (office.config.clone(), office.stop.clone(), entry.clone());
     let (sender, result) = oneshot::channel();
@@ -123,7 +123,7 @@ async fn restore(office: &Office, entry: &Entry, body: Incoming) -> Result<Zxid,
         }
         // A failed sync can leave the new state in place. The next start would then discard every write from now on.
         if saved.is_ok() || restored::is_pending(&config) {
-            stop.set(Reason::Restored);
+            stop.set(StopReason::Restored);
         }
         drop(upload);
         drop(sender.send(saved));
@@ -133,7 +133,7 @@ async fn restore(office: &Office, entry: &Entry, body: Incoming) -> Result<Zxid,
 }
 
 /// Checks that a restore may begin, and takes the lock that excludes other restores.
-fn admit(office: &Office) -> Result<OwnedMutexGuard<()>, RestoreError> {
+fn admit(office: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     let operators = &office.config.local.operators;
     if !operators.restore_enabled {
         return Err(RestoreError::Disabled);

@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use config::OperatorsTls;
+use config::AdminTlsSettings;
 use net::tls::FIRST_BYTE;
 use tls::name;
 use tokio::net::TcpStream;
@@ -15,7 +15,7 @@ use tokio_rustls::server::TlsStream;
 use crate::security::certificates::Certificates;
 
 /// Timeout of a TLS handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of the first message that are inspected.
 const HELLO_LEN_MAX: usize = 2048;
 
@@ -39,9 +39,9 @@ pub(super) enum Certificate {
 }
 
 /// The TLS settings of the admin port.
-pub struct Secure {
+pub struct AdminTls {
     /// The configured TLS options.
-    pub rules: OperatorsTls,
+    pub rules: AdminTlsSettings,
     /// The key store and trust store.
     pub certificates: Certificates,
     /// The stores of the client port, if it has TLS.
@@ -51,18 +51,18 @@ pub struct Secure {
 /// An accepted connection, with or without TLS.
 pub(super) enum Stream {
     Plain(TcpStream),
-    Sealed(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<TcpStream>>),
 }
 
-impl Secure {
+impl AdminTls {
     /// Performs the TLS handshake if the peer starts one.
     ///
     /// # Errors
     /// If TLS is required and the peer sends plaintext, or if the handshake fails.
-    pub(super) async fn greet(&self, stream: TcpStream) -> io::Result<Stream> {
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         let mut first = [0; HELLO_LEN_MAX];
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let len = timeout(PATIENCE, stream.peek(&mut first)).await.map_err(late)??;
+        let len = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
         if len == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -74,15 +74,15 @@ impl Secure {
             };
         }
         let acceptor = TlsAcceptor::from(self.certificates.server(&first[..len]));
-        let sealed = timeout(PATIENCE, acceptor.accept(stream)).await.map_err(late)??;
+        let sealed = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
         let chain = sealed.get_ref().1.peer_certificates().map(<[_]>::to_vec);
         self.certificates.check(chain).await.map_err(io::Error::other)?;
-        Ok(Stream::Sealed(Box::new(sealed)))
+        Ok(Stream::Tls(Box::new(sealed)))
     }
 
     /// Returns what the client certificate of a connection proves.
     pub(super) async fn certificate(&self, stream: &Stream) -> Certificate {
-        let Stream::Sealed(stream) = stream else { return Certificate::None };
+        let Stream::Tls(stream) = stream else { return Certificate::None };
         let Some(chain @ [own, ..]) = stream.get_ref().1.peer_certificates() else { return Certificate::None };
         let is_client = match &self.client_port {
             Some(certificates) => certificates.verify_client(chain.to_vec()).await.is_ok(),

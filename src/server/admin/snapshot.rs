@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use codec::java_file::{LAST_ZXID_SECTION_LEN, Noted, SnapshotFile, snapshot_file_len};
+use codec::java_file::{LAST_ZXID_SECTION_LEN, RecordedDigest, SnapshotFile, snapshot_file_len};
 use futures_lite::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::StatusCode;
@@ -14,27 +14,30 @@ use output::cause::with_cause;
 use serde_json::json;
 use storage::{OsDisk, SnapshotError, SnapshotReader};
 
-use super::{Answer, BYTES, Office, ask, commands};
+use super::{AdminResponse, AdminState, BYTES, commands, query_status};
 use crate::mailbox::messages::Mode;
 use crate::metrics::Counter;
 use crate::replica::snapshots::parse_metadata;
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::word::FourLetterCommand;
 
 const COMMAND: &str = "snapshot";
 
 /// Handles an authorized request.
-pub(super) async fn answer(office: &Office, query: &str) -> Answer {
-    if ask(office, Word::Ruok).await.is_none_or(|report| matches!(report.mode, Mode::Idle | Mode::ReadOnly)) {
+pub(super) async fn answer(office: &AdminState, query: &str) -> AdminResponse {
+    if query_status(office, FourLetterCommand::Ruok)
+        .await
+        .is_none_or(|report| matches!(report.mode, Mode::Idle | Mode::ReadOnly))
+    {
         let reason = "this member has no leader, so its data may be stale or uncommitted: ask another member, or stop this \
                       one and run `ringkeeper export`";
         return commands::failure(COMMAND, StatusCode::SERVICE_UNAVAILABLE, reason);
     }
     if is_rate_limited(office) {
-        office.shared.count_copy(Counter::SnapshotsLimited);
+        office.shared.count_admin(Counter::SnapshotsLimited);
         let reason = "another snapshot was just taken: try again, or lower admin.rateLimiterIntervalInMS";
         return commands::failure(COMMAND, StatusCode::TOO_MANY_REQUESTS, reason);
     }
-    let opened = match office.copies.snapshots.ask(()).await.flatten() {
+    let opened = match office.copies.snapshots.request(()).await.flatten() {
         Some(path) => open(&path).map_err(|error| format!("cannot read the snapshot: {}", with_cause(&error))),
         None => Err("cannot write a snapshot: see the server's log".to_owned()),
     };
@@ -43,19 +46,19 @@ pub(super) async fn answer(office: &Office, query: &str) -> Answer {
             let (zxid, len) = (format!("0x{:x}", copy.reader.seq()), copy.len.to_string());
             let answer = match query.split('&').any(|pair| pair.eq_ignore_ascii_case("streaming=false")) {
                 true => commands::success(COMMAND, json!({})),
-                false => Answer { status: StatusCode::OK, kind: BYTES, headers: Vec::new(), body: copy.body() },
+                false => AdminResponse { status: StatusCode::OK, kind: BYTES, headers: Vec::new(), body: copy.body() },
             };
             answer.with_header("last_zxid", zxid).with_header("snapshot_size", len)
         }
         Err(reason) => {
-            office.shared.count_copy(Counter::SnapshotErrors);
+            office.shared.count_admin(Counter::SnapshotErrors);
             tracing::warn!("admin port: {reason}");
             commands::failure(COMMAND, StatusCode::INTERNAL_SERVER_ERROR, &reason)
         }
     }
 }
 
-fn is_rate_limited(office: &Office) -> bool {
+fn is_rate_limited(office: &AdminState) -> bool {
     let pause = Duration::from_micros(office.config.local.operators.copy_pause.into());
     let mut last = office.last_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
     let is_limited = last.is_some_and(|last| last.elapsed() < pause);
@@ -66,22 +69,22 @@ fn is_rate_limited(office: &Office) -> bool {
 }
 
 /// A snapshot that is being sent.
-struct Copy {
+struct SnapshotDownload {
     reader: SnapshotReader<<OsDisk as storage::Disk>::Map>,
-    noted: Option<Noted>,
+    noted: Option<RecordedDigest>,
     /// Length of the converted file.
     len: u64,
 }
 
-fn open(path: &Path) -> Result<Copy, SnapshotError> {
+fn open(path: &Path) -> Result<SnapshotDownload, SnapshotError> {
     let reader = SnapshotReader::open(&OsDisk::new(), path)?;
     let digest = parse_metadata(reader.metadata()).map_or(0, |(digest, _)| digest);
-    let noted = Noted::of(Zxid::from_u64(reader.seq()), digest);
+    let noted = RecordedDigest::of(Zxid::from_u64(reader.seq()), digest);
     let len = snapshot_file_len(reader.payload_len(), noted.is_some()) + LAST_ZXID_SECTION_LEN as u64;
-    Ok(Copy { len, reader, noted })
+    Ok(SnapshotDownload { len, reader, noted })
 }
 
-impl Copy {
+impl SnapshotDownload {
     /// Converts the file chunk by chunk, as the caller reads it.
     fn body(self) -> super::Body {
         let file = SnapshotFile::begin(Vec::new()).expect("writing to a Vec cannot fail");

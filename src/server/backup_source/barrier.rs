@@ -15,10 +15,10 @@ use ids::Zxid;
 use super::POLL_INTERVAL;
 use crate::executor::turn::Roles;
 use crate::task::clock::Now;
-use crate::task::request_channel::Desk;
+use crate::task::request_channel::RequestChannel;
 
 /// Serves requests on the replica's executor until it stops.
-pub async fn serve(roles: Rc<Roles>, desk: Desk<(), Zxid>) {
+pub async fn serve(roles: Rc<Roles>, desk: RequestChannel<(), Zxid>) {
     loop {
         let question = desk.next().await;
         glommio::spawn_local(answer(Rc::clone(&roles), question.answer)).detach();
@@ -40,7 +40,7 @@ async fn sync(roles: &Roles) -> Option<Zxid> {
     let mut since = None;
     loop {
         let now = Now::read();
-        match roles.order(now, |replica| replica.begin_backup_sync(&mut since, now)) {
+        match roles.with_replica(now, |replica| replica.begin_backup_sync(&mut since, now)) {
             Some(synced) => return synced.await.ok(),
             None => sleep(POLL_INTERVAL).await,
         }

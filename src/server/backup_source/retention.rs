@@ -14,10 +14,10 @@ use glommio::timer::sleep;
 use ids::Zxid;
 use storage::{Disk as _, OsDisk};
 
-use crate::executor::shared::Room;
-use crate::log::server_log::{Holds, ServerLog};
+use crate::executor::shared::LogRoom;
+use crate::log::server_log::{BackupHolds, ServerLog};
 use crate::task::clock::Now;
-use crate::task::request_channel::Desk;
+use crate::task::request_channel::RequestChannel;
 
 /// Backups that are tracked. The one with the oldest request is dropped first.
 const BACKUPS_MAX: usize = 16;
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a backup has read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Position {
+pub struct BackupPosition {
     /// An id that the backup chooses to distinguish itself from others.
     pub backup: u32,
     /// The last transaction that it has.
@@ -37,10 +37,10 @@ pub struct Position {
 
 /// The last request of each backup, oldest first.
 #[derive(Default)]
-struct Requests(VecDeque<(Position, Instant)>);
+struct Requests(VecDeque<(BackupPosition, Instant)>);
 
 impl Requests {
-    fn insert(&mut self, position: Position, now: Instant) {
+    fn insert(&mut self, position: BackupPosition, now: Instant) {
         self.0.retain(|(known, _)| known.backup != position.backup);
         if self.0.len() == BACKUPS_MAX {
             self.0.pop_front();
@@ -55,7 +55,7 @@ impl Requests {
 }
 
 /// Applies the positions of backups to the log. Runs on the log's executor until it stops.
-pub async fn hold_log(log: Rc<ServerLog>, desk: Desk<Position, ()>, bytes_max: u64) {
+pub async fn hold_log(log: Rc<ServerLog>, desk: RequestChannel<BackupPosition, ()>, bytes_max: u64) {
     let (mut requests, disk) = (Requests::default(), OsDisk::new());
     loop {
         let check = async {
@@ -73,10 +73,10 @@ pub async fn hold_log(log: Rc<ServerLog>, desk: Desk<Position, ()>, bytes_max: u
             _ = question.answer.send(());
         }
         let free_bytes = match log.room() {
-            Room::Out => 0,
+            LogRoom::Out => 0,
             _ => disk.free(&log.log().options().dir).map_or(u64::MAX, |free| free.bytes),
         };
-        log.set_holds(Holds { positions: requests.unexpired(now), bytes_max: bytes_max.min(free_bytes) });
+        log.set_holds(BackupHolds { positions: requests.unexpired(now), bytes_max: bytes_max.min(free_bytes) });
         let log = Rc::clone(&log);
         glommio::spawn_local(async move { log.purge().await }).detach();
     }
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn holds_are_bounded_in_number_and_time() {
         let (mut requests, start) = (Requests::default(), Instant::now());
-        let position = |backup, after| Position { backup, after: Zxid::from_u64(after) };
+        let position = |backup, after| BackupPosition { backup, after: Zxid::from_u64(after) };
         (0..=BACKUPS_MAX as u32).for_each(|backup| requests.insert(position(backup, backup.into()), start));
         requests.insert(position(5, 99), start + CHECK_INTERVAL);
         let held = requests.unexpired(start + CHECK_INTERVAL);

@@ -2,21 +2,22 @@
 
 use std::rc::Rc;
 
-use super::Life;
+use super::ExecutorState;
 use crate::start::dump::DumpEntry;
 use crate::task::clock::Now;
 
-impl Life {
+impl ExecutorState {
     /// Spawns the task that answers thread dump requests for this executor's roles.
-    pub(super) fn answer_for(&self, place: DumpEntry) {
+    pub(super) fn serve_thread_dumps(&self, place: DumpEntry) {
         let roles = self.roles.clone();
         let log = self.log.as_ref().map(|life| Rc::clone(&life.log));
         let links = self.links.clone();
         let say = move || {
             let mut parts = Vec::new();
             if let Some(roles) = &roles {
-                parts.extend(roles.serves().then(|| format!("serve: {}", roles.frontend().doing(Now::read()))));
-                parts.extend(roles.orders().then(|| format!("replica: {}", roles.replica().doing())));
+                parts
+                    .extend(roles.has_frontend().then(|| format!("serve: {}", roles.frontend().describe(Now::read()))));
+                parts.extend(roles.has_replica().then(|| format!("replica: {}", roles.replica().status_line())));
             }
             if let Some(log) = log.as_ref().map(|log| log.log()) {
                 parts.push(format!(

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use glommio::timer::{sleep, timeout};
 
-use super::{Life, LogLife};
+use super::{ExecutorState, LogRole};
 use crate::error::RunError;
 use crate::executor::turn::Roles;
 use crate::link::links::{FINISH_MAX, Links};
-use crate::process::signals::Reason;
+use crate::process::signals::StopReason;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 
@@ -20,33 +20,33 @@ use crate::task::notify::Notify;
 const END_MARGIN: Duration = Duration::from_secs(2);
 
 /// Time for slow clients to read their last replies.
-const LAST_ANSWERS: Duration = Duration::from_millis(10);
+const LAST_REPLIES_GRACE: Duration = Duration::from_millis(10);
 
 /// The polling interval while the server waits for shutdown to progress.
 pub(super) const DRAIN_PAUSE: Duration = Duration::from_millis(1);
 
-impl Life {
+impl ExecutorState {
     /// Shuts down the roles. No new requests are accepted, and those in flight become durable and are answered.
-    pub(super) async fn end(self, reason: Reason) -> Result<(), RunError> {
+    pub(super) async fn end(self, reason: StopReason) -> Result<(), RunError> {
         if let Some(accepting) = &self.accepting {
             accepting.cancel();
         }
         let signal = match reason {
-            Reason::Fatal(reason) => return Err(RunError::Fatal(reason)),
-            Reason::DataDirectory(reason) => return Err(RunError::DataDirectory(reason.into())),
-            Reason::Signal(name) => name,
-            Reason::Restored => "restore",
+            StopReason::Fatal(reason) => return Err(RunError::Fatal(reason)),
+            StopReason::DataDirectory(reason) => return Err(RunError::DataDirectory(reason.into())),
+            StopReason::Signal(name) => name,
+            StopReason::Restored => "restore",
         };
         let drain_max = self.common.config.local.request_throttle.shutdown_timeout_ms;
         let drain_max = Duration::from_millis(drain_max.into());
-        if let Some(roles) = self.roles.as_ref().filter(|roles| roles.orders()) {
+        if let Some(roles) = self.roles.as_ref().filter(|roles| roles.has_replica()) {
             self.end_replica(roles, signal, drain_max).await?;
         }
-        if let Some(roles) = self.roles.as_ref().filter(|roles| roles.serves()) {
+        if let Some(roles) = self.roles.as_ref().filter(|roles| roles.has_frontend()) {
             let ended = Rc::clone(&roles.frontend().ended);
-            self.hear_the_end(&ended, drain_max).await?;
+            self.wait_for_replica_end(&ended, drain_max).await?;
             // The last replies have been passed to the kernel. Give slow clients time to read them.
-            sleep(LAST_ANSWERS).await;
+            sleep(LAST_REPLIES_GRACE).await;
             roles.frontend().finish_all();
         }
         if let Some(links) = &self.links {
@@ -63,19 +63,19 @@ impl Life {
         tracing::info!(signal, in_flight, "stopping: no longer accepting requests");
         let deadline = Instant::now() + drain_max;
         let now = Now::read();
-        roles.order(now, |replica| replica.leave(now));
+        roles.with_replica(now, |replica| replica.leave(now));
         while roles.replica().is_handing_over() && Instant::now() < deadline {
-            self.look_for_fatal()?;
+            self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         let now = Now::read();
-        roles.order(now, |replica| replica.stop_accepting(now));
+        roles.with_replica(now, |replica| replica.stop_accepting(now));
         while roles.replica().awaits_commits() && Instant::now() < deadline {
-            self.look_for_fatal()?;
+            self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         let now = Now::read();
-        roles.order(now, |replica| {
+        roles.with_replica(now, |replica| {
             replica.resign(now);
             replica.end(now);
         });
@@ -85,12 +85,12 @@ impl Life {
         Ok(())
     }
 
-    async fn end_log(&self, log: &LogLife, drain_max: Duration) -> Result<(), RunError> {
-        self.hear_the_end(&log.ended, drain_max).await?;
+    async fn end_log(&self, log: &LogRole, drain_max: Duration) -> Result<(), RunError> {
+        self.wait_for_replica_end(&log.ended, drain_max).await?;
         // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
         let deadline = Instant::now() + drain_max;
         while log.log.log().pending() > 0 && Instant::now() < deadline {
-            self.look_for_fatal()?;
+            self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         if log.log.log().pending() > 0 {
@@ -102,16 +102,16 @@ impl Life {
 
     /// Waits until the replica has sent `End` and all connections are closed.
     async fn end_link(&self, links: &Links, drain_max: Duration) -> Result<(), RunError> {
-        self.hear_the_end(&links.ended, drain_max).await?;
+        self.wait_for_replica_end(&links.ended, drain_max).await?;
         let deadline = Instant::now() + FINISH_MAX;
-        while !links.is_quiet() && Instant::now() < deadline {
+        while !links.has_no_connections() && Instant::now() < deadline {
             sleep(DRAIN_PAUSE).await;
         }
         Ok(())
     }
 
     /// Waits until the replica has sent `End`.
-    pub(super) async fn hear_the_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
+    pub(super) async fn wait_for_replica_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
         let heard = timeout(drain_max + END_MARGIN, async {
             ended.wait().await;
             Ok(())
@@ -119,13 +119,13 @@ impl Life {
         if heard.await.is_err() {
             tracing::warn!("timed out waiting for the replica to stop; stopping anyway");
         }
-        self.look_for_fatal()
+        self.check_fatal()
     }
 
-    fn look_for_fatal(&self) -> Result<(), RunError> {
+    fn check_fatal(&self) -> Result<(), RunError> {
         match self.common.stop.reason() {
-            Some(Reason::Fatal(reason)) => Err(RunError::Fatal(reason)),
-            Some(Reason::DataDirectory(reason)) => Err(RunError::DataDirectory(reason.into())),
+            Some(StopReason::Fatal(reason)) => Err(RunError::Fatal(reason)),
+            Some(StopReason::DataDirectory(reason)) => Err(RunError::DataDirectory(reason.into())),
             _ => Ok(()),
         }
     }

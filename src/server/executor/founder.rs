@@ -9,11 +9,11 @@ use std::{fs, io};
 use config::Config;
 use output::cause::with_cause;
 use storage::OsDisk;
-use zab::origin::Origin;
+use zab::origin::DataOrigin;
 use zab::outbox::Epochs;
 
 use crate::error::RunError;
-use crate::log::member_store::Keeper;
+use crate::log::member_store::MemberStore;
 
 /// The file's name. Both directories are checked: ZooKeeper looks in dataLogDir, but its script and documentation use
 /// dataDir.
@@ -23,7 +23,7 @@ const MARKER: &str = "initialize";
 ///
 /// # Errors
 /// The epochs cannot be saved.
-pub async fn take_marker(config: &Config, keeper: &Keeper<OsDisk>, epochs: Epochs) -> Result<Epochs, RunError> {
+pub async fn take_marker(config: &Config, keeper: &MemberStore<OsDisk>, epochs: Epochs) -> Result<Epochs, RunError> {
     let mut markers: Vec<PathBuf> =
         [&config.local.data_log_dir, &config.local.data_dir].map(|dir| dir.join(MARKER)).into();
     markers.dedup();
@@ -32,7 +32,7 @@ pub async fn take_marker(config: &Config, keeper: &Keeper<OsDisk>, epochs: Epoch
         return Ok(epochs);
     }
     let is_founder = config.membership.is_some() && epochs.are_blank();
-    let epochs = if is_founder { Epochs { origin: Origin::Founder, ..epochs } } else { epochs };
+    let epochs = if is_founder { Epochs { origin: DataOrigin::Founder, ..epochs } } else { epochs };
     if is_founder {
         keeper.save(epochs, false).await.map_err(|error| RunError::Recovery(with_cause(&error).into()))?;
         tracing::info!("found the initialize file: this member votes although it has no data");

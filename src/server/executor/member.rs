@@ -8,7 +8,7 @@ use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
 use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
-use zab::settings::Limits;
+use zab::settings::ZabLimits;
 
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
@@ -42,7 +42,7 @@ pub fn parts(
             resend_max_ms: i64::from(membership.election.notification_max_ms),
             ..ElectionSettings::default()
         },
-        limits: Limits {
+        limits: ZabLimits {
             tick_ms: i64::from(membership.tick_time_ms),
             init_ms: ms(membership.init_limit_ms),
             sync_ms: ms(membership.sync_limit_ms),
@@ -56,7 +56,7 @@ pub fn parts(
             observer_reconnect_ms: i64::from(membership.observer_reconnect_ms),
             snap_syncs_max: membership.snap_syncs_max as usize,
             diff_syncs_max: membership.diff_syncs_max as usize,
-            ..Limits::default()
+            ..ZabLimits::default()
         },
         epochs,
         packet_limits: proto::quorum::Limits { data_len_max: membership.packet_data_max_bytes },

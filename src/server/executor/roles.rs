@@ -16,13 +16,13 @@ use tree::tree::Tree;
 use zab::outbox::Epochs;
 
 use super::end::DRAIN_PAUSE;
-use super::{Common, Life, member};
+use super::{ExecutorContext, ExecutorState, member};
 use crate::backup_source::barrier;
 use crate::error::RunError;
 use crate::executor::turn::Roles;
-use crate::executor::wiring::{Loaded, ReplicaEnds, ServeEnds};
+use crate::executor::wiring::{RecoveredData, ReplicaEnds, ServeEnds};
 use crate::link::messages::ToLink;
-use crate::log::recovery::generation::Cost;
+use crate::log::recovery::generation::RecoveryStats;
 use crate::mailbox::{Inlet, Outlet};
 use crate::metrics::{Metrics, Summary};
 use crate::replica::housekeeping::Housekeeping;
@@ -30,9 +30,9 @@ use crate::replica::log_port::LogPort;
 use crate::replica::member::MemberParts;
 use crate::replica::{Replica, ReplicaParts};
 use crate::serve::Frontend;
-use crate::serve::connection::arrival::Arrival;
+use crate::serve::connection::arrival::IncomingConnection;
 use crate::serve::connection::tasks::{self, Connections};
-use crate::serve::connection::tls::Greeter;
+use crate::serve::connection::tls::ClientTlsAcceptor;
 use crate::serve::settings::ServeSettings;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
@@ -40,19 +40,19 @@ use crate::task::notify::Notify;
 /// The id that a standalone server puts into its sessions' top byte, as ZooKeeper's does.
 const STANDALONE_SID: u8 = 1;
 
-impl Life {
+impl ExecutorState {
     /// Starts the replica, a serving core, or both.
     pub(super) async fn start_roles(
         &mut self,
-        loaded: Loaded,
+        loaded: RecoveredData,
         serve: Option<ServeEnds>,
         replica: Option<ReplicaEnds>,
         relief: Rc<Notify>,
     ) -> Result<(), RunError> {
-        let Loaded { tree, epochs, snapshot_dir, record_len_max, cost } = loaded;
+        let RecoveredData { tree, epochs, snapshot_dir, record_len_max, cost } = loaded;
         let tree = Rc::new(RefCell::new(own_tree(tree, replica.is_some()).await));
         let now = Now::read();
-        let Common { config, layout, shared, serve_cores, .. } = self.common.clone();
+        let ExecutorContext { config, layout, shared, serve_cores, .. } = self.common.clone();
         let settings = ServeSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
         let settings = Rc::new(settings);
         let replica = replica.map(|ends| {
@@ -76,7 +76,7 @@ impl Life {
                 member: links.and_then(|links| self.member(epochs, links)),
             };
             let mut replica = Replica::new(parts, now.monotonic);
-            note(cost, &mut replica.metrics);
+            record_recovery_cost(cost, &mut replica.metrics);
             (replica, ends.inlets)
         });
         let orders = replica.is_some();
@@ -99,7 +99,7 @@ impl Life {
             self.start_serving(&roles, number, hand_over, take_over).await?;
         }
         if orders {
-            roles.order(Now::read(), |replica| replica.open_member_ports());
+            roles.with_replica(Now::read(), |replica| replica.open_member_ports());
         }
         Ok(())
     }
@@ -123,19 +123,19 @@ impl Life {
         &mut self,
         roles: &Rc<Roles>,
         number: u16,
-        hand_over: Vec<Outlet<Arrival>>,
-        take_over: Option<Inlet<Arrival>>,
+        hand_over: Vec<Outlet<IncomingConnection>>,
+        take_over: Option<Inlet<IncomingConnection>>,
     ) -> Result<(), RunError> {
         let pool = Pool::new();
         let listener = if take_over.is_none() { Some(tasks::listen(&self.common.config, &pool).await?) } else { None };
         glommio::spawn_local(tasks::step_long_answers(Rc::clone(roles))).detach();
         glommio::spawn_local(tasks::flush_rest(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::look_after(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::watch_surveys(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::hear_tickets(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::hear_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
+        glommio::spawn_local(tasks::check_connections(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::time_out_status_queries(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
+        glommio::spawn_local(tasks::apply_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
         let tls = self.common.config.local.tls.clone().zip(self.common.certificates.clone());
-        let greeter = tls.map(|(tls, certificates)| Greeter::new(tls, certificates));
+        let greeter = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
         let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.common.shared), number, pool, greeter);
         let connections = Rc::new(connections);
         let timeout_ms = i64::from(self.common.config.local.sessionless_timeout_ms);
@@ -144,8 +144,8 @@ impl Life {
             glommio::spawn_local(Rc::clone(&connections).take_over(inlet)).detach();
         }
         if let Some(listener) = listener {
-            glommio::spawn_local(tasks::answer_desk(Rc::clone(roles), self.common.desk.clone())).detach();
-            glommio::spawn_local(tasks::show_nodes(Rc::clone(roles), self.common.views.clone())).detach();
+            glommio::spawn_local(tasks::serve_status_queries(Rc::clone(roles), self.common.desk.clone())).detach();
+            glommio::spawn_local(tasks::serve_node_queries(Rc::clone(roles), self.common.views.clone())).detach();
             roles.frontend().open();
             self.accepting = Some(glommio::spawn_local(connections.accept(listener, hand_over)).detach());
             if let Some(greeting) = self.common.greeting.take() {
@@ -172,11 +172,11 @@ async fn own_tree(mut shared: Arc<Tree>, is_replica: bool) -> Tree {
 }
 
 /// Records the duration of recovery for `mntr`.
-fn note(cost: Cost, metrics: &mut Metrics) {
-    metrics.note(Summary::DbInit, cost.took.as_millis() as u64);
-    metrics.note(Summary::SnapLoad, cost.snapshot_took.as_millis() as u64);
+fn record_recovery_cost(cost: RecoveryStats, metrics: &mut Metrics) {
+    metrics.record(Summary::DbInit, cost.took.as_millis() as u64);
+    metrics.record(Summary::SnapLoad, cost.snapshot_took.as_millis() as u64);
     if cost.records > 0 {
-        metrics.note(Summary::TxnsLoad, cost.log_took.as_millis() as u64);
-        metrics.note(Summary::TxnsLoaded, cost.records);
+        metrics.record(Summary::TxnsLoad, cost.log_took.as_millis() as u64);
+        metrics.record(Summary::TxnsLoaded, cost.records);
     }
 }

@@ -15,7 +15,7 @@ use crate::metrics::{Counter, Metrics};
 /// Whether the log can take the next write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum Room {
+pub enum LogRoom {
     /// The log has room.
     Free,
     /// The log will have room after a sync, or once a new segment is ready. Writes wait.
@@ -41,18 +41,18 @@ pub struct Shared {
     /// Connections without TLS since startup: from loopback, and from other addresses.
     plain: [AtomicU64; 2],
     /// The values of [`ADMIN_COUNTERS`].
-    copies: [AtomicU64; COPIES.len()],
+    admin_counters: [AtomicU64; ADMIN_COUNTERS.len()],
 }
 
 /// The counters that the admin thread increments.
-const COPIES: [Counter; 4] =
+const ADMIN_COUNTERS: [Counter; 4] =
     [Counter::SnapshotErrors, Counter::SnapshotsLimited, Counter::RestoreErrors, Counter::RestoresLimited];
 
 /// Counts one TLS handshake as in progress until dropped.
 #[derive(Debug)]
-pub struct Underway<'s>(&'s AtomicUsize);
+pub struct HandshakeGuard<'s>(&'s AtomicUsize);
 
-impl Drop for Underway<'_> {
+impl Drop for HandshakeGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -68,7 +68,7 @@ struct ConnectionCounts {
 
 /// The connection counts at the time a connection was rejected by a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Crowded {
+pub struct LimitReached {
     /// Connections from the same address.
     pub from_address: u32,
     /// Connections in total.
@@ -89,7 +89,7 @@ impl Shared {
     pub fn new(serve_cores: usize, trace_mask: i64) -> Shared {
         Shared {
             log_is_behind: AtomicBool::new(false),
-            log_room: AtomicU8::new(Room::Free as u8),
+            log_room: AtomicU8::new(LogRoom::Free as u8),
             trace_mask: AtomicI64::new(trace_mask),
             held_bytes: AtomicUsize::new(0),
             counts: Mutex::new(ConnectionCounts {
@@ -100,7 +100,7 @@ impl Shared {
             handshakes: AtomicUsize::new(0),
             failed_auths: AtomicU64::new(0),
             plain: Default::default(),
-            copies: Default::default(),
+            admin_counters: Default::default(),
         }
     }
 
@@ -110,9 +110,9 @@ impl Shared {
     }
 
     /// Counts a new TLS handshake. Returns `None` if `max` are already in progress.
-    pub fn begin_handshake(&self, max: Option<u32>) -> Option<Underway<'_>> {
+    pub fn begin_handshake(&self, max: Option<u32>) -> Option<HandshakeGuard<'_>> {
         let before = self.handshakes.fetch_add(1, Ordering::Relaxed);
-        let begun = Underway(&self.handshakes);
+        let begun = HandshakeGuard(&self.handshakes);
         let is_full = max.is_some_and(|max| before >= max as usize);
         (!is_full).then_some(begun)
     }
@@ -141,16 +141,18 @@ impl Shared {
     ///
     /// # Panics
     /// If `counter` is not one of them.
-    pub fn count_copy(&self, counter: Counter) {
-        let place =
-            COPIES.iter().position(|known| *known == counter).expect("the counter is one of the admin counters");
-        self.copies[place].fetch_add(1, Ordering::Relaxed);
+    pub fn count_admin(&self, counter: Counter) {
+        let place = ADMIN_COUNTERS
+            .iter()
+            .position(|known| *known == counter)
+            .expect("the counter is one of the admin counters");
+        self.admin_counters[place].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns metrics that contain only the admin counters.
-    pub fn copies(&self) -> Metrics {
+    pub fn admin_metrics(&self) -> Metrics {
         let mut metrics = Metrics::new();
-        let counts = COPIES.iter().zip(&self.copies);
+        let counts = ADMIN_COUNTERS.iter().zip(&self.admin_counters);
         counts.for_each(|(counter, count)| metrics.count(*counter, count.load(Ordering::Relaxed)));
         metrics
     }
@@ -166,16 +168,16 @@ impl Shared {
     }
 
     /// Returns whether the log could take writes when it last checked.
-    pub fn log_room(&self) -> Room {
+    pub fn log_room(&self) -> LogRoom {
         match self.log_room.load(Ordering::Relaxed) {
-            room if room == Room::Free as u8 => Room::Free,
-            room if room == Room::Soon as u8 => Room::Soon,
-            _ => Room::Out,
+            room if room == LogRoom::Free as u8 => LogRoom::Free,
+            room if room == LogRoom::Soon as u8 => LogRoom::Soon,
+            _ => LogRoom::Out,
         }
     }
 
     /// Publishes whether the log can take writes, and returns whether that has changed. Called by the log.
-    pub fn set_log_room(&self, room: Room) -> bool {
+    pub fn set_log_room(&self, room: LogRoom) -> bool {
         let is_new = self.log_room() != room;
         if is_new {
             self.log_room.store(room as u8, Ordering::Relaxed);
@@ -222,13 +224,13 @@ impl Shared {
     ///
     /// # Errors
     /// A limit is reached. The connection is not counted.
-    pub fn enter(&self, address: IpAddr, limits: ConnectionLimits) -> Result<(), Crowded> {
+    pub fn enter(&self, address: IpAddr, limits: ConnectionLimits) -> Result<(), LimitReached> {
         let counts = &mut *self.counts();
         let from_address = counts.per_address.get(&address).copied().unwrap_or(0);
         if (limits.per_address > 0 && from_address >= limits.per_address)
             || (limits.total > 0 && counts.total >= limits.total)
         {
-            return Err(Crowded { from_address, total: counts.total });
+            return Err(LimitReached { from_address, total: counts.total });
         }
         *counts.per_address.entry(address).or_insert(0) += 1;
         counts.total += 1;
@@ -264,9 +266,9 @@ mod tests {
         let limits = ConnectionLimits { per_address: 2, total: 3 };
         assert_eq!(shared.enter(HOME, limits), Ok(()));
         assert_eq!(shared.enter(HOME, limits), Ok(()));
-        assert_eq!(shared.enter(HOME, limits), Err(Crowded { from_address: 2, total: 2 }));
+        assert_eq!(shared.enter(HOME, limits), Err(LimitReached { from_address: 2, total: 2 }));
         assert_eq!(shared.enter(AWAY, limits), Ok(()));
-        assert_eq!(shared.enter(AWAY, limits), Err(Crowded { from_address: 1, total: 3 }));
+        assert_eq!(shared.enter(AWAY, limits), Err(LimitReached { from_address: 1, total: 3 }));
         shared.leave(HOME);
         assert_eq!(shared.enter(AWAY, limits), Ok(()));
     }

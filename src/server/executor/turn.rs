@@ -61,19 +61,19 @@ impl Roles {
             links,
             has_room: RefCell::default(),
         });
-        glommio::spawn_local(Rc::clone(&roles).relieve(relief)).detach();
+        glommio::spawn_local(Rc::clone(&roles).resume_after_backpressure(relief)).detach();
         if let Some(log) = log {
-            glommio::spawn_local(Rc::clone(&roles).hear_log(log)).detach();
+            glommio::spawn_local(Rc::clone(&roles).receive_from_log(log)).detach();
             glommio::spawn_local(Rc::clone(&roles).announce_unsynced()).detach();
         }
         for inlet in far_serve {
-            glommio::spawn_local(Rc::clone(&roles).hear_far_serve(inlet)).detach();
+            glommio::spawn_local(Rc::clone(&roles).receive_from_far_serve(inlet)).detach();
         }
         for inlet in far_replica {
-            glommio::spawn_local(Rc::clone(&roles).hear_far_replica(inlet)).detach();
+            glommio::spawn_local(Rc::clone(&roles).receive_from_far_replica(inlet)).detach();
         }
         if let Some(inlet) = from_link {
-            glommio::spawn_local(Rc::clone(&roles).hear_link(inlet)).detach();
+            glommio::spawn_local(Rc::clone(&roles).receive_from_link(inlet)).detach();
             glommio::spawn_local(Rc::clone(&roles).tick_member()).detach();
         }
         roles
@@ -93,7 +93,7 @@ impl Roles {
     ///
     /// # Panics
     /// If the replica is not on this executor.
-    pub fn order<R>(&self, now: Now, act: impl FnOnce(&mut Replica) -> R) -> R {
+    pub fn with_replica<R>(&self, now: Now, act: impl FnOnce(&mut Replica) -> R) -> R {
         let result = act(&mut self.replica());
         self.settle(now);
         result
@@ -116,20 +116,20 @@ impl Roles {
     }
 
     /// Whether the serve role is on this executor.
-    pub fn serves(&self) -> bool {
+    pub fn has_frontend(&self) -> bool {
         self.frontend.is_some()
     }
 
     /// Whether the replica is on this executor.
-    pub fn orders(&self) -> bool {
+    pub fn has_replica(&self) -> bool {
         self.replica.is_some()
     }
 
     /// Completes a turn: handles all messages between the local roles, then sends all output.
     pub fn settle(&self, now: Now) {
-        while self.hear_serve(now) | self.hear_replica(now) {}
+        while self.drain_to_replica(now) | self.drain_to_serve(now) {}
         // Send to other members first, because clients are waiting for their ACKs.
-        self.tell_links();
+        self.flush_to_link();
         if let Some(frontend) = &self.frontend {
             frontend.borrow_mut().end_turn();
         }
@@ -137,29 +137,29 @@ impl Roles {
             let replica = &mut *replica.borrow_mut();
             replica.dispatch(now);
             let has_room = self.has_room.borrow();
-            if !has_room.is_empty() && !replica.is_choked() {
-                has_room.iter().for_each(|core| core.ring());
+            if !has_room.is_empty() && !replica.is_congested() {
+                has_room.iter().for_each(|core| core.notify());
             }
         }
-        self.tell_links();
+        self.flush_to_link();
     }
 
     /// Lets the link on this executor handle the replica's messages.
-    fn tell_links(&self) {
+    fn flush_to_link(&self) {
         if let Some(links) = &self.links {
-            links.hear_near_replica();
+            links.receive_from_near_replica();
         }
     }
 
     /// Lets the replica handle the messages of the local serve role. Returns `false` if there were none.
-    fn hear_serve(&self, now: Now) -> bool {
+    fn drain_to_replica(&self, now: Now) -> bool {
         let Some(messages) = self.from_serve.as_ref().and_then(Inlet::drain) else { return false };
         handle_all(&mut self.replica(), messages, now);
         true
     }
 
     /// Lets the serve role handle the messages of the local replica. Returns `false` if there were none.
-    fn hear_replica(&self, now: Now) -> bool {
+    fn drain_to_serve(&self, now: Now) -> bool {
         let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else { return false };
         let applied = self.frontend().take(messages, now);
         if let (Some(upto), Some(replica)) = (applied, &self.replica) {
@@ -169,19 +169,19 @@ impl Roles {
     }
 
     /// Receives the log's messages, and announces newly committed transactions.
-    async fn hear_log(self: Rc<Self>, inlet: Inlet<FromLog>) {
+    async fn receive_from_log(self: Rc<Self>, inlet: Inlet<FromLog>) {
         while let Some(reports) = inlet.receive().await {
             let now = Now::read();
-            self.order(now, |replica| reports.into_iter().for_each(|report| replica.on_log(report, now)));
+            self.with_replica(now, |replica| reports.into_iter().for_each(|report| replica.on_log(report, now)));
             self.announce().await;
         }
     }
 
     /// Receives the link's messages, and announces newly committed transactions.
-    async fn hear_link(self: Rc<Self>, inlet: Inlet<FromLink>) {
+    async fn receive_from_link(self: Rc<Self>, inlet: Inlet<FromLink>) {
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
-            self.order(now, |replica| replica.on_link(messages.into_iter(), now));
+            self.with_replica(now, |replica| replica.on_link(messages.into_iter(), now));
             self.announce().await;
         }
     }
@@ -190,10 +190,10 @@ impl Roles {
     async fn tick_member(self: Rc<Self>) {
         let alarm = Rc::clone(&self.replica().alarm);
         loop {
-            let pause = self.replica().member_pause(Now::read());
+            let pause = self.replica().time_to_next_tick(Now::read());
             future::or(sleep(pause), alarm.wait()).await;
             let now = Now::read();
-            self.order(now, |replica| replica.on_member_tick(now));
+            self.with_replica(now, |replica| replica.on_member_tick(now));
             self.announce().await;
         }
     }
@@ -210,10 +210,10 @@ impl Roles {
     async fn announce(&self) {
         loop {
             let now = Now::read();
-            if !self.order(now, |replica| replica.announce(now)) {
+            if !self.with_replica(now, |replica| replica.announce(now)) {
                 return;
             }
-            clock::let_others_go().await;
+            clock::yield_to_others().await;
         }
     }
 
@@ -221,22 +221,22 @@ impl Roles {
     ///
     /// After a pause it takes one batch even if the replica is congested again. Otherwise the serving core on the
     /// replica's executor could starve it.
-    async fn hear_far_serve(self: Rc<Self>, inlet: Inlet<ToReplica>) {
+    async fn receive_from_far_serve(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let has_room = Rc::new(Notify::default());
         self.has_room.borrow_mut().push(Rc::clone(&has_room));
         loop {
-            if self.replica().is_choked() {
+            if self.replica().is_congested() {
                 has_room.wait().await;
             }
             let Some(messages) = inlet.receive().await else { return };
             let now = Now::read();
-            self.replica().prefetch_asked(&messages);
-            self.order(now, |replica| handle_all(replica, messages.into_iter(), now));
+            self.replica().prefetch_requests(&messages);
+            self.with_replica(now, |replica| handle_all(replica, messages.into_iter(), now));
         }
     }
 
     /// Receives from a replica on another executor.
-    async fn hear_far_replica(self: Rc<Self>, inlet: Inlet<ToServe>) {
+    async fn receive_from_far_replica(self: Rc<Self>, inlet: Inlet<ToServe>) {
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
             self.frontend().prefetch_committed(&messages);
@@ -245,7 +245,7 @@ impl Roles {
     }
 
     /// Resumes work that was held back by a full mailbox.
-    async fn relieve(self: Rc<Self>, relief: Rc<Notify>) {
+    async fn resume_after_backpressure(self: Rc<Self>, relief: Rc<Notify>) {
         loop {
             relief.wait().await;
             self.settle(Now::read());
@@ -269,6 +269,6 @@ fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, 
     if writes > 0 {
         replica.metrics.time_many(Latency::StagePrepare, began.elapsed() / count, writes);
         replica.metrics.time(Latency::PrepWait, waited);
-        replica.metrics.note(Summary::PrepQueue, writes - 1);
+        replica.metrics.record(Summary::PrepQueue, writes - 1);
     }
 }

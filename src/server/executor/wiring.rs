@@ -17,10 +17,10 @@ use tuning::{Plan, Role};
 use zab::outbox::Epochs;
 
 use crate::link::messages::{FromLink, ToLink};
-use crate::log::recovery::generation::Cost;
+use crate::log::recovery::generation::RecoveryStats;
 use crate::mailbox::messages::{FromLog, ToLog, ToReplica, ToServe};
-use crate::mailbox::{Ends, Inlet, Outlet, Weigh};
-use crate::serve::connection::arrival::Arrival;
+use crate::mailbox::{Inlet, MailboxEnds, Outlet, Weigh};
+use crate::serve::connection::arrival::IncomingConnection;
 use crate::task::notify::Notify;
 
 /// One executor's unconnected mailbox ends, and the channel on which it receives its tree.
@@ -29,22 +29,22 @@ pub struct Wiring {
     /// The index of the serving core on this executor.
     serve: Option<u16>,
     /// One per serving core.
-    to_replica: Vec<Ends<ToReplica>>,
-    to_serve: Vec<Ends<ToServe>>,
+    to_replica: Vec<MailboxEnds<ToReplica>>,
+    to_serve: Vec<MailboxEnds<ToServe>>,
     /// Carry accepted sockets from the listening core to the others.
-    accepted: Vec<Ends<Arrival>>,
-    to_log: Vec<Ends<ToLog>>,
-    from_log: Vec<Ends<FromLog>>,
+    accepted: Vec<MailboxEnds<IncomingConnection>>,
+    to_log: Vec<MailboxEnds<ToLog>>,
+    from_log: Vec<MailboxEnds<FromLog>>,
     /// Empty on a standalone server.
-    to_link: Vec<Ends<ToLink>>,
-    from_link: Vec<Ends<FromLink>>,
+    to_link: Vec<MailboxEnds<ToLink>>,
+    from_link: Vec<MailboxEnds<FromLink>>,
     /// On the log's executor: one sender for each executor that needs a tree.
-    deliveries: Vec<oneshot::Sender<Loaded>>,
-    loaded: Option<oneshot::Receiver<Loaded>>,
+    deliveries: Vec<oneshot::Sender<RecoveredData>>,
+    loaded: Option<oneshot::Receiver<RecoveredData>>,
 }
 
 /// The result of recovery, sent to every executor that needs a tree.
-pub struct Loaded {
+pub struct RecoveredData {
     /// The recovered tree. The replica takes it, and the other executors clone it.
     pub tree: Arc<Tree>,
     /// The epochs recovered from disk.
@@ -54,7 +54,7 @@ pub struct Loaded {
     /// The maximum length of a log entry in bytes.
     pub record_len_max: usize,
     /// The duration and size of the recovery.
-    pub cost: Cost,
+    pub cost: RecoveryStats,
 }
 
 /// The connected mailboxes of one executor, by role. `None` for roles on other executors.
@@ -68,7 +68,7 @@ pub struct Wired {
     /// The link.
     pub link: Option<LinkEnds>,
     /// Receives the recovered data, if this executor needs a tree. The sender is dropped if recovery fails.
-    pub loaded: Option<oneshot::Receiver<Loaded>>,
+    pub loaded: Option<oneshot::Receiver<RecoveredData>>,
 }
 
 /// The mailboxes of a serving core.
@@ -80,9 +80,9 @@ pub struct ServeEnds {
     /// From the replica.
     pub from_replica: Inlet<ToServe>,
     /// On the listening core: passes accepted sockets to the other cores, in index order.
-    pub hand_over: Vec<Outlet<Arrival>>,
+    pub hand_over: Vec<Outlet<IncomingConnection>>,
     /// On the other cores: receives accepted sockets.
-    pub take_over: Option<Inlet<Arrival>>,
+    pub take_over: Option<Inlet<IncomingConnection>>,
 }
 
 /// The mailboxes of the replica.
@@ -114,7 +114,7 @@ pub struct LogEnds {
     /// Results for the replica.
     pub to_replica: Outlet<FromLog>,
     /// One sender for each executor that needs the recovered data.
-    pub deliveries: Vec<oneshot::Sender<Loaded>>,
+    pub deliveries: Vec<oneshot::Sender<RecoveredData>>,
 }
 
 /// The mailboxes of the link.
@@ -158,18 +158,18 @@ pub fn wire(plan: &Plan) -> Vec<Wiring> {
 }
 
 /// Creates a mailbox from one executor to another, or within one.
-fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wiring) -> &mut Vec<Ends<T>>) {
+fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wiring) -> &mut Vec<MailboxEnds<T>>) {
     if from == to {
-        kind(&mut all[from]).push(Ends::Both);
+        kind(&mut all[from]).push(MailboxEnds::Both);
     } else {
-        let (outlet, inlet) = Ends::apart();
+        let (outlet, inlet) = MailboxEnds::between_executors();
         kind(&mut all[from]).push(outlet);
         kind(&mut all[to]).push(inlet);
     }
 }
 
 /// Connects the mailboxes of one kind, in order.
-async fn connect<T: Send + Weigh>(all: Vec<Ends<T>>, relief: &Rc<Notify>) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
+async fn connect<T: Send + Weigh>(all: Vec<MailboxEnds<T>>, relief: &Rc<Notify>) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
     let (mut outlets, mut inlets) = (Vec::new(), Vec::new());
     for ends in all {
         let (outlet, inlet) = ends.connect(relief).await;
@@ -219,14 +219,14 @@ mod tests {
     use std::thread;
 
     use glommio::LocalExecutor;
-    use tuning::{Layout, Machine, Wishes, plan};
+    use tuning::{Layout, Machine, PlanOptions, plan};
 
     use super::*;
 
     /// Describes the mailboxes of each executor of a layout.
     fn wired(layout: &str, has_peers: bool) -> Vec<String> {
         let layout: Layout = layout.parse().unwrap();
-        let plan = plan(&Machine::uniform(4), &Wishes { layout, has_peers, ..Wishes::default() }).unwrap();
+        let plan = plan(&Machine::uniform(4), &PlanOptions { layout, has_peers, ..PlanOptions::default() }).unwrap();
         let connect = |wiring: Wiring| {
             thread::spawn(|| LocalExecutor::default().run(async { shape(&wiring.connect(&Rc::default()).await) }))
         };
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_there_for_peers_alone() {
+    fn only_members_have_a_link() {
         let apart = "replica=0/link=1/log=2/serve=3";
         assert_eq!(wired(apart, true)[..2], ["replica < SERVE LOG LINK", "link < REPLICA"]);
         assert!(wired(apart, false).iter().all(|executor| !executor.to_lowercase().contains("link")));

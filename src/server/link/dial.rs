@@ -11,14 +11,14 @@ use glommio::timer::sleep;
 use net::buffer::Pool;
 use net::conn::{Connection, ConnectionOptions};
 
-use super::names::Names;
+use super::names::Resolver;
 use super::reason;
 
 /// The timeout for the TLS handshake and for authentication.
-const AGREED_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The host and port to connect to, and the timeout.
-pub(super) struct Call {
+pub(super) struct DialTarget {
     pub(super) host: Box<str>,
     pub(super) port: u16,
     pub(super) timeout: Duration,
@@ -32,8 +32,8 @@ pub(super) struct Call {
 /// # Cancel safety
 /// If cancelled, no connection remains.
 pub(super) async fn dial(
-    call: &Call,
-    names: &Names,
+    call: &DialTarget,
+    names: &Resolver,
     options: ConnectionOptions,
     pool: &Rc<Pool>,
 ) -> Result<Connection, Box<str>> {
@@ -65,9 +65,9 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 }
 
 /// Runs `work` with a timeout of [`HANDSHAKE_TIMEOUT`].
-pub(super) async fn in_time<T>(work: impl Future<Output = Result<T, Box<str>>>) -> Result<T, Box<str>> {
+pub(super) async fn with_handshake_timeout<T>(work: impl Future<Output = Result<T, Box<str>>>) -> Result<T, Box<str>> {
     future::or(work, async {
-        sleep(AGREED_MAX).await;
+        sleep(HANDSHAKE_TIMEOUT).await;
         Err(reason::TIMED_OUT.into())
     })
     .await

@@ -25,14 +25,14 @@ use net::listener::Accepted;
 use runtime::blocking::ThreadPool;
 
 use super::LinkSettings;
-use super::dial::{Call, dial, in_time};
+use super::dial::{DialTarget, dial, with_handshake_timeout};
 use super::messages::{FromLink, MemberPort, SocketId, ToLink};
-use super::names::{BLOCKING_CALLS_MAX, Names};
-use super::socket::{BROKEN_PATIENCE, Heard, Socket};
+use super::names::{BLOCKING_CALLS_MAX, Resolver};
+use super::socket::{READ_GRACE, ReadOutcome, Socket};
 use crate::executor::wiring::LinkEnds;
 use crate::mailbox::{Inlet, Outlet};
 use crate::process::signals::Stop;
-use crate::task::log_throttle::Troubles;
+use crate::task::log_throttle::LogThrottle;
 use crate::task::notify::Notify;
 
 /// How long queued bytes may take to be sent after the replica closes a connection.
@@ -46,7 +46,7 @@ pub struct Links {
     /// Notified when the mailbox to the replica has room again.
     relief: Rc<Notify>,
     pub(super) stop: Stop,
-    pub(super) names: Names,
+    pub(super) names: Resolver,
     pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
     sockets: RefCell<HashMap<SocketId, SocketState>>,
@@ -55,20 +55,20 @@ pub struct Links {
     /// The number of the next incoming connection.
     next_accepted: Cell<u64>,
     /// Incoming connections that still hold a file descriptor.
-    crowd: Cell<usize>,
+    incoming: Cell<usize>,
     /// Whether the warning about too many connections has been logged.
-    is_crowded: Cell<bool>,
+    has_logged_limit: Cell<bool>,
     /// Runs TLS handshakes.
     pub(super) handshakes: Handshakes,
     /// The hosts of the current members.
     pub(super) hosts: RefCell<Box<[Box<str>]>>,
     /// Calls that obtain our Kerberos tickets. Limited separately, so that a hung KDC does not block the verification
     /// of peers.
-    pub(super) tickets_asked: ThreadPool,
+    pub(super) ticket_requests: ThreadPool,
     /// Calls that verify the Kerberos tickets of peers.
-    pub(super) tickets_judged: ThreadPool,
+    pub(super) ticket_checks: ThreadPool,
     /// Throttles the logging of failed logins.
-    pub(super) refused: RefCell<Troubles>,
+    pub(super) failed_logins: RefCell<LogThrottle>,
     /// All connections that still hold a file descriptor.
     alive: Cell<usize>,
     /// The ports and addresses currently listened on.
@@ -95,10 +95,10 @@ pub(super) struct Dialling {
     /// Bytes that the replica sent in the meantime.
     waiting: RefCell<Vec<Bytes>>,
     /// Notified whenever bytes are added to `waiting`.
-    spoken: Notify,
+    has_bytes: Notify,
     /// Whether `Opened` was reported while authentication is still pending. A graceful close then does not abort the
     /// attempt, so that the last message is still delivered.
-    is_heard: Cell<bool>,
+    is_reported_open: Cell<bool>,
 }
 
 impl Links {
@@ -112,19 +112,19 @@ impl Links {
             to_replica,
             relief,
             stop,
-            names: Names::default(),
+            names: Resolver::default(),
             pool: Pool::new(),
             blocks: Blocks::new(),
             sockets: RefCell::default(),
             unsent: RefCell::default(),
             next_accepted: Cell::new(0),
-            crowd: Cell::new(0),
-            is_crowded: Cell::new(false),
+            incoming: Cell::new(0),
+            has_logged_limit: Cell::new(false),
             handshakes: Handshakes::default(),
             hosts: RefCell::default(),
-            tickets_asked: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
-            tickets_judged: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
-            refused: RefCell::new(Troubles::of_members()),
+            ticket_requests: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
+            ticket_checks: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
+            failed_logins: RefCell::new(LogThrottle::of_members()),
             alive: Cell::new(0),
             listening: RefCell::default(),
             shut: RefCell::default(),
@@ -136,10 +136,10 @@ impl Links {
     /// Spawns the background tasks: resuming reads after backpressure, renewing tickets, and receiving from a replica
     /// on another executor.
     pub fn spawn(self: &Rc<Self>) {
-        glommio::spawn_local(Rc::clone(self).hear_relief()).detach();
-        glommio::spawn_local(Rc::clone(self).keep_tickets()).detach();
+        glommio::spawn_local(Rc::clone(self).resume_reads()).detach();
+        glommio::spawn_local(Rc::clone(self).renew_tickets()).detach();
         if !self.from_replica.is_near() {
-            glommio::spawn_local(Rc::clone(self).hear_far_replica()).detach();
+            glommio::spawn_local(Rc::clone(self).receive_from_far_replica()).detach();
         }
     }
 
@@ -154,19 +154,19 @@ impl Links {
     }
 
     /// Whether no connection is left.
-    pub fn is_quiet(&self) -> bool {
+    pub fn has_no_connections(&self) -> bool {
         self.alive.get() == 0
     }
 
     /// Receives the messages of a replica on another executor.
-    async fn hear_far_replica(self: Rc<Self>) {
+    async fn receive_from_far_replica(self: Rc<Self>) {
         while let Some(messages) = self.from_replica.receive().await {
             self.take(messages.into_iter());
         }
     }
 
     /// Handles this turn's messages from a replica on the same executor. A task receives those from another executor.
-    pub fn hear_near_replica(self: &Rc<Self>) {
+    pub fn receive_from_near_replica(self: &Rc<Self>) {
         if self.from_replica.is_near()
             && let Some(messages) = self.from_replica.drain()
         {
@@ -175,12 +175,12 @@ impl Links {
     }
 
     /// Resumes reading when the mailbox to the replica has room again.
-    async fn hear_relief(self: Rc<Self>) {
+    async fn resume_reads(self: Rc<Self>) {
         loop {
             self.relief.wait().await;
             for state in self.sockets.borrow().values() {
                 if let SocketState::Open(socket) = state {
-                    socket.relieve();
+                    socket.resume_reading();
                 }
             }
         }
@@ -194,7 +194,7 @@ impl Links {
                 ToLink::Listen => self.listen(),
                 ToLink::Dial { socket, member_port, host, port, timeout_ms } => {
                     let timeout = Duration::from_millis(timeout_ms.into());
-                    self.dial(socket, member_port, Call { host, port, timeout });
+                    self.dial(socket, member_port, DialTarget { host, port, timeout });
                 }
                 ToLink::Send { socket, bytes } => self.send(socket, bytes),
                 ToLink::Taken { socket, len } => {
@@ -217,7 +217,7 @@ impl Links {
         self.to_replica.dispatch();
     }
 
-    fn dial(self: &Rc<Self>, id: SocketId, member_port: MemberPort, call: Call) {
+    fn dial(self: &Rc<Self>, id: SocketId, member_port: MemberPort, call: DialTarget) {
         let dialling = Rc::new(Dialling::default());
         let before = self.sockets.borrow_mut().insert(id, SocketState::Dialling(Rc::clone(&dialling)));
         assert!(before.is_none(), "the replica has dialled {id:?} before");
@@ -225,13 +225,13 @@ impl Links {
         glommio::spawn_local(async move {
             let connect = async {
                 // Get the ticket before connecting, so that the peer does not have to wait for our KDC.
-                let proof = match links.proof(&call.host).await {
+                let proof = match links.credentials(&call.host).await {
                     Ok(proof) => proof,
                     Err(reason) => return links.failed(id, reason),
                 };
-                match (links.reach(&call).await, proof) {
+                match (links.connect(&call).await, proof) {
                     (Ok(connection), Some(proof)) => links.log_in(id, member_port, connection, &dialling, proof).await,
-                    (Ok(connection), None) => links.stands(id, connection, Bytes::new(), true),
+                    (Ok(connection), None) => links.on_established(id, connection, Bytes::new(), true),
                     (Err(reason), _) => links.failed(id, reason),
                 }
             };
@@ -241,9 +241,9 @@ impl Links {
     }
 
     /// Connects, and performs the TLS handshake if TLS is enabled.
-    async fn reach(&self, call: &Call) -> Result<Connection, Box<str>> {
+    async fn connect(&self, call: &DialTarget) -> Result<Connection, Box<str>> {
         let connection = dial(call, &self.names, self.options(), &self.pool).await?;
-        in_time(self.secure_dialled(&connection, &call.host)).await?;
+        with_handshake_timeout(self.secure_dialled(&connection, &call.host)).await?;
         Ok(connection)
     }
 
@@ -251,9 +251,15 @@ impl Links {
         ConnectionOptions { keepalive: self.settings.keepalive }
     }
 
-    /// Starts using an established outgoing connection. `received` holds bytes that were already read. If `is_news` is
+    /// Starts using an established outgoing connection. `received` holds bytes that were already read. If `should_log` is
     /// set, `Opened` is reported to the replica.
-    pub(super) fn stands(self: &Rc<Self>, id: SocketId, connection: Connection, received: Bytes, is_news: bool) {
+    pub(super) fn on_established(
+        self: &Rc<Self>,
+        id: SocketId,
+        connection: Connection,
+        received: Bytes,
+        is_news: bool,
+    ) {
         let Some(SocketState::Dialling(dialling)) = self.sockets.borrow_mut().remove(&id) else {
             return; // The replica closed it just as it was established.
         };
@@ -261,7 +267,7 @@ impl Links {
             self.to_replica.post(FromLink::Opened(id));
         }
         let socket = self.start(id, connection, false);
-        self.pass_on(&socket, received);
+        self.forward_received(&socket, received);
         let waiting = dialling.waiting.take();
         if !waiting.is_empty() {
             waiting.into_iter().for_each(|bytes| socket.push(bytes));
@@ -271,7 +277,7 @@ impl Links {
     }
 
     /// Forwards bytes that were read before the connection was handed to the replica.
-    pub(super) fn pass_on(&self, socket: &Socket, received: Bytes) {
+    pub(super) fn forward_received(&self, socket: &Socket, received: Bytes) {
         if !received.is_empty() {
             socket.note_unread(received.len());
             self.to_replica.post(FromLink::Bytes(socket.id, received));
@@ -280,12 +286,12 @@ impl Links {
     }
 
     /// Reports `Opened`, then waits for the first bytes that the replica sends.
-    pub(super) async fn first_words(&self, id: SocketId, dialling: &Dialling) -> Bytes {
-        dialling.is_heard.set(true);
+    pub(super) async fn wait_for_first_bytes(&self, id: SocketId, dialling: &Dialling) -> Bytes {
+        dialling.is_reported_open.set(true);
         self.to_replica.post(FromLink::Opened(id));
         self.to_replica.dispatch();
         while dialling.waiting.borrow().is_empty() {
-            dialling.spoken.wait().await;
+            dialling.has_bytes.wait().await;
         }
         dialling.waiting.borrow_mut().remove(0)
     }
@@ -298,19 +304,19 @@ impl Links {
     }
 
     /// Handles an incoming connection.
-    pub(super) fn welcome(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
+    pub(super) fn on_accepted(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
         let Ok(connection) = accepted.bind(&self.pool) else { return };
         let from = connection.peer_addr();
-        if self.crowd.get() >= self.settings.accepted_max {
-            if !self.is_crowded.replace(true) {
-                let connections = self.crowd.get();
+        if self.incoming.get() >= self.settings.accepted_max {
+            if !self.has_logged_limit.replace(true) {
+                let connections = self.incoming.get();
                 tracing::warn!(%from, connections, "too many incoming connections on the member ports: closing new ones");
             }
             return;
         }
-        self.is_crowded.set(false);
+        self.has_logged_limit.set(false);
         if self.settings.login.is_some() || self.settings.tls.is_some() {
-            self.crowd.set(self.crowd.get() + 1);
+            self.incoming.set(self.incoming.get() + 1);
             glommio::spawn_local(Rc::clone(self).admit(member_port, connection)).detach();
             return;
         }
@@ -326,21 +332,21 @@ impl Links {
     }
 
     /// Releases the slot of an incoming connection whose handshake has ended.
-    pub(super) fn leave_crowd(&self) {
-        self.crowd.set(self.crowd.get() - 1);
+    pub(super) fn release_incoming_slot(&self) {
+        self.incoming.set(self.incoming.get() - 1);
     }
 
     pub(super) fn start(self: &Rc<Self>, id: SocketId, connection: Connection, is_accepted: bool) -> Rc<Socket> {
         let socket = Rc::new(Socket::new(id, connection));
         self.sockets.borrow_mut().insert(id, SocketState::Open(Rc::clone(&socket)));
         self.alive.set(self.alive.get() + 1);
-        self.crowd.set(self.crowd.get() + usize::from(is_accepted));
+        self.incoming.set(self.incoming.get() + usize::from(is_accepted));
         let (links, served) = (Rc::clone(self), Rc::clone(&socket));
         glommio::spawn_local(async move {
             links.serve(&served).await;
             drop(served);
             links.alive.set(links.alive.get() - 1);
-            links.crowd.set(links.crowd.get() - usize::from(is_accepted));
+            links.incoming.set(links.incoming.get() - usize::from(is_accepted));
         })
         .detach();
         socket
@@ -350,18 +356,18 @@ impl Links {
     async fn serve(&self, socket: &Socket) {
         loop {
             match socket.read(&self.blocks, || self.to_replica.is_full()).await {
-                Heard::Bytes(bytes) => {
+                ReadOutcome::Bytes(bytes) => {
                     self.to_replica.post(FromLink::Bytes(socket.id, bytes));
                     self.to_replica.dispatch();
                 }
-                Heard::Gone(reason) => {
+                ReadOutcome::Gone(reason) => {
                     self.failed(socket.id, reason);
                     return socket.connection.close();
                 }
-                Heard::Closed { finish: true } => {
+                ReadOutcome::Closed { finish: true } => {
                     return socket.connection.finish(&mut ReceiveBuffer::new(&self.pool), FINISH_MAX).await;
                 }
-                Heard::Closed { finish: false } => return,
+                ReadOutcome::Closed { finish: false } => return,
             }
         }
     }
@@ -376,7 +382,7 @@ impl Links {
             }
             Some(SocketState::Dialling(dialling)) => {
                 dialling.waiting.borrow_mut().push(bytes);
-                dialling.spoken.ring();
+                dialling.has_bytes.notify();
             }
             None => {}
         }
@@ -417,7 +423,7 @@ impl Links {
         socket.note_broken(error);
         let socket = Rc::clone(socket);
         glommio::spawn_local(async move {
-            sleep(BROKEN_PATIENCE).await;
+            sleep(READ_GRACE).await;
             socket.connection.close();
         })
         .detach();
@@ -432,8 +438,8 @@ impl Links {
                     drop(socket.flush());
                 }
             }
-            Some(SocketState::Dialling(dialling)) if finish && dialling.is_heard.get() => {}
-            Some(SocketState::Dialling(dialling)) => dialling.hangup.ring(),
+            Some(SocketState::Dialling(dialling)) if finish && dialling.is_reported_open.get() => {}
+            Some(SocketState::Dialling(dialling)) => dialling.hangup.notify(),
             None => {}
         }
     }
@@ -442,9 +448,9 @@ impl Links {
     fn end(self: &Rc<Self>) {
         let ids: Vec<SocketId> = self.sockets.borrow().keys().copied().collect();
         ids.into_iter().for_each(|id| self.close(id, true));
-        self.shut.borrow_mut().drain(..).for_each(|shut| shut.ring());
+        self.shut.borrow_mut().drain(..).for_each(|shut| shut.notify());
         self.listening.borrow_mut().clear();
         self.is_ended.set(true);
-        self.ended.ring();
+        self.ended.notify();
     }
 }

@@ -20,7 +20,7 @@ use net::listener::{ListenAddress, ListenOptions, Listener};
 use super::Endpoint;
 use super::links::Links;
 use super::messages::MemberPort;
-use crate::process::signals::Reason;
+use crate::process::signals::StopReason;
 use crate::start::port;
 use crate::task::clock;
 use crate::task::notify::Notify;
@@ -42,13 +42,13 @@ impl Links {
             self.shut.borrow_mut().push(Rc::clone(&shut));
             let (links, at) = (Rc::clone(self), at.clone());
             glommio::spawn_local(async move {
-                let failed = future::or(async { Some(keep(&links, member_port, &at).await) }, async {
+                let failed = future::or(async { Some(listen_with_retries(&links, member_port, &at).await) }, async {
                     shut.wait().await;
                     None
                 });
                 if let Some(error) = failed.await {
                     let (name, advice) = (name(member_port), port::advice(at.port, &error));
-                    links.stop.set(Reason::Fatal(format!("cannot listen on {at} for {name}: {error}{advice}")));
+                    links.stop.set(StopReason::Fatal(format!("cannot listen on {at} for {name}: {error}{advice}")));
                 }
             })
             .detach();
@@ -68,7 +68,7 @@ fn name(member_port: MemberPort) -> &'static str {
 ///
 /// # Cancel safety
 /// If cancelled, a connection that arrives at the same time may be lost without being closed.
-async fn keep(links: &Rc<Links>, member_port: MemberPort, at: &Endpoint) -> io::Error {
+async fn listen_with_retries(links: &Rc<Links>, member_port: MemberPort, at: &Endpoint) -> io::Error {
     let patience = links.settings.bind_retries.map(|retries| PAUSE_MAX * retries);
     let mut pause = PAUSE_FIRST;
     let mut failing_since = None;
@@ -101,13 +101,13 @@ async fn accept(
     let listener = Listener::bind(address(links, at).await?, &options, &links.pool)?;
     let bound = listener.local_addr()?;
     tracing::info!(address = %bound, "listening for {}", name(member_port));
-    let _listed = Listed::new(links, member_port, bound);
+    let _listed = ListeningGuard::new(links, member_port, bound);
     loop {
         let accepted = listener.accept_any().await?;
         *failing_since = None;
-        links.welcome(member_port, accepted);
+        links.on_accepted(member_port, accepted);
         // Without a yield, the ring would not be polled as long as connections are pending.
-        clock::let_others_go().await;
+        clock::yield_to_others().await;
     }
 }
 
@@ -119,16 +119,16 @@ async fn address(links: &Links, at: &Endpoint) -> io::Result<ListenAddress> {
 }
 
 /// Keeps an address in `Links::listening` until dropped.
-struct Listed<'l>(&'l Links, (MemberPort, SocketAddr));
+struct ListeningGuard<'l>(&'l Links, (MemberPort, SocketAddr));
 
-impl<'l> Listed<'l> {
-    fn new(links: &'l Links, member_port: MemberPort, address: SocketAddr) -> Listed<'l> {
+impl<'l> ListeningGuard<'l> {
+    fn new(links: &'l Links, member_port: MemberPort, address: SocketAddr) -> ListeningGuard<'l> {
         links.listening.borrow_mut().push((member_port, address));
-        Listed(links, (member_port, address))
+        ListeningGuard(links, (member_port, address))
     }
 }
 
-impl Drop for Listed<'_> {
+impl Drop for ListeningGuard<'_> {
     fn drop(&mut self) {
         self.0.listening.borrow_mut().retain(|listed| *listed != self.1);
     }

@@ -15,16 +15,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use config::{MemberJudge, MemberLogin, MemberProof, Secret};
+use config::{MemberLogin, MemberLoginMethod, MemberVerifier, Secret};
 use futures_lite::future;
 use glommio::timer::sleep;
 use net::conn::Connection;
 use proto::election::{Initial, split_initial};
 use sasl::digest_md5::{self, Exchange, MEMBERS};
-use sasl::gssapi::Introduction;
+use sasl::gssapi::GssContext;
 use sasl::packet::{self, Split, Status};
 
-use super::dial::in_time;
+use super::dial::with_handshake_timeout;
 use super::links::{Dialling, Links};
 use super::messages::{FromLink, MemberPort, SocketId};
 use super::reason;
@@ -36,26 +36,26 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const PIECE_LEN_MAX: usize = 8 << 10;
 
 /// The credentials with which this member authenticates on one connection.
-pub(super) enum Proof<'l> {
+pub(super) enum MemberCredentials<'l> {
     Password(&'l str, &'l Secret),
-    Ticket(Introduction),
+    Ticket(GssContext),
 }
 
 /// A connection during authentication, with the bytes received so far.
-pub(super) struct Talk<'c> {
+pub(super) struct SaslConnection<'c> {
     pub(super) links: &'c Links,
     connection: &'c Connection,
     received: BytesMut,
 }
 
 /// The next item in the received bytes.
-pub(super) enum Next {
+pub(super) enum SaslInput {
     Packet(Status, Vec<u8>),
     /// Something other than a SASL packet, or the end of the connection.
     Other,
 }
 
-impl Talk<'_> {
+impl SaslConnection<'_> {
     /// Waits for more bytes. Returns `false` at the end of the connection.
     async fn receive(&mut self) -> Result<bool, Box<str>> {
         let bytes = self.connection.receive_bytes(&self.links.blocks, PIECE_LEN_MAX).await;
@@ -64,67 +64,67 @@ impl Talk<'_> {
         Ok(!bytes.is_empty())
     }
 
-    pub(super) async fn next(&mut self) -> Result<Next, Box<str>> {
+    pub(super) async fn next(&mut self) -> Result<SaslInput, Box<str>> {
         loop {
             let (status, token, len) = match packet::split(&self.received) {
                 Split::Whole { status, token, len } => (status, token.to_vec(), len),
-                Split::Foreign => return Ok(Next::Other),
+                Split::Foreign => return Ok(SaslInput::Other),
                 Split::Partial => match self.receive().await? {
                     true => continue,
-                    false => return Ok(Next::Other),
+                    false => return Ok(SaslInput::Other),
                 },
             };
             drop(self.received.split_to(len));
-            return Ok(Next::Packet(status, token));
+            return Ok(SaslInput::Packet(status, token));
         }
     }
 
-    pub(super) async fn say(&self, status: Status, token: &[u8]) -> Result<(), Box<str>> {
+    pub(super) async fn send(&self, status: Status, token: &[u8]) -> Result<(), Box<str>> {
         self.connection.outbox().raw(&packet::encode(status, token));
         self.connection.flush().await.map_err(|error| reason::of(&error))
     }
 
     /// Authenticates to the peer with DIGEST-MD5.
-    async fn prove(&mut self, user: &str, password: &Secret) -> Result<(), Box<str>> {
-        self.say(Status::Underway, b"").await?;
+    async fn log_in_with_password(&mut self, user: &str, password: &Secret) -> Result<(), Box<str>> {
+        self.send(Status::InProgress, b"").await?;
         let refused = || format!("the peer rejected our login as {user}: check QuorumLearner in the login file").into();
-        let Next::Packet(Status::Underway, challenge) = self.next().await? else { return Err(refused()) };
+        let SaslInput::Packet(Status::InProgress, challenge) = self.next().await? else { return Err(refused()) };
         let cnonce = format!("{:016x}", random::bits());
         let (answer, expected) = digest_md5::answer(MEMBERS, &challenge, user, password.reveal(), &cnonce)
             .ok_or("the peer does not use DIGEST-MD5")?;
-        self.say(Status::Underway, answer.as_bytes()).await?;
+        self.send(Status::InProgress, answer.as_bytes()).await?;
         match self.next().await? {
-            Next::Packet(Status::Done, proof) if proof == expected.as_bytes() => Ok(()),
-            Next::Packet(Status::Done, _) => Err("the peer failed to prove that it knows the password".into()),
+            SaslInput::Packet(Status::Done, proof) if proof == expected.as_bytes() => Ok(()),
+            SaslInput::Packet(Status::Done, _) => Err("the peer failed to prove that it knows the password".into()),
             _ => Err(refused()),
         }
     }
 
     /// Authenticates the peer of an incoming connection.
-    async fn judge(&mut self, login: &MemberLogin) -> Result<(), Box<str>> {
+    async fn authenticate_peer(&mut self, login: &MemberLogin) -> Result<(), Box<str>> {
         let silence = async {
             // A peer that does not authenticate may be waiting for us to send first.
             match login.is_required {
                 true => future::pending().await,
                 false => sleep(SILENCE_MAX).await,
             }
-            Ok(Next::Other)
+            Ok(SaslInput::Other)
         };
-        let Next::Packet(_, first) = future::or(self.next(), silence).await? else {
+        let SaslInput::Packet(_, first) = future::or(self.next(), silence).await? else {
             return match login.is_required {
                 true => Err("the peer does not authenticate: check quorum.auth.learnerRequireSasl on the peer".into()),
                 false => Ok(()),
             };
         };
         let judged = match &login.others {
-            MemberJudge::Users(users) => self.judge_password(users, &first).await,
-            MemberJudge::Tickets(reader) => self.judge_ticket(reader, first).await.map(|()| String::new()),
+            MemberVerifier::Users(users) => self.verify_password(users, &first).await,
+            MemberVerifier::Tickets(reader) => self.verify_ticket(reader, first).await.map(|()| String::new()),
         };
         match judged {
-            Ok(last) => self.say(Status::Done, last.as_bytes()).await,
+            Ok(last) => self.send(Status::Done, last.as_bytes()).await,
             Err(reason) => {
                 // The peer may be gone. Report why authentication failed, not the send error.
-                let _ = self.say(Status::Failed, b"").await;
+                let _ = self.send(Status::Failed, b"").await;
                 Err(reason)
             }
         }
@@ -132,7 +132,7 @@ impl Talk<'_> {
 
     /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first`. Returns the token that proves that we
     /// know the password too.
-    async fn judge_password(&mut self, users: &BTreeMap<Box<str>, Secret>, first: &[u8]) -> Result<String, Box<str>> {
+    async fn verify_password(&mut self, users: &BTreeMap<Box<str>, Secret>, first: &[u8]) -> Result<String, Box<str>> {
         if !first.is_empty() {
             return Err(
                 "the peer sent a Kerberos ticket, but QuorumServer in our login file is configured for passwords"
@@ -140,17 +140,17 @@ impl Talk<'_> {
             );
         }
         let exchange = Exchange::new(MEMBERS, random::nonce());
-        self.say(Status::Underway, exchange.challenge().as_bytes()).await?;
+        self.send(Status::InProgress, exchange.challenge().as_bytes()).await?;
         let known = match &self.next().await? {
-            Next::Packet(_, token) => exchange.judge(token, |user| users.get(user).map(Secret::reveal)),
-            Next::Other => None,
+            SaslInput::Packet(_, token) => exchange.verify(token, |user| users.get(user).map(Secret::reveal)),
+            SaslInput::Other => None,
         };
         let refused = "the user is not in the QuorumServer section of our login file, or the password is wrong";
         known.map(|known| known.token).ok_or_else(|| refused.into())
     }
 
     /// Waits for the initial message of an election connection, and removes it from the received bytes.
-    async fn introduction(&mut self) -> Result<BytesMut, Box<str>> {
+    async fn initial_message(&mut self) -> Result<BytesMut, Box<str>> {
         loop {
             match split_initial(&self.received) {
                 Ok(Initial::Whole { len, .. }) => return Ok(self.received.split_to(len)),
@@ -166,10 +166,12 @@ impl Talk<'_> {
 
 impl Links {
     /// Returns our credentials for the member at `host`, or `None` if this member does not authenticate.
-    pub(super) async fn proof(&self, host: &str) -> Result<Option<Proof<'_>>, Box<str>> {
+    pub(super) async fn credentials(&self, host: &str) -> Result<Option<MemberCredentials<'_>>, Box<str>> {
         match self.settings.login.as_ref().and_then(|login| login.own.as_ref()) {
-            Some(MemberProof::Password(user, password)) => Ok(Some(Proof::Password(user, password))),
-            Some(MemberProof::Ticket(ticket)) => Ok(Some(Proof::Ticket(self.ticket(ticket, host).await?))),
+            Some(MemberLoginMethod::Password(user, password)) => Ok(Some(MemberCredentials::Password(user, password))),
+            Some(MemberLoginMethod::Ticket(ticket)) => {
+                Ok(Some(MemberCredentials::Ticket(self.ticket(ticket, host).await?)))
+            }
             None => Ok(None),
         }
     }
@@ -181,29 +183,29 @@ impl Links {
         member_port: MemberPort,
         connection: Connection,
         dialling: &Dialling,
-        proof: Proof<'_>,
+        proof: MemberCredentials<'_>,
     ) {
         let is_election = member_port == MemberPort::Election;
-        let mut talk = Talk { links: self, connection: &connection, received: BytesMut::new() };
-        let proven = in_time(async {
+        let mut talk = SaslConnection { links: self, connection: &connection, received: BytesMut::new() };
+        let proven = with_handshake_timeout(async {
             if is_election {
-                let introduction = self.first_words(id, dialling).await;
+                let introduction = self.wait_for_first_bytes(id, dialling).await;
                 talk.connection.outbox().raw_shared(introduction);
             }
             match proof {
-                Proof::Password(user, password) => talk.prove(user, password).await,
-                Proof::Ticket(introduction) => talk.show(introduction).await,
+                MemberCredentials::Password(user, password) => talk.log_in_with_password(user, password).await,
+                MemberCredentials::Ticket(introduction) => talk.log_in_with_ticket(introduction).await,
             }
         });
         match proven.await {
             Ok(()) => {
                 let received = talk.received.freeze();
-                self.stands(id, connection, received, !is_election);
+                self.on_established(id, connection, received, !is_election);
             }
             Err(reason) => {
                 // The replica already saw `Opened` for this connection, so it will not log the failure.
                 let peer = connection.peer_addr();
-                if is_election && self.is_news(peer, &reason) {
+                if is_election && self.should_log(peer, &reason) {
                     tracing::warn!("cannot log in to the election port of {peer}: {reason}; trying again");
                 }
                 self.failed(id, reason);
@@ -212,27 +214,27 @@ impl Links {
     }
 
     /// Whether this failure should be logged, because it was not logged recently.
-    fn is_news(&self, peer: SocketAddr, reason: &str) -> bool {
-        self.refused.borrow_mut().on_failed(&peer.ip().to_string(), reason, clock::monotonic())
+    fn should_log(&self, peer: SocketAddr, reason: &str) -> bool {
+        self.failed_logins.borrow_mut().on_failed(&peer.ip().to_string(), reason, clock::monotonic())
     }
 
     /// Runs TLS and authentication on an incoming connection, and hands it to the replica if they succeed.
     pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection) {
         let from = connection.peer_addr();
-        let mut talk = Talk { links: &self, connection: &connection, received: BytesMut::new() };
-        let admitted = in_time(async {
+        let mut talk = SaslConnection { links: &self, connection: &connection, received: BytesMut::new() };
+        let admitted = with_handshake_timeout(async {
             talk.received.extend(self.secure_accepted(&connection).await?);
             let Some(login) = &self.settings.login else { return Ok(talk.received.split().freeze()) };
             let mut begun = match member_port {
-                MemberPort::Election => talk.introduction().await?,
+                MemberPort::Election => talk.initial_message().await?,
                 MemberPort::Quorum => BytesMut::new(),
             };
-            talk.judge(login).await?;
+            talk.authenticate_peer(login).await?;
             begun.unsplit(std::mem::take(&mut talk.received));
             Ok(begun.freeze())
         });
         let admitted = admitted.await;
-        self.leave_crowd();
+        self.release_incoming_slot();
         if self.is_ended.get() {
             return; // The replica has stopped.
         }
@@ -241,9 +243,9 @@ impl Links {
                 let id = self.accepted_id();
                 self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
                 let socket = self.start(id, connection, true);
-                self.pass_on(&socket, received);
+                self.forward_received(&socket, received);
             }
-            Err(reason) if self.is_news(from, &reason) => {
+            Err(reason) if self.should_log(from, &reason) => {
                 tracing::warn!(%from, "rejected a connection on a member port: {reason}")
             }
             Err(_) => {}

@@ -14,15 +14,15 @@ pub(super) const BLOCKING_CALLS_MAX: usize = 32;
 
 /// The resolver of one executor.
 #[derive(Debug)]
-pub(super) struct Names(ThreadPool);
+pub(super) struct Resolver(ThreadPool);
 
-impl Default for Names {
-    fn default() -> Names {
-        Names(ThreadPool::parallel("names", BLOCKING_CALLS_MAX))
+impl Default for Resolver {
+    fn default() -> Resolver {
+        Resolver(ThreadPool::parallel("names", BLOCKING_CALLS_MAX))
     }
 }
 
-impl Names {
+impl Resolver {
     /// Returns at least one address for `host`. It may also be an IP address, with or without brackets.
     ///
     /// # Errors
@@ -68,7 +68,7 @@ mod tests {
     use glommio::LocalExecutor;
 
     fn resolved(host: &str) -> Result<Vec<SocketAddr>, Box<str>> {
-        LocalExecutor::default().run(async { Names::default().resolve(host, 7).await })
+        LocalExecutor::default().run(async { Resolver::default().resolve(host, 7).await })
     }
 
     #[test]
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_no_name_is_none() {
+    fn an_invalid_host_name_is_an_error() {
         let reason = resolved("a name\0with a nul").unwrap_err();
         assert!(reason.starts_with("no such host name"), "{reason}");
     }

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_happens_often_has_its_own_words() {
+    fn common_errors_have_short_descriptions() {
         let said = |raw| of(&io::Error::from_raw_os_error(raw));
         assert_eq!(&*said(111), "refused");
         assert_eq!(&*said(110), TIMED_OUT);
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_not_there_differs_from_a_resolver_that_is_not() {
+    fn an_unknown_host_differs_from_a_resolver_failure() {
         let lookup =
             |detail: &str| of_lookup(&io::Error::other(format!("failed to lookup address information: {detail}")));
         assert_eq!(&*lookup("Name or service not known"), "no such host name: Name or service not known");

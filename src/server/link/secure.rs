@@ -32,7 +32,7 @@ impl Links {
         let address = connection.peer_addr().ip();
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(address.into()));
         let session = Session::client(tls.certificates.client(), name).map_err(|error| error.to_string())?;
-        self.shake_hands(connection, session, ReceiveBuffer::new(&self.pool)).await?;
+        self.tls_handshake(connection, session, ReceiveBuffer::new(&self.pool)).await?;
         tls.certificates.check_for(connection.peer_certificates(), Purpose::Server).await?;
         if tls.rules.checks_servers {
             self.verify_host(connection, &[host.into()], tls.rules.reverse_dns).await
@@ -59,7 +59,7 @@ impl Links {
             };
         }
         let session = Session::server(tls.certificates.server(first.bytes())).map_err(|error| error.to_string())?;
-        self.shake_hands(connection, session, first).await?;
+        self.tls_handshake(connection, session, first).await?;
         tls.certificates.check(connection.peer_certificates()).await?;
         if tls.rules.checks_clients {
             let hosts = self.hosts.borrow().clone();
@@ -101,7 +101,7 @@ impl Links {
         .into())
     }
 
-    async fn shake_hands(
+    async fn tls_handshake(
         &self,
         connection: &Connection,
         session: Session,

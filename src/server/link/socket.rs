@@ -24,7 +24,7 @@ use super::reason;
 use crate::task::notify::Notify;
 
 /// How long reading continues after a send has failed.
-pub(super) const BROKEN_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const READ_GRACE: Duration = Duration::from_secs(1);
 
 /// An established connection.
 pub(super) struct Socket {
@@ -36,7 +36,7 @@ pub(super) struct Socket {
     /// Whether the reader is waiting for the replica to catch up.
     is_full: Cell<bool>,
     /// Wakes the reader so that it rechecks its state.
-    pub(super) bell: Notify,
+    pub(super) wake_reader: Notify,
     /// Whether the socket is in the list of sockets to flush in this turn.
     pub(super) is_listed: Cell<bool>,
     /// Whether a task is sending the bytes left over from earlier turns.
@@ -57,7 +57,7 @@ enum Phase {
 }
 
 /// The result of one read.
-pub(super) enum Heard {
+pub(super) enum ReadOutcome {
     /// Received bytes, now counted as in flight.
     Bytes(Bytes),
     /// The replica closed the socket. `finish` is set if queued bytes are to be sent first.
@@ -75,7 +75,7 @@ impl Socket {
             phase: Cell::new(Phase::Open),
             unread: Cell::new(0),
             is_full: Cell::new(false),
-            bell: Notify::default(),
+            wake_reader: Notify::default(),
             is_listed: Cell::new(false),
             is_flushing: Cell::new(false),
             broken: RefCell::new(None),
@@ -87,14 +87,14 @@ impl Socket {
         self.phase.get() == Phase::Open
     }
 
-    /// Reads once. `is_choked` returns whether the mailbox to the replica is full.
+    /// Reads once. `is_congested` returns whether the mailbox to the replica is full.
     ///
     /// # Cancel safety
     /// If cancelled, nothing has been read.
-    pub(super) async fn read(&self, blocks: &Blocks, is_choked: impl Fn() -> bool) -> Heard {
+    pub(super) async fn read(&self, blocks: &Blocks, is_choked: impl Fn() -> bool) -> ReadOutcome {
         loop {
             if let Phase::Closed { finish } = self.phase.get() {
-                return Heard::Closed { finish };
+                return ReadOutcome::Closed { finish };
             }
             let room = UNREAD_MAX_BYTES - self.unread.get();
             if room == 0 || is_choked() {
@@ -102,13 +102,13 @@ impl Socket {
                     return self.gone(reason);
                 }
                 self.is_full.set(true);
-                self.bell.wait().await;
+                self.wake_reader.wait().await;
                 self.is_full.set(false);
                 continue;
             }
             let receive = async { Some(self.connection.receive_bytes(blocks, room).await) };
             let look_around = async {
-                self.bell.wait().await;
+                self.wake_reader.wait().await;
                 None
             };
             let Some(received) = future::or(receive, look_around).await else { continue };
@@ -119,7 +119,7 @@ impl Socket {
                 Ok(bytes) if bytes.is_empty() => return self.gone(reason::CLOSED_BY_PEER.into()),
                 Ok(bytes) => {
                     self.unread.set(self.unread.get() + bytes.len());
-                    return Heard::Bytes(bytes);
+                    return ReadOutcome::Bytes(bytes);
                 }
                 Err(error) => return self.gone(reason::of(&error)),
             }
@@ -127,9 +127,9 @@ impl Socket {
     }
 
     /// Marks the connection as lost. An earlier send error takes precedence over `reason`.
-    fn gone(&self, reason: Box<str>) -> Heard {
+    fn gone(&self, reason: Box<str>) -> ReadOutcome {
         self.phase.set(Phase::Gone);
-        Heard::Gone(self.broken.borrow_mut().take().unwrap_or(reason))
+        ReadOutcome::Gone(self.broken.borrow_mut().take().unwrap_or(reason))
     }
 
     /// Counts bytes that were read during the handshake as in flight to the replica.
@@ -145,13 +145,13 @@ impl Socket {
         let unread = self.unread.get();
         assert!(len <= unread, "the replica took {len} bytes of a connection that had given it {unread}");
         self.unread.set(unread - len);
-        self.relieve();
+        self.resume_reading();
     }
 
     /// Wakes the reader if it is waiting for the replica to catch up.
-    pub(super) fn relieve(&self) {
+    pub(super) fn resume_reading(&self) {
         if self.is_full.get() {
-            self.bell.ring();
+            self.wake_reader.notify();
         }
     }
 
@@ -172,7 +172,7 @@ impl Socket {
     /// Records a failed send.
     pub(super) fn note_broken(&self, error: &io::Error) {
         self.broken.borrow_mut().get_or_insert_with(|| reason::of(error));
-        self.bell.ring();
+        self.wake_reader.notify();
     }
 
     /// Closes the socket on the replica's command. Nothing more is reported about it.
@@ -181,6 +181,6 @@ impl Socket {
         if !finish {
             self.connection.close();
         }
-        self.bell.ring();
+        self.wake_reader.notify();
     }
 }

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use config::{MemberJudge, MemberLogin};
+use config::{MemberLogin, MemberVerifier};
 use futures_lite::future;
 use glommio::timer::sleep;
 use glommio::{LocalExecutorBuilder, Placement};
@@ -21,12 +21,12 @@ use super::links::{FINISH_MAX, Links};
 use super::messages::{FromLink, MemberPort, SocketId, ToLink, UNREAD_MAX_BYTES};
 use super::{Endpoint, LinkSettings};
 use crate::executor::wiring::LinkEnds;
-use crate::mailbox::{Ends, Inlet, near};
-use crate::process::signals::{Reason, Stop};
+use crate::mailbox::{Inlet, MailboxEnds, near};
+use crate::process::signals::{Stop, StopReason};
 use crate::task::notify::Notify;
 
 /// A timeout that is long enough even on a busy host.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long to wait before concluding that no message comes.
 const SILENCE: Duration = Duration::from_millis(150);
@@ -73,7 +73,7 @@ impl Member {
     async fn until(&self, what: impl Fn(&Links) -> bool) {
         let begun = Instant::now();
         while !what(&self.links) {
-            assert!(begun.elapsed() < PATIENCE, "timed out waiting for the condition");
+            assert!(begun.elapsed() < TIMEOUT, "timed out waiting for the condition");
             sleep(Duration::from_millis(1)).await;
         }
     }
@@ -82,17 +82,17 @@ impl Member {
         self.links.listening().iter().find(|listed| listed.0 == member_port).expect("it listens there").1
     }
 
-    fn say(&self, messages: impl IntoIterator<Item = ToLink>) {
+    fn command(&self, messages: impl IntoIterator<Item = ToLink>) {
         self.links.take(messages.into_iter());
     }
 
     fn dial(&self, number: u64, to: SocketAddr) -> SocketId {
-        self.dial_for(number, to, PATIENCE)
+        self.dial_for(number, to, TIMEOUT)
     }
 
     fn dial_for(&self, number: u64, to: SocketAddr, timeout: Duration) -> SocketId {
         let (socket, timeout_ms) = (SocketId::dialled(number), timeout.as_millis() as u32);
-        self.say([ToLink::Dial {
+        self.command([ToLink::Dial {
             socket,
             member_port: MemberPort::Quorum,
             host: to.ip().to_string().into(),
@@ -103,14 +103,14 @@ impl Member {
     }
 
     fn send(&self, socket: SocketId, bytes: impl Into<Bytes>) {
-        self.say([ToLink::Send { socket, bytes: bytes.into() }]);
+        self.command([ToLink::Send { socket, bytes: bytes.into() }]);
     }
 
-    async fn hear(&mut self) -> FromLink {
-        self.hear_within(PATIENCE).await.expect("the link sends a message")
+    async fn recv(&mut self) -> FromLink {
+        self.recv_within(TIMEOUT).await.expect("the link sends a message")
     }
 
-    async fn hear_within(&mut self, time: Duration) -> Option<FromLink> {
+    async fn recv_within(&mut self, time: Duration) -> Option<FromLink> {
         if self.heard.is_empty() {
             let too_late = async {
                 sleep(time).await;
@@ -122,41 +122,41 @@ impl Member {
     }
 
     /// Returns the next message other than `Drained`.
-    async fn hear_else(&mut self) -> FromLink {
+    async fn recv_skipping_drained(&mut self) -> FromLink {
         loop {
-            match self.hear().await {
+            match self.recv().await {
                 FromLink::Drained(_) => {}
                 other => return other,
             }
         }
     }
 
-    async fn hear_reason(&mut self, of: SocketId) -> String {
-        match self.hear_else().await {
+    async fn expect_closed(&mut self, of: SocketId) -> String {
+        match self.recv_skipping_drained().await {
             FromLink::Closed { socket, reason } if socket == of => reason.into(),
             other => panic!("{other:?} instead of the end of {of:?}"),
         }
     }
 
-    async fn hear_accepted(&mut self) -> SocketId {
-        match self.hear_else().await {
+    async fn expect_accepted(&mut self) -> SocketId {
+        match self.recv_skipping_drained().await {
             FromLink::Accepted { socket, .. } => socket,
             other => panic!("{other:?} instead of a connection"),
         }
     }
 
-    async fn hear_opened(&mut self, socket: SocketId) {
-        let heard = self.hear_else().await;
+    async fn expect_opened(&mut self, socket: SocketId) {
+        let heard = self.recv_skipping_drained().await;
         assert!(matches!(heard, FromLink::Opened(opened) if opened == socket), "{heard:?}");
     }
 
     /// Receives `len` bytes, and acknowledges each piece with `Taken`.
-    async fn hear_bytes(&mut self, of: SocketId, len: usize) -> Vec<u8> {
+    async fn expect_bytes(&mut self, of: SocketId, len: usize) -> Vec<u8> {
         let mut all = Vec::with_capacity(len);
         while all.len() < len {
-            match self.hear_else().await {
+            match self.recv_skipping_drained().await {
                 FromLink::Bytes(socket, bytes) if socket == of => {
-                    self.say([ToLink::Taken { socket, len: bytes.len() }]);
+                    self.command([ToLink::Taken { socket, len: bytes.len() }]);
                     all.extend_from_slice(&bytes);
                 }
                 other => panic!("{other:?} after {} of {len} bytes", all.len()),
@@ -166,13 +166,13 @@ impl Member {
         all
     }
 
-    async fn hear_drained(&mut self, of: SocketId) {
-        let heard = self.hear().await;
+    async fn expect_drained(&mut self, of: SocketId) {
+        let heard = self.recv().await;
         assert!(matches!(heard, FromLink::Drained(socket) if socket == of), "{heard:?}");
     }
 
-    async fn hear_nothing(&mut self) {
-        if let Some(heard) = self.hear_within(SILENCE).await {
+    async fn expect_nothing(&mut self) {
+        if let Some(heard) = self.recv_within(SILENCE).await {
             panic!("{heard:?}");
         }
     }
@@ -182,8 +182,8 @@ impl Member {
 async fn pair() -> (Member, SocketId, Member, SocketId) {
     let (mut left, mut right) = (Member::listening().await, Member::listening().await);
     let dialled = left.dial(1, right.address(MemberPort::Quorum));
-    left.hear_opened(dialled).await;
-    let accepted = right.hear_accepted().await;
+    left.expect_opened(dialled).await;
+    let accepted = right.expect_accepted().await;
     (left, dialled, right, accepted)
 }
 
@@ -238,7 +238,7 @@ fn full_listener() -> (SocketAddr, OwnedFd, Vec<TcpStream>) {
 }
 
 /// Returns a port that is bound but not listening.
-fn deaf_port() -> (SocketAddr, OwnedFd) {
+fn unlistened_port() -> (SocketAddr, OwnedFd) {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     (SocketAddr::try_from(rustix::net::getsockname(&socket).unwrap()).unwrap(), socket)
@@ -253,32 +253,33 @@ fn bytes_arrive_complete_and_in_order_in_both_directions_at_once() {
         assert!(turns > 10, "sent in many turns");
         there
             .chunks(20)
-            .for_each(|turn| left.say(turn.iter().map(|b| ToLink::Send { socket: dialled, bytes: b.clone() })));
+            .for_each(|turn| left.command(turn.iter().map(|b| ToLink::Send { socket: dialled, bytes: b.clone() })));
         back.chunks(20)
-            .for_each(|turn| right.say(turn.iter().map(|b| ToLink::Send { socket: accepted, bytes: b.clone() })));
+            .for_each(|turn| right.command(turn.iter().map(|b| ToLink::Send { socket: accepted, bytes: b.clone() })));
         let (at_right, at_left) =
-            future::zip(right.hear_bytes(accepted, there_all.len()), left.hear_bytes(dialled, back_all.len())).await;
+            future::zip(right.expect_bytes(accepted, there_all.len()), left.expect_bytes(dialled, back_all.len()))
+                .await;
         assert!(at_right == there_all && at_left == back_all, "what has arrived is what was sent");
     });
 }
 
 #[test]
-fn what_the_socket_takes_leaves_in_the_turn_and_is_said_to_have_left() {
+fn small_sends_leave_in_the_same_turn_and_report_drained() {
     run(|| async {
         let mut member = Member::listening().await;
         let mut peer = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
-        let heard = member.hear().await;
+        let heard = member.recv().await;
         let local = peer.local_addr().unwrap();
         let FromLink::Accepted { socket, member_port: MemberPort::Election, from } = heard else { panic!("{heard:?}") };
         assert_eq!(from, local);
         let bytes = |text: &'static [u8]| ToLink::Send { socket, bytes: Bytes::from_static(text) };
-        member.say([bytes(b"small "), bytes(b"pieces")]);
+        member.command([bytes(b"small "), bytes(b"pieces")]);
         // No other task has run since.
         let mut read = [0; 12];
         peer.read_exact(&mut read).unwrap();
         assert_eq!(&read, b"small pieces");
-        member.hear_drained(socket).await;
-        member.hear_nothing().await;
+        member.expect_drained(socket).await;
+        member.expect_nothing().await;
     });
 }
 
@@ -288,48 +289,48 @@ fn no_more_is_read_than_the_replica_takes() {
         let (mut left, dialled, mut right, accepted) = pair().await;
         left.send(dialled, vec![7; FLOOD_BYTES]);
         let mut under_way = 0;
-        while let Some(heard) = right.hear_within(SILENCE).await {
+        while let Some(heard) = right.recv_within(SILENCE).await {
             let FromLink::Bytes(_, bytes) = heard else { panic!("{heard:?}") };
             under_way += bytes.len();
         }
         assert_eq!(under_way, UNREAD_MAX_BYTES);
-        assert!(left.hear_within(SILENCE).await.is_none(), "not drained: the peer's socket is full");
-        right.say([ToLink::Taken { socket: accepted, len: 10 }]);
-        let heard = right.hear().await;
+        assert!(left.recv_within(SILENCE).await.is_none(), "not drained: the peer's socket is full");
+        right.command([ToLink::Taken { socket: accepted, len: 10 }]);
+        let heard = right.recv().await;
         assert!(matches!(&heard, FromLink::Bytes(_, bytes) if bytes.len() == 10), "{heard:?}");
-        right.hear_nothing().await;
-        right.say([ToLink::Taken { socket: accepted, len: UNREAD_MAX_BYTES }]);
+        right.expect_nothing().await;
+        right.command([ToLink::Taken { socket: accepted, len: UNREAD_MAX_BYTES }]);
         let rest = FLOOD_BYTES - UNREAD_MAX_BYTES - 10;
-        assert!(right.hear_bytes(accepted, rest).await.iter().all(|byte| *byte == 7));
-        left.hear_drained(dialled).await;
+        assert!(right.expect_bytes(accepted, rest).await.iter().all(|byte| *byte == 7));
+        left.expect_drained(dialled).await;
     });
 }
 
 #[test]
-fn a_peer_that_does_not_read_holds_nobody_up() {
+fn a_peer_that_does_not_read_blocks_no_other_connection() {
     run(|| async {
         let (mut left, dialled, mut right, accepted) = pair().await;
         let _deaf = TcpStream::connect(left.address(MemberPort::Election)).unwrap();
-        let deaf = left.hear_accepted().await;
+        let deaf = left.expect_accepted().await;
         left.send(deaf, vec![1; FLOOD_BYTES]);
         for round in 0..100_u8 {
             left.send(dialled, vec![round; 3]);
-            assert_eq!(right.hear_bytes(accepted, 3).await, [round; 3]);
+            assert_eq!(right.expect_bytes(accepted, 3).await, [round; 3]);
         }
     });
 }
 
 #[test]
-fn nothing_is_said_of_a_connection_that_the_replica_has_closed() {
+fn nothing_is_reported_after_the_replica_closes_a_connection() {
     run(|| async {
         for finish in [false, true] {
             let (mut left, dialled, mut right, accepted) = pair().await;
             left.send(dialled, vec![1; 100_000]);
-            left.hear_drained(dialled).await;
+            left.expect_drained(dialled).await;
             left.send(dialled, "more");
             // The bytes are in the socket, and may have been partly read.
-            right.say([ToLink::Close { socket: accepted, finish }]);
-            right.say([
+            right.command([ToLink::Close { socket: accepted, finish }]);
+            right.command([
                 ToLink::Taken { socket: accepted, len: 5 },
                 ToLink::Send { socket: accepted, bytes: Bytes::from_static(b"no") },
                 ToLink::Close { socket: accepted, finish },
@@ -337,38 +338,38 @@ fn nothing_is_said_of_a_connection_that_the_replica_has_closed() {
             while let Some(heard) = right.heard.pop_front() {
                 assert!(matches!(heard, FromLink::Bytes(..)), "{heard:?}");
             }
-            left.hear_reason(dialled).await;
-            right.hear_nothing().await;
-            right.until(Links::is_quiet).await;
-            left.until(Links::is_quiet).await;
+            left.expect_closed(dialled).await;
+            right.expect_nothing().await;
+            right.until(Links::has_no_connections).await;
+            left.until(Links::has_no_connections).await;
         }
     });
 }
 
 #[test]
-fn a_full_reader_that_is_closed_ends() {
+fn closing_ends_a_reader_under_backpressure() {
     run(|| async {
         let (left, dialled, mut right, accepted) = pair().await;
         left.send(dialled, vec![7; FLOOD_BYTES]);
-        while right.hear_within(SILENCE).await.is_some() {}
-        right.say([ToLink::Close { socket: accepted, finish: false }]);
-        right.until(Links::is_quiet).await;
-        left.until(Links::is_quiet).await;
-        right.hear_nothing().await;
+        while right.recv_within(SILENCE).await.is_some() {}
+        right.command([ToLink::Close { socket: accepted, finish: false }]);
+        right.until(Links::has_no_connections).await;
+        left.until(Links::has_no_connections).await;
+        right.expect_nothing().await;
     });
 }
 
 #[test]
-fn what_waits_is_sent_before_a_finish() {
+fn queued_bytes_are_sent_before_a_graceful_close() {
     run(|| async {
         let (mut left, dialled, mut right, accepted) = pair().await;
         let (sent, all) = pieces(3, 12 << 20);
-        left.say(sent.into_iter().map(|bytes| ToLink::Send { socket: dialled, bytes }));
-        left.say([ToLink::Close { socket: dialled, finish: true }]);
-        assert!(right.hear_bytes(accepted, all.len()).await == all);
-        assert_eq!(right.hear_reason(accepted).await, "closed by the peer");
-        left.until(Links::is_quiet).await;
-        left.hear_nothing().await;
+        left.command(sent.into_iter().map(|bytes| ToLink::Send { socket: dialled, bytes }));
+        left.command([ToLink::Close { socket: dialled, finish: true }]);
+        assert!(right.expect_bytes(accepted, all.len()).await == all);
+        assert_eq!(right.expect_closed(accepted).await, "closed by the peer");
+        left.until(Links::has_no_connections).await;
+        left.expect_nothing().await;
     });
 }
 
@@ -377,13 +378,13 @@ fn a_finish_waits_a_second_for_a_peer_that_does_not_read() {
     run(|| async {
         let mut member = Member::listening().await;
         let _deaf = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
-        let socket = member.hear_accepted().await;
+        let socket = member.expect_accepted().await;
         member.send(socket, vec![1; FLOOD_BYTES]);
         let begun = Instant::now();
-        member.say([ToLink::Close { socket, finish: true }]);
-        member.until(Links::is_quiet).await;
+        member.command([ToLink::Close { socket, finish: true }]);
+        member.until(Links::has_no_connections).await;
         assert!(begun.elapsed() >= FINISH_MAX && begun.elapsed() < FINISH_MAX * 3, "{:?}", begun.elapsed());
-        member.hear_nothing().await;
+        member.expect_nothing().await;
     });
 }
 
@@ -395,7 +396,7 @@ fn a_port_that_stays_taken_stops_the_server() {
         let mut settings = loopback();
         settings.election[0].port = port;
         let member = Member::of(settings);
-        let Reason::Fatal(reason) = member.stop.wait().await else { panic!("no signal was sent") };
+        let StopReason::Fatal(reason) = member.stop.wait().await else { panic!("no signal was sent") };
         let begin = format!("cannot listen on 127.0.0.1:{port} for elections: ");
         assert!(reason.starts_with(&begin) && reason.contains("in use"), "{reason}");
     });
@@ -418,19 +419,19 @@ fn a_port_that_becomes_free_is_listened_on() {
 }
 
 #[test]
-fn a_reset_is_the_end() {
+fn a_reset_closes_the_connection() {
     run(|| async {
         let mut member = Member::listening().await;
         let mut peer = TcpStream::connect(member.address(MemberPort::Quorum)).unwrap();
-        let socket = member.hear_accepted().await;
+        let socket = member.expect_accepted().await;
         peer.write_all(b"last words").unwrap();
-        assert_eq!(member.hear_bytes(socket, 10).await, b"last words");
+        assert_eq!(member.expect_bytes(socket, 10).await, b"last words");
         sockopt::set_socket_linger(&peer, Some(Duration::ZERO)).unwrap();
         drop(peer);
-        assert_eq!(member.hear_reason(socket).await, "reset by the peer");
+        assert_eq!(member.expect_closed(socket).await, "reset by the peer");
         member.send(socket, "nobody hears");
-        member.hear_nothing().await;
-        assert!(member.links.is_quiet());
+        member.expect_nothing().await;
+        assert!(member.links.has_no_connections());
     });
 }
 
@@ -439,35 +440,35 @@ fn what_a_peer_sent_before_it_closed_arrives_though_nothing_can_be_sent_to_it() 
     run(|| async {
         let mut member = Member::listening().await;
         let mut peer = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
-        let socket = member.hear_accepted().await;
+        let socket = member.expect_accepted().await;
         peer.write_all(b"knock").unwrap();
         drop(peer);
         // The first send causes a reset, and the second fails.
         member.send(socket, "who is there?");
         sleep(Duration::from_millis(5)).await;
         member.send(socket, "who?");
-        let heard = member.hear_bytes(socket, 5).await;
+        let heard = member.expect_bytes(socket, 5).await;
         assert_eq!(heard, b"knock");
-        member.hear_reason(socket).await;
-        member.hear_nothing().await;
+        member.expect_closed(socket).await;
+        member.expect_nothing().await;
     });
 }
 
 /// If authentication is optional, a connecting peer may wait for us to send first.
 #[test]
-fn who_need_not_log_in_may_be_silent() {
+fn a_silent_peer_is_accepted_if_login_is_optional() {
     run(|| async {
         for is_required in [false, true] {
-            let login = Some(MemberLogin { own: None, others: MemberJudge::Users(BTreeMap::new()), is_required });
+            let login = Some(MemberLogin { own: None, others: MemberVerifier::Users(BTreeMap::new()), is_required });
             let mut member = Member::of(LinkSettings { login, ..loopback() });
             member.until(|links| links.listening().len() == 2).await;
             let mut peer = TcpStream::connect(member.address(MemberPort::Quorum)).unwrap();
             if is_required {
                 peer.write_all(b"no login").unwrap();
-                member.hear_nothing().await;
+                member.expect_nothing().await;
                 assert_eq!(peer.read(&mut [0; 1]).unwrap(), 0, "it was closed");
             } else {
-                let socket = member.hear_accepted().await;
+                let socket = member.expect_accepted().await;
                 member.send(socket, "hello");
                 peer.read_exact(&mut [0; 5]).unwrap();
             }
@@ -476,38 +477,38 @@ fn who_need_not_log_in_may_be_silent() {
 }
 
 #[test]
-fn only_so_many_connections_are_taken_in() {
+fn incoming_connections_are_limited() {
     run(|| async {
         let mut member = Member::of(LinkSettings { accepted_max: 2, ..loopback() });
         member.until(|links| links.listening().len() == 2).await;
         let address = member.address(MemberPort::Election);
         let first = TcpStream::connect(address).unwrap();
         let _second = TcpStream::connect(address).unwrap();
-        let (first_wire, _) = (member.hear_accepted().await, member.hear_accepted().await);
+        let (first_wire, _) = (member.expect_accepted().await, member.expect_accepted().await);
         let mut third = TcpStream::connect(address).unwrap();
-        member.hear_nothing().await;
+        member.expect_nothing().await;
         assert_eq!(third.read(&mut [0; 1]).unwrap(), 0, "it was closed");
         drop(first);
-        member.hear_reason(first_wire).await;
+        member.expect_closed(first_wire).await;
         let _fourth = TcpStream::connect(address).unwrap();
-        member.hear_accepted().await;
+        member.expect_accepted().await;
     });
 }
 
 #[test]
-fn the_end_closes_everything_and_sends_what_waits() {
+fn end_flushes_and_closes_everything() {
     run(|| async {
         let (left, dialled, mut right, accepted) = pair().await;
         let (full, _socket, _queued) = full_listener();
         left.dial(2, full);
         let ports = [left.address(MemberPort::Election), left.address(MemberPort::Quorum)];
         let last = vec![9; 3 << 20];
-        left.say([ToLink::Send { socket: dialled, bytes: last.clone().into() }, ToLink::End]);
+        left.command([ToLink::Send { socket: dialled, bytes: last.clone().into() }, ToLink::End]);
         left.links.ended.wait().await;
-        assert!(right.hear_bytes(accepted, last.len()).await == last);
-        assert_eq!(right.hear_reason(accepted).await, "closed by the peer");
-        left.until(Links::is_quiet).await;
-        left.say([ToLink::Dial {
+        assert!(right.expect_bytes(accepted, last.len()).await == last);
+        assert_eq!(right.expect_closed(accepted).await, "closed by the peer");
+        left.until(Links::has_no_connections).await;
+        left.command([ToLink::Dial {
             socket: SocketId::dialled(3),
             member_port: MemberPort::Quorum,
             host: "127.0.0.1".into(),
@@ -524,9 +525,10 @@ fn the_end_closes_everything_and_sends_what_waits() {
 
 /// Forty connections deliver more than the mailbox between two executors holds, while the replica is not receiving.
 #[test]
-fn a_replica_elsewhere_that_is_slow_misses_nothing() {
+fn a_slow_replica_on_another_executor_loses_no_bytes() {
     const PEERS: usize = 40;
-    let ((to_link, from_replica), (to_replica, from_link)) = (Ends::<ToLink>::apart(), Ends::<FromLink>::apart());
+    let ((to_link, from_replica), (to_replica, from_link)) =
+        (MailboxEnds::<ToLink>::between_executors(), MailboxEnds::<FromLink>::between_executors());
     let builder = || LocalExecutorBuilder::new(Placement::Unbound).io_memory(64 << 10);
     let link = builder().spawn(move || async move {
         let relief = Rc::new(Notify::default());
@@ -547,7 +549,7 @@ fn a_replica_elsewhere_that_is_slow_misses_nothing() {
             });
         }
         links.ended.wait().await;
-        while !links.is_quiet() {
+        while !links.has_no_connections() {
             sleep(Duration::from_millis(1)).await;
         }
     });

@@ -11,31 +11,31 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use config::{MemberProof, MemberTicket, TicketReader};
+use config::{MemberLoginMethod, MemberTicket, TicketVerifier};
 use glommio::timer::sleep;
-use sasl::gssapi::{Answer, Exchange, Introduction, canonical};
+use sasl::gssapi::{Exchange, GssContext, GssStep, canonical};
 use sasl::packet::Status;
 
-use super::dial::in_time;
+use super::dial::with_handshake_timeout;
 use super::links::Links;
-use super::login::{Next, Talk};
+use super::login::{SaslConnection, SaslInput};
 use super::reason::TIMED_OUT;
 use crate::task::clock;
 
 /// The interval between checks of our tickets. A check takes less than a millisecond unless a ticket has to be renewed.
-const PAUSE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Links {
     /// Keeps a valid ticket for every member, if Kerberos is in use.
-    pub(super) async fn keep_tickets(self: Rc<Self>) {
+    pub(super) async fn renew_tickets(self: Rc<Self>) {
         let own = self.settings.login.as_ref().and_then(|login| login.own.as_ref());
-        let Some(MemberProof::Ticket(ticket)) = own else { return };
+        let Some(MemberLoginMethod::Ticket(ticket)) = own else { return };
         loop {
-            sleep(PAUSE).await;
+            sleep(CHECK_INTERVAL).await;
             let hosts: BTreeSet<Box<str>> = self.hosts.borrow().iter().cloned().collect();
             for host in hosts {
                 if let Err(reason) = self.ticket(ticket, &host).await
-                    && self.refused.borrow_mut().on_failed(&host, &reason, clock::monotonic())
+                    && self.failed_logins.borrow_mut().on_failed(&host, &reason, clock::monotonic())
                 {
                     tracing::warn!("{host} may be unreachable if the leader fails: {reason}");
                 }
@@ -47,37 +47,37 @@ impl Links {
     ///
     /// # Errors
     /// No ticket could be obtained in time.
-    pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<Introduction, Box<str>> {
+    pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<GssContext, Box<str>> {
         let (ticket, host) = (ticket.clone(), host.to_owned());
-        let begun = self.tickets_asked.run(move || {
-            let begun = Introduction::begin(&ticket.client, &ticket.service, &host);
+        let begun = self.ticket_requests.run(move || {
+            let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())
         });
         let asked = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
-        in_time(asked).await.map_err(|reason| match &*reason {
+        with_handshake_timeout(asked).await.map_err(|reason| match &*reason {
             TIMED_OUT => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
             _ => reason,
         })
     }
 }
 
-impl Talk<'_> {
+impl SaslConnection<'_> {
     /// Authenticates to the peer with a ticket.
-    pub(super) async fn show(&mut self, introduction: Introduction) -> Result<(), Box<str>> {
+    pub(super) async fn log_in_with_ticket(&mut self, introduction: GssContext) -> Result<(), Box<str>> {
         let refused =
             || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
-        self.say(Status::Underway, &introduction.ticket).await?;
-        let Next::Packet(Status::Underway, offer) = self.next().await? else { return Err(refused()) };
-        let choice = introduction.agree(&offer).map_err(|error| error.to_string())?;
-        self.say(Status::Underway, &choice).await?;
+        self.send(Status::InProgress, &introduction.ticket).await?;
+        let SaslInput::Packet(Status::InProgress, offer) = self.next().await? else { return Err(refused()) };
+        let choice = introduction.accept_offer(&offer).map_err(|error| error.to_string())?;
+        self.send(Status::InProgress, &choice).await?;
         match self.next().await? {
-            Next::Packet(Status::Done, _) => Ok(()),
+            SaslInput::Packet(Status::Done, _) => Ok(()),
             _ => Err(refused()),
         }
     }
 
     /// Verifies the Kerberos ticket of a peer whose first token was `token`.
-    pub(super) async fn judge_ticket(&mut self, reader: &TicketReader, mut token: Vec<u8>) -> Result<(), Box<str>> {
+    pub(super) async fn verify_ticket(&mut self, reader: &TicketVerifier, mut token: Vec<u8>) -> Result<(), Box<str>> {
         if token.is_empty() {
             return Err(
                 "the peer uses a password, but QuorumServer in our login file is configured for Kerberos".into()
@@ -88,20 +88,22 @@ impl Talk<'_> {
             let (reader, hosts) = (reader.clone(), self.links.hosts.borrow().clone());
             let judge = move || {
                 let answer = match exchange.step(&reader.keytab, &token) {
-                    Ok(Answer::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {
+                    Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {
                         Err(format!("principal {peer} names no host in the member list"))
                     }
                     answer => answer.map_err(|error| error.to_string()),
                 };
                 (exchange, answer)
             };
-            let (next, answer) = self.links.tickets_judged.run(judge).await.map_err(|error| error.to_string())?;
+            let (next, answer) = self.links.ticket_checks.run(judge).await.map_err(|error| error.to_string())?;
             exchange = next;
             match answer? {
-                Answer::Known(_) => return Ok(()),
-                Answer::Said(answer) => self.say(Status::Underway, &answer).await?,
+                GssStep::Known(_) => return Ok(()),
+                GssStep::Said(answer) => self.send(Status::InProgress, &answer).await?,
             }
-            let Next::Packet(_, answer) = self.next().await? else { return Err("the peer abandoned its login".into()) };
+            let SaslInput::Packet(_, answer) = self.next().await? else {
+                return Err("the peer abandoned its login".into());
+            };
             token = answer;
         }
     }

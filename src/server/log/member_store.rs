@@ -30,26 +30,26 @@ use tree::tree::Tree;
 use zab::outbox::Epochs;
 
 use super::recovery::data_paths::DataPaths;
-use super::recovery::epochs::{EpochRecord, remember};
-use super::recovery::generation::{self, Cost, Recipe};
+use super::recovery::epochs::{EpochRecord, open_register};
+use super::recovery::generation::{self, RecoveryStats, StoreOptions};
 use super::server_log::ServerLog;
 use crate::error::RunError;
 use crate::task::mutex::{Mutex, MutexGuard};
 use reading::Readers;
 use stage::Staged;
 
-pub use cut::Cut;
-pub use reading::COPIER;
+pub use cut::Truncation;
+pub use reading::BACKUP_LINK;
 
 /// How long lengthy operations sleep to let other tasks run.
-const REST: Duration = Duration::from_micros(1);
+const YIELD_PAUSE: Duration = Duration::from_micros(1);
 
 /// A member's durable state: its log, snapshots and epochs. Runs one operation at a time, except for reads.
-pub struct Keeper<D: Disk> {
+pub struct MemberStore<D: Disk> {
     disk: D,
     /// The paths of the current generation.
     paths: RefCell<DataPaths>,
-    recipe: Recipe,
+    options: StoreOptions,
     log: Rc<ServerLog<D>>,
     /// `None` until there are epochs to save.
     register: RefCell<Option<Rc<Register<D>>>>,
@@ -68,7 +68,7 @@ pub struct Keeper<D: Disk> {
 /// A failure of the [`MemberStore`] after which the server cannot continue.
 #[derive(Debug)]
 #[non_exhaustive]
-pub enum KeeperError {
+pub enum MemberStoreError {
     /// A sync failed, so it is unknown how much of the log is durable.
     Sync(SyncError),
     /// Saving the register failed, so it is unknown which epochs are durable.
@@ -77,33 +77,33 @@ pub enum KeeperError {
     Reload(RunError),
 }
 
-impl fmt::Display for KeeperError {
+impl fmt::Display for MemberStoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            KeeperError::Sync(error) => error.fmt(f),
-            KeeperError::Register(error) => error.fmt(f),
-            KeeperError::Reload(error) => write!(f, "cannot reload the state from disk: {error}"),
+            MemberStoreError::Sync(error) => error.fmt(f),
+            MemberStoreError::Register(error) => error.fmt(f),
+            MemberStoreError::Reload(error) => write!(f, "cannot reload the state from disk: {error}"),
         }
     }
 }
 
-impl std::error::Error for KeeperError {
+impl std::error::Error for MemberStoreError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            KeeperError::Sync(error) => error.source(),
-            KeeperError::Register(error) => error.source(),
-            KeeperError::Reload(error) => Some(error),
+            MemberStoreError::Sync(error) => error.source(),
+            MemberStoreError::Register(error) => error.source(),
+            MemberStoreError::Reload(error) => Some(error),
         }
     }
 }
 
-impl From<SyncError> for KeeperError {
-    fn from(error: SyncError) -> KeeperError {
-        KeeperError::Sync(error)
+impl From<SyncError> for MemberStoreError {
+    fn from(error: SyncError) -> MemberStoreError {
+        MemberStoreError::Sync(error)
     }
 }
 
-impl<D: Disk> Keeper<D>
+impl<D: Disk> MemberStore<D>
 where
     D::Map: Send,
 {
@@ -111,24 +111,28 @@ where
     ///
     /// # Errors
     /// If no tree can be built from the files, or the epochs cannot be read.
-    pub async fn open(disk: D, paths: DataPaths, recipe: Recipe) -> Result<(Keeper<D>, Tree, Cost), RunError> {
-        let remembered = remember(&disk, &paths).await.map_err(|error| RunError::Recovery(error.into()))?;
+    pub async fn open(
+        disk: D,
+        paths: DataPaths,
+        recipe: StoreOptions,
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+        let remembered = open_register(&disk, &paths).await.map_err(|error| RunError::Recovery(error.into()))?;
         let (register, record) = remembered.unzip();
         let record = record.flatten();
-        let paths = paths.of(record.map_or(0, |record| record.generation));
+        let paths = paths.with_generation(record.map_or(0, |record| record.generation));
         let mut stale = Vec::new();
         for generation in paths.generation.checked_sub(1).into_iter().chain([paths.generation + 1]) {
-            if let Err(error) = remove(&disk, &paths.of(generation)).await {
+            if let Err(error) = remove(&disk, &paths.with_generation(generation)).await {
                 tracing::warn!(generation, "cannot remove a leftover generation: {}", with_cause(&error));
                 stale.push(generation);
             }
         }
         let (tree, log, cost) = generation::read(&disk, &paths, &recipe).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
-        let keeper = Keeper {
+        let keeper = MemberStore {
             disk,
             paths: RefCell::new(paths),
-            recipe,
+            options: recipe,
             log: Rc::new(ServerLog::new(log)),
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
@@ -166,12 +170,12 @@ where
     ///
     /// # Panics
     /// If `adopt` is set and no state is staged.
-    pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, KeeperError> {
+    pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, MemberStoreError> {
         self.log.sync().await?;
         let before = self.record.get().generation;
         assert!(!adopt || self.is_staged(), "a state must be completely staged before it is adopted");
         let record = EpochRecord { epochs, generation: before + u64::from(adopt) };
-        self.register().await?.save(&record.encode()).await.map_err(KeeperError::Register)?;
+        self.register().await?.save(&record.encode()).await.map_err(MemberStoreError::Register)?;
         self.record.set(record);
         if !adopt {
             return Ok(None);
@@ -184,13 +188,13 @@ where
         Ok(Some(self.paths.borrow().snapshots()))
     }
 
-    async fn register(&self) -> Result<Rc<Register<D>>, KeeperError> {
+    async fn register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
         let open = self.register.borrow().clone();
         if let Some(register) = open {
             return Ok(register);
         }
         let path = self.paths.borrow().register();
-        let (register, _) = Register::open(&self.disk, &path).await.map_err(KeeperError::Register)?;
+        let (register, _) = Register::open(&self.disk, &path).await.map_err(MemberStoreError::Register)?;
         let register = Rc::new(register);
         self.register.replace(Some(Rc::clone(&register)));
         Ok(register)
@@ -200,16 +204,17 @@ where
     ///
     /// # Errors
     /// The state cannot be loaded, or a sync failed. The process must exit.
-    pub async fn reload(&self) -> Result<Tree, KeeperError> {
+    pub async fn reload(&self) -> Result<Tree, MemberStoreError> {
         let pass = self.log.syncing.lock().await;
-        self.log.sync_within(&pass).await?;
+        self.log.sync_locked(&pass).await?;
         let _purging = self.log.purging.lock().await;
         self.drop_staged(&pass).await;
         // Only one log at a time may create segments in a directory.
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
         let paths = self.paths();
-        let (tree, log, _) = generation::read(&self.disk, &paths, &self.recipe).await.map_err(KeeperError::Reload)?;
+        let (tree, log, _) =
+            generation::read(&self.disk, &paths, &self.options).await.map_err(MemberStoreError::Reload)?;
         self.log.switch(Rc::new(log), &pass);
         Ok(tree)
     }
@@ -220,7 +225,7 @@ where
         let _removing = self.removing.lock().await;
         let stale = self.stale.borrow().clone();
         for generation in stale {
-            match remove(&self.disk, &self.paths().of(generation)).await {
+            match remove(&self.disk, &self.paths().with_generation(generation)).await {
                 Ok(()) => self.stale.borrow_mut().retain(|&other| other != generation),
                 Err(error) => tracing::warn!(generation, "cannot remove a replaced generation: {}", with_cause(&error)),
             }

@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use storage::{Disk, Wait};
 
-use super::member_store::KeeperError;
-use super::{Pipeline, Runtime};
+use super::member_store::MemberStoreError;
+use super::{LogTasks, Runtime};
 use crate::mailbox::messages::{FromLog, ToLog};
 
-impl<D: Disk + 'static, R: Runtime> Pipeline<D, R>
+impl<D: Disk + 'static, R: Runtime> LogTasks<D, R>
 where
     D::Map: Send,
 {
@@ -20,11 +20,11 @@ where
     ///
     /// # Errors
     /// The server cannot continue.
-    pub(super) async fn carry_out(&self, order: ToLog) -> Result<(), KeeperError> {
+    pub(super) async fn execute(&self, order: ToLog) -> Result<(), MemberStoreError> {
         let keeper = &self.keeper;
         match order {
             ToLog::Save { epochs, adopt } => {
-                self.settle().await?;
+                self.sync_and_report().await?;
                 let snapshot_dir = keeper.save(epochs, adopt).await?;
                 if snapshot_dir.is_some() {
                     let keeper = Rc::clone(keeper);
@@ -33,23 +33,23 @@ where
                 self.report(FromLog::Saved { snapshot_dir });
             }
             ToLog::Truncate { last, reload } => {
-                self.settle().await?;
+                self.sync_and_report().await?;
                 let cut = keeper.truncate(last, reload).await?;
                 let (kept, tree) = cut.map(|cut| (cut.kept, cut.tree)).unzip();
                 self.report(FromLog::Truncated { kept, tree: tree.flatten() });
             }
             ToLog::BeginState { zxid } => {
-                self.settle().await?;
+                self.sync_and_report().await?;
                 keeper.begin_state(zxid).await?;
             }
             ToLog::State(bytes) => keeper.add_state(&bytes).await,
             ToLog::EndState { metadata } => {
-                self.settle().await?;
+                self.sync_and_report().await?;
                 let is_ready = keeper.end_state(&metadata).await?;
                 self.report(FromLog::StateReady { is_ready });
             }
             ToLog::Reload => {
-                self.settle().await?;
+                self.sync_and_report().await?;
                 let tree = Box::new(keeper.reload().await?);
                 self.report(FromLog::Reloaded { tree });
             }
@@ -71,7 +71,7 @@ where
     }
 
     /// Syncs and reports all appended entries, so that no later report refers to a log that has been replaced.
-    async fn settle(&self) -> Result<(), KeeperError> {
+    async fn sync_and_report(&self) -> Result<(), MemberStoreError> {
         let started = Instant::now();
         self.log.sync().await?;
         self.report_synced(started.elapsed(), Wait::Async);

@@ -38,16 +38,16 @@ use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 use zab::outbox::Epochs;
 
-use advice::Advice;
-use fit::Misfit;
+use advice::DirAdvice;
+use fit::DirMismatch;
 pub use foreign::refuse_foreign_data;
-use identity::{Identity, Kept};
+use identity::{Identity, IdentityFile};
 
-use super::member_store::Keeper;
+use super::member_store::MemberStore;
 use crate::error::RunError;
 use config::{Config, LogStrategy};
 use data_paths::DataPaths;
-use generation::{Cost, Recipe};
+use generation::{RecoveryStats, StoreOptions};
 
 /// Locks the directories against other servers until the returned locks are dropped.
 ///
@@ -61,7 +61,7 @@ pub fn lock(paths: &DataPaths, config: &Config) -> Result<Vec<DirLock>, RunError
     }
     for (number, base) in bases.into_iter().enumerate() {
         // If both paths lead to the same directory, lock it only once.
-        if number > 0 && !paths.are_two() {
+        if number > 0 && !paths.has_separate_log_dir() {
             break;
         }
         if !config.local.storage.create_directories && !base.exists() {
@@ -86,15 +86,15 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     }
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
-    find(&OsDisk::new(), config, &paths).await.map(drop)
+    check_directories(&OsDisk::new(), config, &paths).await.map(drop)
 }
 
 /// Examines the directories, and fails if they do not belong together.
-async fn find(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<fit::Finding, RunError> {
+async fn check_directories(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<fit::DirCheck, RunError> {
     let finding = fit::check(disk, config, paths).await?;
     match &finding.misfit {
         None => Ok(finding),
-        Some(misfit) => Err(RunError::DataDirectory(Advice { config, paths: &finding.paths }.on(misfit).into())),
+        Some(misfit) => Err(RunError::DataDirectory(DirAdvice { config, paths: &finding.paths }.on(misfit).into())),
     }
 }
 
@@ -105,9 +105,9 @@ pub struct Recovery {
     /// The saved epochs.
     pub epochs: Epochs,
     /// The store that owns the log and the epochs from now on.
-    pub keeper: Keeper<OsDisk>,
+    pub keeper: MemberStore<OsDisk>,
     /// How long recovery took, and how much it read.
-    pub cost: Cost,
+    pub cost: RecoveryStats,
 }
 
 /// Recovers the state from disk. The log will be written with `strategy`.
@@ -116,8 +116,8 @@ pub struct Recovery {
 /// If the directories do not belong together, no tree can be built from them, or the epochs cannot be read.
 pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> Result<Recovery, RunError> {
     let disk = OsDisk::new();
-    let fit::Finding { paths, mut kept, is_new, .. } = find(&disk, config, paths).await?;
-    let advice = Advice { config, paths: &paths };
+    let fit::DirCheck { paths, mut kept, is_new, .. } = check_directories(&disk, config, paths).await?;
+    let advice = DirAdvice { config, paths: &paths };
     if is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         kept.save(&disk, Identity::default()).await?;
@@ -132,7 +132,7 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
     }
     let ends = tree.last_zxid();
     if is_alone && ends < known.reached {
-        let misfit = Misfit::OldLog { ends, reached: known.reached };
+        let misfit = DirMismatch::OldLog { ends, reached: known.reached };
         return Err(RunError::DataDirectory(advice.on(&misfit).into()));
     }
     if is_alone && ends < known.skip_to {
@@ -140,14 +140,14 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
     }
     let identity = Identity {
         member: config.membership.as_ref().map(|membership| membership.my_id),
-        log: fit::mark(&disk, &paths).await?,
+        log: fit::log_id(&disk, &paths).await?,
         reached: if is_alone { tree.last_zxid() } else { Zxid::ZERO },
         skip_to: Zxid::ZERO,
         other_dir: config.local.data_log_dir.clone(),
     };
-    if paths.are_two() {
+    if paths.has_separate_log_dir() {
         let owner = Identity { reached: Zxid::ZERO, other_dir: config.local.data_dir.clone(), ..identity.clone() };
-        Kept::open(&disk, paths.owner()).await?.save(&disk, owner).await?;
+        IdentityFile::open(&disk, paths.owner()).await?.save(&disk, owner).await?;
     }
     kept.save(&disk, identity).await?;
     copy::stamp(&paths);
@@ -160,10 +160,10 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
 /// snapshot. A member would vote without writes that it has acknowledged, and could erase them from its ensemble.
 async fn open(
     disk: &OsDisk,
-    advice: Advice<'_>,
-    kept: &mut Kept<OsDisk>,
+    advice: DirAdvice<'_>,
+    kept: &mut IdentityFile<OsDisk>,
     strategy: Strategy,
-) -> Result<(Keeper<OsDisk>, Tree, Cost), RunError> {
+) -> Result<(MemberStore<OsDisk>, Tree, RecoveryStats), RunError> {
     let mut opened = open_unchanged(disk, advice, kept, strategy).await;
     if opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(advice.paths) {
         let was_member = kept.identity.as_ref().is_some_and(|identity| identity.member.is_some());
@@ -180,20 +180,20 @@ async fn open(
             opened = open_unchanged(disk, advice, kept, strategy).await;
         }
     }
-    opened.map_err(|error| name_the_command(error, advice))
+    opened.map_err(|error| with_repair_advice(error, advice))
 }
 
 /// Loads the state and opens its log, without any repair.
 async fn open_unchanged(
     disk: &OsDisk,
-    advice: Advice<'_>,
-    kept: &Kept<OsDisk>,
+    advice: DirAdvice<'_>,
+    kept: &IdentityFile<OsDisk>,
     strategy: Strategy,
-) -> Result<(Keeper<OsDisk>, Tree, Cost), RunError> {
-    let mut recipe = Recipe::new(advice.config, strategy);
+) -> Result<(MemberStore<OsDisk>, Tree, RecoveryStats), RunError> {
+    let mut recipe = StoreOptions::new(advice.config, strategy);
     // There never was a log, or an operator has accepted that it is lost.
     recipe.log.may_create_after_snapshot = kept.identity.as_ref().is_some_and(|identity| identity.log.is_none());
-    Keeper::open(disk.clone(), advice.paths.of(0), recipe).await
+    MemberStore::open(disk.clone(), advice.paths.with_generation(0), recipe).await
 }
 
 fn ends_before_snapshot(error: &RunError) -> bool {
@@ -201,7 +201,7 @@ fn ends_before_snapshot(error: &RunError) -> bool {
 }
 
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
-async fn skip_to(keeper: &Keeper<OsDisk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
+async fn skip_to(keeper: &MemberStore<OsDisk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
     let txn = Txn { session: SessionId::new(0), cxid: Xid::new(0), zxid, time: 0, op: TxnOp::Error(0), digest: None };
     let mut entry = Vec::new();
@@ -213,13 +213,13 @@ async fn skip_to(keeper: &Keeper<OsDisk>, tree: &mut Tree, zxid: Zxid) -> Result
     }
     log.append(zxid.to_u64(), &entry).map_err(|error| fail(error.into()))?;
     log.sync().await.map_err(|error| fail(error.to_string().into()))?;
-    tree.apply(&txn, &mut Effects::deaf());
+    tree.apply(&txn, &mut Effects::without_changes());
     tracing::info!(%zxid, "after a restore or repair, zxids continue in an unused range");
     Ok(())
 }
 
 /// Adds the repair command to an error if the log can be repaired.
-fn name_the_command(error: RunError, advice: Advice<'_>) -> RunError {
+fn with_repair_advice(error: RunError, advice: DirAdvice<'_>) -> RunError {
     let RunError::Recovery(cause) = error else { return error };
     let is_for_repair = matches!(
         cause.downcast_ref::<OpenError>(),

@@ -10,7 +10,7 @@ use ids::Zxid;
 use output::cause::with_cause;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 
-use crate::executor::shared::Room;
+use crate::executor::shared::LogRoom;
 use crate::task::mutex::{Mutex, MutexGuard};
 use crate::task::notify::Notify;
 
@@ -23,7 +23,7 @@ pub struct ServerLog<D: Disk = OsDisk> {
     /// Entries for which the log had no space yet, in order. The replica sends no more in the meantime, so this holds
     /// one entry that is longer than a segment, and those that were in flight after it.
     waiting: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
-    taken: Cell<Taken>,
+    taken: Cell<AppendTotals>,
     synced: Cell<Synced>,
     /// Whether the last attempt to create a segment failed.
     is_disk_full: Cell<bool>,
@@ -31,12 +31,12 @@ pub struct ServerLog<D: Disk = OsDisk> {
     purge_wanted: Cell<u64>,
     /// The last purge that stopped early for a backup. It is repeated when the holds change.
     purge_deferred: Cell<u64>,
-    holds: RefCell<Holds>,
+    holds: RefCell<BackupHolds>,
     is_purging: Cell<bool>,
     /// Notified when there is something to sync.
     pub work: Notify,
     /// Notified when the task that prepares segments must stop working on its current log.
-    left: Notify,
+    cancel_prepare: Notify,
     /// Held during every sync, and while the log is replaced or truncated.
     pub syncing: Mutex,
     /// Held during a purge.
@@ -47,7 +47,7 @@ pub struct ServerLog<D: Disk = OsDisk> {
 
 /// The parts of the log that backups still need.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Holds {
+pub struct BackupHolds {
     /// For each backup, the last transaction that it has.
     pub positions: Vec<Zxid>,
     /// How much log may be kept for them that would otherwise be purged.
@@ -56,7 +56,7 @@ pub struct Holds {
 
 /// The number of entries and bytes appended to a log since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Taken {
+pub struct AppendTotals {
     /// The number of entries.
     pub entries: u64,
     /// Their total length.
@@ -69,7 +69,7 @@ pub struct Synced {
     /// The highest durable zxid after the last sync.
     pub upto: Zxid,
     /// The entries and bytes made durable since startup.
-    pub taken: Taken,
+    pub taken: AppendTotals,
 }
 
 impl<D: Disk> ServerLog<D> {
@@ -86,7 +86,7 @@ impl<D: Disk> ServerLog<D> {
             holds: RefCell::default(),
             is_purging: Cell::new(false),
             work: Notify::default(),
-            left: Notify::default(),
+            cancel_prepare: Notify::default(),
             syncing: Mutex::default(),
             purging: Mutex::default(),
             preparing: Mutex::default(),
@@ -99,15 +99,15 @@ impl<D: Disk> ServerLog<D> {
     /// The entry was not appended.
     pub fn append(&self, zxid: Zxid, entry: &[u8]) -> Result<(), AppendError> {
         self.log.borrow().append(zxid.to_u64(), entry)?;
-        let Taken { entries, bytes } = self.taken.get();
-        self.taken.set(Taken { entries: entries + 1, bytes: bytes + entry.len() as u64 });
-        self.work.ring();
+        let AppendTotals { entries, bytes } = self.taken.get();
+        self.taken.set(AppendTotals { entries: entries + 1, bytes: bytes + entry.len() as u64 });
+        self.work.notify();
         Ok(())
     }
 
     /// Appends an entry for which [`room`](ServerLog::room) returned `Free`. If the entry is too long for the reserved
     /// space, it is queued here until the log can take it.
-    pub fn take(&self, zxid: Zxid, entry: &[u8]) {
+    pub fn append_or_queue(&self, zxid: Zxid, entry: &[u8]) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.is_empty() {
             match self.append(zxid, entry) {
@@ -122,7 +122,7 @@ impl<D: Disk> ServerLog<D> {
     }
 
     /// Appends as many queued entries as the log has space for.
-    pub fn take_waiting(&self) {
+    pub fn append_queued(&self) {
         let mut waiting = self.waiting.borrow_mut();
         while let Some((zxid, entry)) = waiting.front()
             && self.append(*zxid, entry).is_ok()
@@ -132,7 +132,7 @@ impl<D: Disk> ServerLog<D> {
     }
 
     /// Returns the totals of appended entries.
-    pub fn taken(&self) -> Taken {
+    pub fn taken(&self) -> AppendTotals {
         self.taken.get()
     }
 
@@ -142,13 +142,13 @@ impl<D: Disk> ServerLog<D> {
     }
 
     /// Returns whether the log can accept the next write, whatever its length.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> LogRoom {
         let log = self.log.borrow();
         let takes_it = self.waiting.borrow().is_empty() && log.has_room();
-        match (takes_it, self.is_disk_full.get() || log.is_short()) {
-            (true, _) => Room::Free,
-            (false, false) => Room::Soon,
-            (false, true) => Room::Out,
+        match (takes_it, self.is_disk_full.get() || log.is_low_on_space()) {
+            (true, _) => LogRoom::Free,
+            (false, false) => LogRoom::Soon,
+            (false, true) => LogRoom::Out,
         }
     }
 
@@ -178,7 +178,7 @@ impl<D: Disk> ServerLog<D> {
     ///
     /// # Errors
     /// As `sync`.
-    pub async fn sync_within(&self, _pass: &MutexGuard<'_>) -> Result<Synced, SyncError> {
+    pub async fn sync_locked(&self, _pass: &MutexGuard<'_>) -> Result<Synced, SyncError> {
         self.sync_log(Wait::Async).await
     }
 
@@ -193,7 +193,7 @@ impl<D: Disk> ServerLog<D> {
     ///
     /// A sync that crosses into another segment also writes the entries that arrived in the meantime. If nothing is
     /// pending, those must be counted now, because no later sync would report them.
-    fn note_synced(&self, log: &Log<D>, upto: Zxid, before: Taken) {
+    fn note_synced(&self, log: &Log<D>, upto: Zxid, before: AppendTotals) {
         let taken = if log.pending() == 0 { self.taken.get() } else { before };
         self.synced.set(Synced { upto, taken });
     }
@@ -223,25 +223,25 @@ impl<D: Disk> ServerLog<D> {
             log.next_wanted().await;
             Some(())
         };
-        future::or(wanted, self.until_left()).await?;
+        future::or(wanted, self.until_cancelled()).await?;
         let _pass = self.preparing.lock().await;
         let log = self.log();
-        future::or(async { Some(log.prepare_next().await) }, self.until_left()).await
+        future::or(async { Some(log.prepare_next().await) }, self.until_cancelled()).await
     }
 
-    async fn until_left<T>(&self) -> Option<T> {
-        self.left.wait().await;
+    async fn until_cancelled<T>(&self) -> Option<T> {
+        self.cancel_prepare.wait().await;
         None
     }
 
     /// Cancels the preparation of a segment, and blocks further ones while the guard is held.
     pub async fn stop_preparing(&self) -> MutexGuard<'_> {
-        self.left.ring();
+        self.cancel_prepare.notify();
         self.preparing.lock().await
     }
 
     /// Finishes the preparation of a segment quickly, and blocks further ones while the guard is held.
-    pub async fn end_preparing(&self) -> MutexGuard<'_> {
+    pub async fn finish_preparing(&self) -> MutexGuard<'_> {
         self.log().hurry();
         self.preparing.lock().await
     }
@@ -250,30 +250,30 @@ impl<D: Disk> ServerLog<D> {
     /// old log, and are cancelled.
     pub fn switch(&self, log: Rc<Log<D>>, _pass: &MutexGuard<'_>) -> Rc<Log<D>> {
         assert_eq!(self.log.borrow().pending(), 0, "a log must be synced before it is replaced");
-        self.forget_purges();
+        self.cancel_purges();
         self.is_disk_full.set(false);
         let before = self.log.replace(log);
-        self.left.ring();
-        self.work.ring();
+        self.cancel_prepare.notify();
+        self.work.notify();
         before
     }
 
     /// Records that a snapshot covers everything up to `oldest`, so that the next [`purge`](ServerLog::purge) may
     /// remove older segments.
-    pub fn want_purge(&self, oldest: u64) {
+    pub fn request_purge(&self, oldest: u64) {
         self.purge_wanted.set(self.purge_wanted.get().max(oldest));
     }
 
     /// Cancels requested purges, because the snapshot that they relied on is gone or belongs to another log.
-    pub fn forget_purges(&self) {
+    pub fn cancel_purges(&self) {
         self.purge_wanted.set(0);
         self.purge_deferred.set(0);
     }
 
     /// Replaces the holds. The next [`purge`](ServerLog::purge) removes what only the previous ones needed.
-    pub fn set_holds(&self, holds: Holds) {
+    pub fn set_holds(&self, holds: BackupHolds) {
         self.holds.replace(holds);
-        self.want_purge(self.purge_deferred.take());
+        self.request_purge(self.purge_deferred.take());
     }
 
     /// Lowers the target of a purge to the oldest hold that is within the bound. A backup that is further behind needs a new
@@ -321,7 +321,7 @@ mod tests {
     /// Regression test: such entries were never counted as synced, so backpressure stopped reading from clients
     /// forever, and no further write triggered another sync.
     #[test]
-    fn what_comes_while_a_segment_is_left_is_counted_with_it() {
+    fn entries_appended_during_a_segment_rollover_are_counted_as_synced() {
         const ENTRY: &[u8] = &[7; 32 << 10];
         let dir = tempfile::tempdir().expect("a directory");
         glommio::LocalExecutor::default().run(async {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_behind_an_entry_that_is_longer_than_a_segment_keeps_its_place() {
+    fn entries_after_an_oversized_entry_stay_in_order() {
         const LONG: usize = 3 << 20;
         let dir = tempfile::tempdir().expect("a directory");
         let options = storage::LogOptions { record_len_max: LONG, ..storage::LogOptions::new(dir.path(), 7) };
@@ -357,15 +357,15 @@ mod tests {
             let log = ServerLog::new(opened.expect("a new log").0);
             log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
             let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
-            assert_eq!(log.room(), Room::Free);
-            entries.iter().zip(1..).for_each(|(entry, zxid)| log.take(Zxid::from_u64(zxid), entry));
-            assert_eq!((log.room(), log.log().last_seq()), (Room::Soon, 1));
+            assert_eq!(log.room(), LogRoom::Free);
+            entries.iter().zip(1..).for_each(|(entry, zxid)| log.append_or_queue(Zxid::from_u64(zxid), entry));
+            assert_eq!((log.room(), log.log().last_seq()), (LogRoom::Soon, 1));
             log.sync().await.expect("the disk works");
-            log.take_waiting();
+            log.append_queued();
             // The long entry has requested a longer segment by now.
             log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
-            while log.room() != Room::Free {
-                log.take_waiting();
+            while log.room() != LogRoom::Free {
+                log.append_queued();
                 log.sync().await.expect("the disk works");
                 log.log().prepare_next().await.expect("the disk has room");
             }

@@ -9,9 +9,9 @@ use tree::txn::{Txn, TxnOp};
 use zab::message::LinkId;
 use zab::outbox::Epochs;
 
-use super::recovery::ahead::Threads;
+use super::recovery::ahead::LoadThreads;
 use super::recovery::data_paths::DataPaths;
-use super::recovery::generation::Recipe;
+use super::recovery::generation::StoreOptions;
 use super::*;
 use crate::mailbox::near;
 use crate::replica::snapshots;
@@ -28,12 +28,17 @@ impl Role {
         let base = dir.path().to_owned();
         let paths = DataPaths { log_base: base.clone(), base, generation: 0 };
         let log = LogOptions { record_len_max: 64 << 10, ..LogOptions::new("", 7) }.with_segment_len(1 << 20);
-        let recipe =
-            Recipe { log, tree: TreeOptions::default(), seed: 7, threads: Threads::Two, part_max_bytes: 1 << 20 };
-        let opened = Keeper::open(OsDisk::new(), paths, recipe).await;
+        let recipe = StoreOptions {
+            log,
+            tree: TreeOptions::default(),
+            seed: 7,
+            threads: LoadThreads::Two,
+            part_max_bytes: 1 << 20,
+        };
+        let opened = MemberStore::open(OsDisk::new(), paths, recipe).await;
         let (keeper, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
         let ((orders, entries), (outlet, reports)) = (near(Rc::default()), near(Rc::default()));
-        let pipeline = Pipeline {
+        let pipeline = LogTasks {
             log: Rc::clone(keeper.log()),
             keeper: Rc::new(keeper),
             runtime: Glommio,
@@ -77,7 +82,7 @@ fn zxid(counter: u32) -> Zxid {
 }
 
 #[test]
-fn orders_are_carried_out_behind_the_entries_before_them_and_answered_behind_their_sync() {
+fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
     LocalExecutor::default().run(async {
         let role = Role::start().await;
         let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
@@ -101,14 +106,14 @@ fn orders_are_carried_out_behind_the_entries_before_them_and_answered_behind_the
 }
 
 #[test]
-fn another_members_state_takes_the_place_and_the_segments_that_follow_are_made_there() {
+fn new_segments_are_created_in_the_adopted_generation() {
     LocalExecutor::default().run(async {
         let role = Role::start().await;
         role.append(zxid(1));
         // Wait until the next segment is ready, so that the preparing task is blocked on the old log.
         while !role.reports.receive().await.unwrap().iter().any(|report| matches!(report, FromLog::Room)) {}
         let mut tree = Tree::new(7, TreeOptions::default());
-        tree.apply(&txn(zxid(9)), &mut tree::effects::Effects::deaf());
+        tree.apply(&txn(zxid(9)), &mut tree::effects::Effects::without_changes());
         let head = tree.begin_snapshot();
         let mut encoder = Encoder::new(head.sessions);
         assert!(tree.snapshot_step(1000, |item| snapshots::encode(item, &mut encoder)).done);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use storage::Wait;
 
-use super::server_log::Taken;
+use super::server_log::AppendTotals;
 
 /// The most transactions in a batch that is synced by blocking. For larger batches it pays to overlap their processing,
 /// and that of the next batch, with the sync.
@@ -26,7 +26,7 @@ const SYNCS_PER_OTHER: u32 = 4;
 
 /// The longest average sync time at which blocking is allowed. On a slower disk only writers should wait, and they
 /// would not notice the saved wake-ups.
-const USUAL_MAX: Duration = Duration::from_millis(2);
+const SYNC_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// Each new value contributes `1 / WEIGHT` to a moving average.
 const WEIGHT: u32 = 8;
@@ -37,30 +37,30 @@ pub enum WaitRule {
     /// Always in the same way.
     Always(Wait),
     /// Chosen for each sync, from the recent load.
-    ByMoment(Moments),
+    ByMoment(RecentLoad),
 }
 
 /// Moving averages of the sync time and of the rate of non-write requests.
 #[derive(Clone, Debug)]
-pub struct Moments {
+pub struct RecentLoad {
     /// The average duration of a sync.
-    usual: Duration,
+    sync_time: Duration,
     /// The average time between two syncs. `others` is the average number of non-write requests in that time.
-    pause: Duration,
+    interval: Duration,
     others: f64,
     last: Option<(Instant, u64)>,
 }
 
-impl Default for Moments {
+impl Default for RecentLoad {
     /// A disk is assumed to be slow until it has been measured.
-    fn default() -> Moments {
-        Moments { usual: USUAL_MAX * 2, pause: Duration::ZERO, others: 0.0, last: None }
+    fn default() -> RecentLoad {
+        RecentLoad { sync_time: SYNC_TIME_MAX * 2, interval: Duration::ZERO, others: 0.0, last: None }
     }
 }
 
 impl WaitRule {
     /// Chooses how to wait for the sync of `batch`. `others` is the total number of non-write requests since startup.
-    pub fn choose(&mut self, batch: Taken, others: u64, now: Instant) -> Wait {
+    pub fn choose(&mut self, batch: AppendTotals, others: u64, now: Instant) -> Wait {
         match self {
             WaitRule::Always(wait) => *wait,
             WaitRule::ByMoment(moments) => moments.choose(batch, others, now),
@@ -70,20 +70,20 @@ impl WaitRule {
     /// Records the duration of a completed sync.
     pub fn on_synced(&mut self, took: Duration) {
         if let WaitRule::ByMoment(moments) = self {
-            moments.usual = average(moments.usual, took);
+            moments.sync_time = average(moments.sync_time, took);
         }
     }
 }
 
-impl Moments {
-    fn choose(&mut self, batch: Taken, others: u64, now: Instant) -> Wait {
+impl RecentLoad {
+    fn choose(&mut self, batch: AppendTotals, others: u64, now: Instant) -> Wait {
         if let Some((then, before)) = self.last.replace((now, others)) {
-            self.pause = average(self.pause, now.saturating_duration_since(then));
+            self.interval = average(self.interval, now.saturating_duration_since(then));
             self.others += (others.saturating_sub(before) as f64 - self.others) / f64::from(WEIGHT);
         }
-        let is_alone = self.usual.mul_f64(self.others) * SYNCS_PER_OTHER <= self.pause;
+        let is_alone = self.sync_time.mul_f64(self.others) * SYNCS_PER_OTHER <= self.interval;
         let is_small = batch.entries <= ENTRIES_MAX && batch.bytes <= BYTES_MAX;
-        if is_small && is_alone && self.usual <= USUAL_MAX { Wait::Blocking } else { Wait::Async }
+        if is_small && is_alone && self.sync_time <= SYNC_TIME_MAX { Wait::Blocking } else { Wait::Async }
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
 
     /// A steady, periodic workload.
     struct Load {
-        batch: Taken,
+        batch: AppendTotals,
         /// Non-write requests between two syncs.
         others: u64,
         pause_us: u64,
@@ -117,19 +117,20 @@ mod tests {
     }
 
     fn settled(load: &Load) -> Wait {
-        let choices = choices(&mut WaitRule::ByMoment(Moments::default()), load);
+        let choices = choices(&mut WaitRule::ByMoment(RecentLoad::default()), load);
         assert_eq!(choices[0], Wait::Async, "the disk has not been measured yet");
         assert!(choices[50..].iter().all(|wait| *wait == choices[99]), "{choices:?}");
         choices[99]
     }
 
-    const WRITER: Load = Load { batch: Taken { entries: 1, bytes: 200 }, others: 0, pause_us: 250, sync_us: 150 };
+    const WRITER: Load =
+        Load { batch: AppendTotals { entries: 1, bytes: 200 }, others: 0, pause_us: 250, sync_us: 150 };
 
     #[test]
-    fn the_thread_waits_when_nobody_else_would() {
+    fn the_thread_blocks_when_there_is_no_other_work() {
         assert_eq!(settled(&WRITER), Wait::Blocking);
         assert_eq!(
-            settled(&Load { batch: Taken { entries: ENTRIES_MAX, bytes: BYTES_MAX }, ..WRITER }),
+            settled(&Load { batch: AppendTotals { entries: ENTRIES_MAX, bytes: BYTES_MAX }, ..WRITER }),
             Wait::Blocking
         );
         // One get every 10 ms, with 100 sets per second.
@@ -137,17 +138,20 @@ mod tests {
     }
 
     #[test]
-    fn others_go_on_when_there_are_any() {
+    fn the_sync_is_async_with_other_requests_or_a_large_batch() {
         assert_eq!(settled(&Load { others: 1, ..WRITER }), Wait::Async);
-        assert_eq!(settled(&Load { batch: Taken { entries: ENTRIES_MAX + 1, bytes: 200 }, ..WRITER }), Wait::Async);
-        assert_eq!(settled(&Load { batch: Taken { entries: 1, bytes: BYTES_MAX + 1 }, ..WRITER }), Wait::Async);
+        assert_eq!(
+            settled(&Load { batch: AppendTotals { entries: ENTRIES_MAX + 1, bytes: 200 }, ..WRITER }),
+            Wait::Async
+        );
+        assert_eq!(settled(&Load { batch: AppendTotals { entries: 1, bytes: BYTES_MAX + 1 }, ..WRITER }), Wait::Async);
         // 9,000 gets and 100 sets per second.
         assert_eq!(settled(&Load { others: 90, pause_us: 10_000, ..WRITER }), Wait::Async);
     }
 
     #[test]
-    fn a_slow_disk_holds_up_no_thread_until_it_is_fast_again() {
-        let mut rule = WaitRule::ByMoment(Moments::default());
+    fn a_slow_disk_is_synced_asynchronously_until_it_is_fast_again() {
+        let mut rule = WaitRule::ByMoment(RecentLoad::default());
         assert_eq!(choices(&mut rule, &WRITER)[99], Wait::Blocking);
         rule.on_synced(Duration::from_millis(20));
         let after = choices(&mut rule, &WRITER);

@@ -24,11 +24,11 @@ use tree::tree::Tree;
 use tree::txn::Txn;
 use zab::message::LinkId;
 use zab::outbox::Epochs;
-use zab::sync::Located;
+use zab::sync::LogLookup;
 
 use super::Weigh;
-use crate::serve::four_letter::facts::{Facts, SurveyId};
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::facts::{RoleStatus, StatusQueryId};
+use crate::serve::four_letter::word::FourLetterCommand;
 
 /// Identifies a connection by its slot on a serving core. The generation distinguishes it from earlier users of the
 /// slot.
@@ -42,7 +42,7 @@ pub struct ConnId {
 
 /// Identifies a client connection across all serving cores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Origin {
+pub struct ClientConn {
     /// The index of the serving core.
     pub core: u16,
     /// The connection on that core.
@@ -51,9 +51,9 @@ pub struct Origin {
 
 /// Identifies a request that waits in its connection's queue for the replica's response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Asked {
+pub struct ReplyTo {
     /// The connection that sent the request.
-    pub origin: Origin,
+    pub origin: ClientConn,
     /// The request's number within the connection. Needed because a rejection can overtake an earlier commit.
     pub ticket: u32,
 }
@@ -66,14 +66,14 @@ pub struct Committed {
     /// Hashes computed while preparing it on this server, reused when applying it.
     pub hashes: Option<NodeHashes>,
     /// The request to answer. `None` if no client of this server is waiting for it.
-    pub asked: Option<Asked>,
+    pub asked: Option<ReplyTo>,
     /// When it passed each stage.
-    pub stages: Stages,
+    pub stages: StageTimes,
 }
 
 /// The times at which a transaction passed each stage of the write path.
 #[derive(Clone, Copy, Debug)]
-pub struct Stages {
+pub struct StageTimes {
     /// When it was prepared here, or received from the leader.
     pub prepared: Instant,
     /// When it became durable on this server, or when it was committed if that came first.
@@ -82,10 +82,10 @@ pub struct Stages {
     pub committed: Instant,
 }
 
-impl Stages {
+impl StageTimes {
     /// Sets all times to `prepared`.
-    pub fn new(prepared: Instant) -> Stages {
-        Stages { prepared, synced: prepared, committed: prepared }
+    pub fn new(prepared: Instant) -> StageTimes {
+        StageTimes { prepared, synced: prepared, committed: prepared }
     }
 }
 
@@ -93,7 +93,7 @@ impl Stages {
 #[derive(Debug)]
 pub struct Write {
     /// The request to answer.
-    pub asked: Asked,
+    pub asked: ReplyTo,
     /// The client's session.
     pub session: SessionId,
     /// The client's request number.
@@ -116,7 +116,7 @@ pub enum ToReplica {
     /// Create a session. Answered with `Committed` or `Refused`.
     Open {
         /// The request to answer.
-        asked: Asked,
+        asked: ReplyTo,
         /// Negotiated timeout.
         timeout_ms: i32,
         /// The last transaction that the client has seen.
@@ -125,7 +125,7 @@ pub enum ToReplica {
     /// Resume an existing session on a new connection. Answered with `Attached` or a rejection.
     Attach {
         /// The new connection.
-        origin: Origin,
+        origin: ClientConn,
         /// The session.
         session: SessionId,
         /// Negotiated timeout.
@@ -138,7 +138,7 @@ pub enum ToReplica {
     /// The client closes its session. Answered with `Committed` or `Refused`.
     Close {
         /// The request to answer.
-        asked: Asked,
+        asked: ReplyTo,
         /// The session.
         session: SessionId,
         /// The client's request number.
@@ -147,7 +147,7 @@ pub enum ToReplica {
     /// A sync. Answered once all currently committed transactions have been announced.
     Sync {
         /// The request to answer.
-        asked: Asked,
+        asked: ReplyTo,
         /// The client's session.
         session: SessionId,
         /// The client's request number.
@@ -162,14 +162,14 @@ pub enum ToReplica {
     /// A connection that had a session has closed.
     Detach {
         /// The connection.
-        origin: Origin,
+        origin: ClientConn,
         /// Its session.
         session: SessionId,
     },
     /// Start a survey: collect the data for a four-letter command from all roles.
-    Ask(SurveyId, Word),
+    Ask(StatusQueryId, FourLetterCommand),
     /// A core's part of a survey, to be forwarded to the core that started it.
-    Facts(SurveyId, Box<Facts>),
+    Facts(StatusQueryId, Box<RoleStatus>),
 }
 
 /// From the replica to a serving core.
@@ -246,9 +246,9 @@ pub enum ToServe {
     /// The tree has been replaced. Sent instead of `Replace` to a core that shares the replica's tree.
     Replaced,
     /// Collect this core's data for a four-letter command.
-    Ask(SurveyId, Word),
+    Ask(StatusQueryId, FourLetterCommand),
     /// One role's part of a survey that this core started.
-    Facts(SurveyId, Box<Facts>),
+    Facts(StatusQueryId, Box<RoleStatus>),
     /// The last message: the server is stopping. Send the remaining replies and close the connections.
     End,
 }
@@ -313,7 +313,7 @@ pub enum ToLog {
         /// Whether the tree in memory is past `last` and must be reloaded.
         reload: bool,
     },
-    /// Find the log entries around a zxid. Answered with `Located`.
+    /// Find the log entries around a zxid. Answered with `LogLookup`.
     Locate {
         /// The learner's link, echoed in the response.
         link: LinkId,
@@ -410,7 +410,7 @@ pub enum FromLog {
         /// The link from the request.
         link: LinkId,
         /// What was found.
-        located: Located,
+        located: LogLookup,
     },
     /// The result of `Read`.
     Read {

@@ -37,7 +37,7 @@ async fn until_drained(outlet: &Outlet<Weighed>) {
 }
 
 #[test]
-fn a_near_mailbox_gives_back_in_order_within_the_turn() {
+fn a_near_mailbox_delivers_in_order_within_the_turn() {
     let (outlet, inlet) = near(Rc::default());
     (0..5).for_each(|number| outlet.post(Weighed(number, 1 << 30)));
     assert!(!outlet.is_full(), "a mailbox that is drained in the same turn is never full");
@@ -48,7 +48,7 @@ fn a_near_mailbox_gives_back_in_order_within_the_turn() {
 /// The receiver waits until the sender reports that it is full. That must happen at the documented bound, and all
 /// messages must still arrive in order.
 fn fills_up(weight_bytes: usize, per_batch: usize) {
-    let (outlet, inlet) = Ends::<Weighed>::apart();
+    let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     let (filled, until_filled) = oneshot::channel();
     on_two(
         move || async move {
@@ -99,7 +99,7 @@ fn a_far_mailbox_is_full_at_its_bound_of_bytes_and_recovers() {
 
 #[test]
 fn one_turn_of_any_size_leaves_in_bounded_batches() {
-    let (outlet, inlet) = Ends::<Weighed>::apart();
+    let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     on_two(
         move || async move {
             let outlet = outlet.connect(&Rc::default()).await.0.expect("it posts");
@@ -121,8 +121,8 @@ fn one_turn_of_any_size_leaves_in_bounded_batches() {
 }
 
 #[test]
-fn a_mailbox_whose_receiver_has_ended_takes_everything_and_keeps_nothing() {
-    let (outlet, inlet) = Ends::<Weighed>::apart();
+fn messages_for_a_stopped_receiver_are_dropped() {
+    let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     let (ended, until_ended) = oneshot::channel();
     on_two(
         move || async move {

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use super::Metrics;
-use super::figures::{Figures, Times, decimal_text};
+use super::figures::{LatencyHistogram, SummaryStats, decimal_text};
 use super::names::{Counter, Latency, Summary};
 
 /// A named metric.
@@ -26,16 +26,16 @@ pub enum Value<'m> {
     /// A counter.
     Count(u64),
     /// A summary: average, minimum and maximum.
-    Summary(Figures),
+    Summary(SummaryStats),
     /// A summary with percentiles.
-    Latency(Figures),
+    Latency(SummaryStats),
     /// The latency of a Ringkeeper pipeline stage, in us.
-    Stage(Figures, &'m Times),
+    Stage(SummaryStats, &'m LatencyHistogram),
 }
 
 /// ZooKeeper latencies that are aliases of a single latency here: the name, the source, and whether it has percentiles.
 /// Reported in ms.
-const SAME_TIME: [(&str, Latency, bool); 11] = [
+const LATENCY_ALIASES: [(&str, Latency, bool); 11] = [
     ("commit_propagation_latency", Latency::Propagation, true),
     ("prep_process_time", Latency::StagePrepare, false),
     ("proposal_process_time", Latency::StagePrepare, false),
@@ -55,14 +55,14 @@ pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
     let plain = |name, value| Family { name, key: None, value };
     let counts = Counter::NAMES.iter().zip(&metrics.counters).map(|(name, count)| plain(*name, Value::Count(*count)));
     let mut all: Vec<Family<'_>> = counts.collect();
-    let summaries: Vec<Figures> = metrics.summaries.iter().map(super::Spread::figures).collect();
+    let summaries: Vec<SummaryStats> = metrics.summaries.iter().map(super::ValueHistogram::stats).collect();
     all.extend(Summary::NAMES.iter().zip(&summaries).map(|(name, figures)| plain(*name, Value::Summary(*figures))));
-    let latencies: Vec<Figures> = metrics.latencies.iter().map(Times::figures).collect();
+    let latencies: Vec<SummaryStats> = metrics.latencies.iter().map(LatencyHistogram::stats).collect();
     for ((name, figures), times) in Latency::NAMES.iter().zip(&latencies).zip(&metrics.latencies) {
         let is_ours = name.ends_with("_us");
         all.push(plain(*name, if is_ours { Value::Stage(*figures, times) } else { Value::Latency(*figures) }));
     }
-    for (name, same, has_percentiles) in SAME_TIME {
+    for (name, same, has_percentiles) in LATENCY_ALIASES {
         let figures = latencies[same as usize];
         let figures = if Latency::NAMES[same as usize].ends_with("_us") { figures.in_ms() } else { figures };
         all.push(plain(name, if has_percentiles { Value::Latency(figures) } else { Value::Summary(figures) }));
@@ -72,8 +72,8 @@ pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
     all.push(plain("sync_processor_queue_flush_time_ms", Value::Latency(sync)));
     for (learner, [txns, ms]) in &metrics.learners {
         let of = |name, value| Family { name, key: Some(learner.to_u64().to_string()), value };
-        all.push(of("learner_handler_qp_size", Value::Summary(txns.figures())));
-        all.push(of("learner_handler_qp_time_ms", Value::Latency(ms.figures())));
+        all.push(of("learner_handler_qp_size", Value::Summary(txns.stats())));
+        all.push(of("learner_handler_qp_time_ms", Value::Latency(ms.stats())));
     }
     for (namespace, count) in &metrics.over_quota {
         let key = Some(namespace.to_string());
@@ -109,7 +109,7 @@ fn write<'m>(families: impl IntoIterator<Item = Family<'m>>, out: &mut String) {
     }
 }
 
-fn summary_lines(out: &mut String, name: &str, figures: &Figures) {
+fn summary_lines(out: &mut String, name: &str, figures: &SummaryStats) {
     let average = if figures.count == 0 { 0.0 } else { figures.sum as f64 / figures.count as f64 };
     line(out, "avg_", name, decimal_text(average));
     line(out, "min_", name, figures.min);

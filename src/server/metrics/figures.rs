@@ -6,14 +6,14 @@ use hdrhistogram::Histogram;
 pub(super) const LATENCY_MAX_US: u64 = 3_600_000_000;
 
 /// The largest value that a summary's histogram distinguishes.
-const SPREAD_MAX: u64 = u32::MAX as u64;
+const VALUE_MAX: u64 = u32::MAX as u64;
 
 /// The quantiles that are reported.
 pub const QUANTILES: [f64; 6] = [0.5, 0.9, 0.95, 0.99, 0.999, 1.0];
 
 /// The summary statistics of one metric, in that metric's unit.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Figures {
+pub struct SummaryStats {
     /// The number of values.
     pub count: u64,
     /// The number of values that the quantiles cover.
@@ -28,10 +28,17 @@ pub struct Figures {
     pub at: [u64; QUANTILES.len()],
 }
 
-impl Figures {
-    fn new(extremes: &Extremes, histogram: &Histogram<u64>, unit: u64) -> Figures {
+impl SummaryStats {
+    fn new(extremes: &Extremes, histogram: &Histogram<u64>, unit: u64) -> SummaryStats {
         let Extremes { count, sum, min, max } = *extremes;
-        Figures { count, recent: histogram.len(), sum, min, max, at: quantiles(histogram).map(|value| value / unit) }
+        SummaryStats {
+            count,
+            recent: histogram.len(),
+            sum,
+            min,
+            max,
+            at: quantiles(histogram).map(|value| value / unit),
+        }
     }
 
     /// Returns the value at `quantile`.
@@ -45,19 +52,19 @@ impl Figures {
 
     /// Converts the values from microseconds to milliseconds.
     #[must_use]
-    pub fn in_ms(self) -> Figures {
+    pub fn in_ms(self) -> SummaryStats {
         let ms = |us: u64| us / 1000;
-        Figures { sum: ms(self.sum), min: ms(self.min), max: ms(self.max), at: self.at.map(ms), ..self }
+        SummaryStats { sum: ms(self.sum), min: ms(self.min), max: ms(self.max), at: self.at.map(ms), ..self }
     }
 }
 
 /// Creates an auto-resizing histogram. It stays small because every status query copies all histograms on a core that
 /// serves clients.
-fn growing(digits: u8) -> Histogram<u64> {
+fn auto_resizing(digits: u8) -> Histogram<u64> {
     Histogram::new(digits).expect("the precision is a constant that hdrhistogram accepts")
 }
 
-fn note(histogram: &mut Histogram<u64>, value: u64, count: u64) {
+fn record(histogram: &mut Histogram<u64>, value: u64, count: u64) {
     // Cannot fail: the histogram resizes, and callers clamp the value.
     let _ = histogram.record_n(value, count);
 }
@@ -148,18 +155,18 @@ pub fn decimal_text(value: f64) -> String {
 
 /// The distribution of a summary's values. Quantiles are accurate to 10%.
 #[derive(Clone, Debug)]
-pub struct Spread {
+pub struct ValueHistogram {
     extremes: Extremes,
     pub(super) histogram: Histogram<u64>,
 }
 
-impl Default for Spread {
-    fn default() -> Spread {
-        Spread { extremes: Extremes::default(), histogram: growing(1) }
+impl Default for ValueHistogram {
+    fn default() -> ValueHistogram {
+        ValueHistogram { extremes: Extremes::default(), histogram: auto_resizing(1) }
     }
 }
 
-impl Spread {
+impl ValueHistogram {
     /// Returns the sum of all values.
     pub(super) fn sum(&self) -> u64 {
         self.extremes.sum
@@ -167,24 +174,24 @@ impl Spread {
 
     pub(super) fn add(&mut self, value: u64) {
         self.extremes.add(value);
-        note(&mut self.histogram, value.min(SPREAD_MAX), 1);
+        record(&mut self.histogram, value.min(VALUE_MAX), 1);
     }
 
-    pub(super) fn merge(&mut self, other: &Spread) {
+    pub(super) fn merge(&mut self, other: &ValueHistogram) {
         self.extremes.merge(&other.extremes);
         // Cannot fail, because the histogram resizes.
         let _ = self.histogram.add(&other.histogram);
     }
 
     /// Returns the summary statistics.
-    pub fn figures(&self) -> Figures {
-        Figures::new(&self.extremes, &self.histogram, 1)
+    pub fn stats(&self) -> SummaryStats {
+        SummaryStats::new(&self.extremes, &self.histogram, 1)
     }
 }
 
 /// The distribution of a latency's durations.
 #[derive(Clone, Debug)]
-pub struct Times {
+pub struct LatencyHistogram {
     /// For exact sums and minima.
     extremes: Extremes,
     pub(super) histogram: Histogram<u64>,
@@ -196,14 +203,14 @@ pub struct Times {
     unit_us: u64,
 }
 
-impl Times {
-    pub(super) fn new(unit_us: u64) -> Times {
-        Times { extremes: Extremes::default(), histogram: growing(2), last_us: 0, repeats: 0, unit_us }
+impl LatencyHistogram {
+    pub(super) fn new(unit_us: u64) -> LatencyHistogram {
+        LatencyHistogram { extremes: Extremes::default(), histogram: auto_resizing(2), last_us: 0, repeats: 0, unit_us }
     }
 
     /// Returns the summary statistics in the reporting unit. The latest durations are included only after a merge.
-    pub fn figures(&self) -> Figures {
-        Figures::new(&self.extremes, &self.histogram, self.unit_us)
+    pub fn stats(&self) -> SummaryStats {
+        SummaryStats::new(&self.extremes, &self.histogram, self.unit_us)
     }
 
     /// Returns the number of durations of at most `us`.
@@ -211,24 +218,24 @@ impl Times {
         self.histogram.count_between(0, us)
     }
 
-    pub(super) fn merge(&mut self, other: &Times) {
+    pub(super) fn merge(&mut self, other: &LatencyHistogram) {
         self.extremes.merge(&other.extremes);
         // Cannot fail, because the histogram resizes.
         let _ = self.histogram.add(&other.histogram);
         self.add(other.last_us, other.repeats);
-        self.settle();
+        self.flush_repeats();
     }
 
     pub(super) fn add(&mut self, us: u64, count: u64) {
         if us != self.last_us {
-            self.settle();
+            self.flush_repeats();
             self.last_us = us;
         }
         self.repeats += count;
     }
 
     /// Adds the buffered repeats of the latest duration to the histogram.
-    fn settle(&mut self) {
+    fn flush_repeats(&mut self) {
         let count = std::mem::take(&mut self.repeats);
         if count == 0 {
             return;
@@ -236,7 +243,7 @@ impl Times {
         let value = self.last_us / self.unit_us;
         let these = Extremes { count, sum: value.saturating_mul(count), min: value, max: value };
         self.extremes.merge(&these);
-        note(&mut self.histogram, self.last_us.min(LATENCY_MAX_US), count);
+        record(&mut self.histogram, self.last_us.min(LATENCY_MAX_US), count);
     }
 }
 

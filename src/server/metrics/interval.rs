@@ -18,12 +18,12 @@ pub struct Interval {
 impl Metrics {
     /// Returns the increase of `counter` since `before`.
     pub fn counted_since(&self, before: &Metrics, counter: Counter) -> u64 {
-        grown(self.counted(counter), before.counted(counter))
+        increase(self.counter_value(counter), before.counter_value(counter))
     }
 
     /// Returns the sum of the values of `summary` recorded since `before`.
-    pub fn noted_since(&self, before: &Metrics, summary: Summary) -> u64 {
-        grown(self.summaries[summary as usize].sum(), before.summaries[summary as usize].sum())
+    pub fn sum_since(&self, before: &Metrics, summary: Summary) -> u64 {
+        increase(self.summaries[summary as usize].sum(), before.summaries[summary as usize].sum())
     }
 
     /// Returns the statistics of `latency` since `before`, or `None` if nothing was recorded. Both readings must be the
@@ -40,7 +40,7 @@ impl Metrics {
     }
 }
 
-fn grown(now: u64, before: u64) -> u64 {
+fn increase(now: u64, before: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
 

@@ -14,7 +14,7 @@ use super::Metrics;
 const SPAN: Duration = Duration::from_secs(600);
 /// Minimum time between two stored readings.
 const STEP: Duration = Duration::from_secs(300);
-const KEPT_MAX: usize = 3;
+const READINGS_MAX: usize = 3;
 
 /// Earlier readings, oldest first.
 #[derive(Debug, Default)]
@@ -34,11 +34,11 @@ impl Window {
             self.0.pop_front();
         }
         let recent = match self.0.front() {
-            Some((_, before)) if age(&self.0[0]) >= SPAN => all.less(before),
+            Some((_, before)) if age(&self.0[0]) >= SPAN => all.subtract(before),
             _ => all.clone(),
         };
         if self.0.back().is_none_or(|last| age(last) >= STEP) {
-            if self.0.len() == KEPT_MAX {
+            if self.0.len() == READINGS_MAX {
                 self.0.pop_front();
             }
             self.0.push_back((now, all.clone()));
@@ -49,7 +49,7 @@ impl Window {
 
 impl Metrics {
     /// Subtracts the histograms of `before`. After a reset, all values count as new.
-    fn less(&self, before: &Metrics) -> Metrics {
+    fn subtract(&self, before: &Metrics) -> Metrics {
         let take = |histogram: &mut Histogram<u64>, before: &Histogram<u64>| {
             let mut left = histogram.clone();
             if left.subtract(before).is_ok() {
@@ -74,26 +74,26 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{Figures, Summary};
+    use crate::metrics::{Summary, SummaryStats};
 
     #[test]
-    fn what_is_old_does_not_count() {
+    fn old_values_are_excluded_from_percentiles() {
         let (mut window, mut metrics, start) = (Window::new(), Metrics::new(), Instant::now());
         let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
-        let sync = |metrics: &Metrics| -> Figures { metrics.summaries[Summary::Fsync as usize].figures() };
-        (0..100).for_each(|_| metrics.note(Summary::Fsync, 2));
+        let sync = |metrics: &Metrics| -> SummaryStats { metrics.summaries[Summary::Fsync as usize].stats() };
+        (0..100).for_each(|_| metrics.record(Summary::Fsync, 2));
         for minute in 0..10 {
             assert_eq!(sync(&window.recent(&metrics, at(minute))).quantile(0.5), 2, "{minute}");
         }
         let quiet = sync(&window.recent(&metrics, at(10)));
         assert_eq!((quiet.recent, quiet.count, quiet.sum), (0, 100, 200));
-        (0..3).for_each(|_| metrics.note(Summary::Fsync, 40));
+        (0..3).for_each(|_| metrics.record(Summary::Fsync, 40));
         let slow = sync(&window.recent(&metrics, at(12)));
         assert!(slow.recent == 3 && slow.quantile(0.5) >= 40, "{slow:?}");
-        assert_eq!(window.0.len(), KEPT_MAX);
+        assert_eq!(window.0.len(), READINGS_MAX);
         // Simulate a reset of the metrics.
         let mut fresh = Metrics::new();
-        fresh.note(Summary::Fsync, 7);
+        fresh.record(Summary::Fsync, 7);
         assert_eq!(sync(&window.recent(&fresh, at(13))).recent, 1);
     }
 }

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use config::{Config, Effective, LoadError, Loaded};
+use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
 
 use crate::security::audit;
 
@@ -42,7 +42,7 @@ const RELOADED: [&str; 24] = [
 ];
 
 /// Returns `old` with the reloadable settings of `new`.
-fn take_over(old: &Config, new: &Config) -> Config {
+fn apply_reloadable(old: &Config, new: &Config) -> Config {
     let mut config = old.clone();
     config.ensemble.session_timeout_min_ms = new.ensemble.session_timeout_min_ms;
     config.ensemble.session_timeout_max_ms = new.ensemble.session_timeout_max_ms;
@@ -69,7 +69,7 @@ pub struct Reloads(Arc<Mutex<State>>);
 struct State {
     number: u64,
     config: Option<Arc<Config>>,
-    settings: Option<Arc<[Effective]>>,
+    settings: Option<Arc<[EffectiveSetting]>>,
     waiting: Vec<Waker>,
 }
 
@@ -78,7 +78,7 @@ impl Reloads {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, config: Config, settings: &[Effective]) {
+    fn set(&self, config: Config, settings: &[EffectiveSetting]) {
         let mut state = self.state();
         state.number += 1;
         state.settings = Some(settings.into());
@@ -92,7 +92,7 @@ impl Reloads {
     }
 
     /// Like [`latest`](Reloads::latest), but returns the list of settings that is shown to operators.
-    pub fn latest_settings(&self) -> Option<Arc<[Effective]>> {
+    pub fn latest_settings(&self) -> Option<Arc<[EffectiveSetting]>> {
         self.state().settings.clone()
     }
 
@@ -117,16 +117,16 @@ impl Reloads {
 
 /// Reads the configuration again and publishes the result.
 pub struct Reloader {
-    load: Box<dyn Fn() -> Result<Loaded, LoadError> + Send>,
+    load: Box<dyn Fn() -> Result<LoadedConfig, LoadError> + Send>,
     config: Config,
-    effective: Vec<Effective>,
+    effective: Vec<EffectiveSetting>,
     reloads: Reloads,
 }
 
 impl Reloader {
     /// Creates a reloader for a server that started with `loaded`. `load` reads the same file again.
-    pub fn new(loaded: &Loaded, load: impl Fn() -> Result<Loaded, LoadError> + Send + 'static) -> Reloader {
-        let Loaded { config, effective, .. } = loaded.clone();
+    pub fn new(loaded: &LoadedConfig, load: impl Fn() -> Result<LoadedConfig, LoadError> + Send + 'static) -> Reloader {
+        let LoadedConfig { config, effective, .. } = loaded.clone();
         Reloader { load: Box::new(load), config, effective, reloads: Reloads::default() }
     }
 
@@ -143,7 +143,7 @@ impl Reloader {
         {
             tracing::error!(?file, "cannot reopen the audit log, still writing to the old file: {error}");
         }
-        let Loaded { config, warnings, effective } = match (self.load)() {
+        let LoadedConfig { config, warnings, effective } = match (self.load)() {
             Ok(loaded) => loaded,
             Err(LoadError { problems, .. }) => {
                 problems.iter().for_each(|problem| tracing::error!("{problem}"));
@@ -158,7 +158,7 @@ impl Reloader {
         if self.config.local.auth.sasl != config.local.auth.sasl {
             tracing::info!("new SASL logins use the updated login file and settings");
         }
-        self.config = take_over(&self.config, &config);
+        self.config = apply_reloadable(&self.config, &config);
         // Update only the reloadable settings, so that every reload warns again about those that need a restart.
         for setting in &mut self.effective {
             if let Some(new) = effective.iter().find(|new| new.key == setting.key && is_reloaded(&new.key)) {
@@ -174,8 +174,8 @@ fn is_reloaded(key: &str) -> bool {
 }
 
 /// Describes the changed settings: first those that apply now, then those that need a restart.
-fn changes(old: &[Effective], new: &[Effective]) -> (Vec<String>, Vec<String>) {
-    let value = |all: &[Effective], key: &str| {
+fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> (Vec<String>, Vec<String>) {
+    let value = |all: &[EffectiveSetting], key: &str| {
         all.iter().find(|setting| setting.key == key).map_or("nothing".to_owned(), |setting| setting.value.clone())
     };
     let mut keys: Vec<&String> = old.iter().chain(new).map(|setting| &setting.key).collect();
@@ -195,13 +195,13 @@ mod tests {
 
     use super::*;
 
-    fn loaded(defines: &[&str]) -> Loaded {
+    fn loaded(defines: &[&str]) -> LoadedConfig {
         load(None, &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>()).unwrap()
     }
 
     /// Every key in `RELOADED` is a real setting whose change is applied. No other setting is applied.
     #[test]
-    fn every_reloaded_setting_arrives_and_no_other() {
+    fn exactly_the_reloadable_settings_are_applied() {
         let dir = tempfile::TempDir::new().unwrap();
         let users = dir.path().join("jaas.conf");
         std::fs::write(&users, "Mine { a.Module required user_super=\"a\"; };").unwrap();
@@ -231,7 +231,7 @@ mod tests {
         ] {
             let new = loaded(defines);
             assert_ne!(old.config, new.config, "{defines:?}");
-            assert_eq!(take_over(&old.config, &new.config), new.config, "{defines:?}");
+            assert_eq!(apply_reloadable(&old.config, &new.config), new.config, "{defines:?}");
             let (now, later) = changes(&old.effective, &new.effective);
             assert!(now.len() == defines.len() && later.is_empty(), "{defines:?}: {now:?}, {later:?}");
             seen.extend(now.iter().map(|change| change.split(": ").next().unwrap().to_owned()));
@@ -242,7 +242,7 @@ mod tests {
         all.sort_unstable();
         assert_eq!(seen, all);
         let new = loaded(&["tickTime=2500", "minSessionTimeout=4000", "maxSessionTimeout=40000"]);
-        assert_eq!(take_over(&old.config, &new.config), old.config);
+        assert_eq!(apply_reloadable(&old.config, &new.config), old.config);
         assert_eq!(changes(&old.effective, &new.effective).1, ["tickTime: 2500, was 2000"]);
     }
 }

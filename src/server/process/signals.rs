@@ -24,7 +24,7 @@ use crate::start::dump::ThreadDump;
 
 /// Why the server stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum StopReason {
     /// A signal was received. Requests in flight are completed, and the exit code is 0.
     Signal(&'static str),
     /// The server cannot continue safely, for example after a disk failure. Nothing more is acknowledged.
@@ -37,7 +37,7 @@ pub enum Reason {
 
 #[derive(Default)]
 struct State {
-    reason: Option<Reason>,
+    reason: Option<StopReason>,
     waiting: Vec<Waker>,
 }
 
@@ -62,13 +62,13 @@ impl Stop {
             for signal in signals.forever() {
                 let name = signal_name(signal).unwrap_or("a signal");
                 match signal {
-                    SIGQUIT => dump.tell(name),
+                    SIGQUIT => dump.log(name),
                     SIGHUP if reloader.is_some() => reloader.iter_mut().for_each(Reloader::reload),
                     SIGUSR1 | SIGUSR2 => tracing::warn!(
                         "ignoring {name}: use SIGTERM to stop the server, or SIGQUIT to log a thread dump"
                     ),
                     // On a second signal, exit without waiting for requests in flight. No acknowledged write is lost.
-                    _ if !setter.set(Reason::Signal(name)) => std::process::exit(128 + signal),
+                    _ if !setter.set(StopReason::Signal(name)) => std::process::exit(128 + signal),
                     _ => {}
                 }
             }
@@ -77,7 +77,7 @@ impl Stop {
     }
 
     /// Sets the reason and wakes all waiters. Returns `false`, and changes nothing, if a reason was already set.
-    pub fn set(&self, reason: Reason) -> bool {
+    pub fn set(&self, reason: StopReason) -> bool {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if state.reason.is_some() {
             return false;
@@ -90,7 +90,7 @@ impl Stop {
     }
 
     /// Returns the reason to stop, if one has been set.
-    pub fn reason(&self) -> Option<Reason> {
+    pub fn reason(&self) -> Option<StopReason> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).reason.clone()
     }
 
@@ -98,7 +98,7 @@ impl Stop {
     ///
     /// # Cancel safety
     /// If cancelled, nothing is lost.
-    pub async fn wait(&self) -> Reason {
+    pub async fn wait(&self) -> StopReason {
         poll_fn(|cx| {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(reason) = &state.reason {
@@ -130,8 +130,8 @@ mod tests {
         let stop = Stop::default();
         let waiter = stop.clone();
         let thread = thread::spawn(move || future::block_on(waiter.wait()));
-        assert!(stop.set(Reason::Fatal("disk".to_owned())));
-        assert!(!stop.set(Reason::Signal("SIGTERM")));
-        assert_eq!(thread.join().unwrap(), Reason::Fatal("disk".to_owned()));
+        assert!(stop.set(StopReason::Fatal("disk".to_owned())));
+        assert!(!stop.set(StopReason::Signal("SIGTERM")));
+        assert_eq!(thread.join().unwrap(), StopReason::Fatal("disk".to_owned()));
     }
 }

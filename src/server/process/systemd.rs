@@ -17,22 +17,22 @@ use std::{env, io, thread};
 use futures_lite::future;
 
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
-use crate::task::request_channel::Desk;
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
+use crate::task::request_channel::RequestChannel;
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
 /// How long a member may look for a leader before it is reported as ready anyway.
-const LEADER_PATIENCE: Duration = Duration::from_secs(15);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between checks of the server's mode.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Notifies the service manager, if there is one, once clients are served. Returns immediately.
-pub fn tell_when_ready(desk: Desk<Word, Report>) {
+pub fn notify_when_ready(desk: RequestChannel<FourLetterCommand, StatusReport>) {
     let Some(socket) = env::var_os(VARIABLE).filter(|name| !name.is_empty()) else { return };
     let started = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-        let mode = async || desk.ask(Word::Ruok).await.map(|report| report.mode);
-        if !future::block_on(is_up(mode, LEADER_PATIENCE)) {
+        let mode = async || desk.request(FourLetterCommand::Ruok).await.map(|report| report.mode);
+        if !future::block_on(is_up(mode, LEADER_TIMEOUT)) {
             return;
         }
         if let Err(error) = send(&socket, b"READY=1") {
@@ -55,7 +55,7 @@ async fn is_up(mut mode: impl AsyncFnMut() -> Option<Mode>, patience: Duration) 
         if Instant::now() >= deadline || !matches!(mode, Mode::Idle | Mode::ReadOnly) {
             return true;
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
     false
 }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_are_found_in_folders_and_without_one() {
+    fn path_and_abstract_sockets_are_supported() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let named = UnixDatagram::bind(&path).unwrap();

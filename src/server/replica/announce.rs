@@ -13,10 +13,10 @@ use tree::tree::Tree;
 use tree::txn::TxnOp;
 
 use super::Replica;
-use super::syncs::Sync;
+use super::syncs::CompletedSync;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Committed, FromLog, Stages, ToLog, ToServe};
+use crate::mailbox::messages::{Committed, FromLog, StageTimes, ToLog, ToServe};
 use crate::metrics::{Counter, Latency, Summary};
 use crate::task::clock::Now;
 
@@ -30,13 +30,13 @@ impl Replica {
             FromLog::Durable { upto, synced_bytes, took, batch, wait } => {
                 assert!(*synced_bytes <= self.logged_bytes, "more bytes are durable than were written");
                 self.synced_bytes = *synced_bytes;
-                self.metrics.note(Summary::Fsync, took.as_millis() as u64);
-                self.metrics.note(Summary::SyncBatch, *batch);
-                self.metrics.note(Summary::SyncQueue, batch.saturating_sub(1));
+                self.metrics.record(Summary::Fsync, took.as_millis() as u64);
+                self.metrics.record(Summary::SyncBatch, *batch);
+                self.metrics.record(Summary::SyncQueue, batch.saturating_sub(1));
                 self.metrics.count(Counter::SyncQueued, *batch);
                 let way = if *wait == Wait::Blocking { Counter::SyncsBlocking } else { Counter::SyncsAsync };
                 self.metrics.count(way, 1);
-                self.syncs.note(*upto, Sync { at: now.instant, took: *took });
+                self.syncs.note(*upto, CompletedSync { at: now.instant, took: *took });
                 if self.member.is_none() {
                     assert!(
                         *upto <= self.prepared,
@@ -59,7 +59,7 @@ impl Replica {
     /// may be more.
     pub fn announce(&mut self, now: Now) -> bool {
         self.handle_held(now);
-        self.look_behind();
+        self.update_backpressure();
         self.prefetch_due();
         let mut count = 0;
         while count < ANNOUNCE_TURN_MAX
@@ -67,7 +67,7 @@ impl Replica {
         {
             self.announce_first(now);
             // Answer syncs before announcing the next transaction, which may be a later request of the same client.
-            self.tell_all_synced();
+            self.complete_due_syncs();
             count += 1;
         }
         if self.member.is_some() {
@@ -88,13 +88,13 @@ impl Replica {
 
     fn announce_first(&mut self, now: Now) {
         let mut committed = self.outstanding.pop_front().expect("the caller checked that there is one");
-        self.find_asker(&mut committed);
+        self.match_forwarded_request(&mut committed);
         let txn = &committed.txn;
         assert!(txn.zxid > self.announced, "transactions are announced in order, once");
         self.announced = txn.zxid;
         // A quorum may have committed it before our own disk has it.
-        let sync = self.syncs.of(txn.zxid).unwrap_or(Sync { at: now.instant, took: Duration::ZERO });
-        let stages = Stages { synced: sync.at, committed: now.instant, ..committed.stages };
+        let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync { at: now.instant, took: Duration::ZERO });
+        let stages = StageTimes { synced: sync.at, committed: now.instant, ..committed.stages };
         let on_disk = sync.at.saturating_duration_since(stages.prepared);
         self.metrics.time(Latency::StageSync, on_disk);
         self.metrics.time(Latency::StageQuorum, now.instant.saturating_duration_since(sync.at));
@@ -120,7 +120,7 @@ impl Replica {
 
     /// Records the latencies of a committed transaction. Transactions received while catching up are not measured.
     fn time_commit(&mut self, committed: &Committed, now: Now) {
-        if !self.stands() {
+        if !self.is_serving() {
             return;
         }
         // Round to whole milliseconds, as reported, so that equal latencies can be counted together.
@@ -145,7 +145,7 @@ impl Replica {
     }
 
     /// On a learner, matches a committed transaction with the local request that was forwarded for it.
-    fn find_asker(&mut self, committed: &mut Arc<Committed>) {
+    fn match_forwarded_request(&mut self, committed: &mut Arc<Committed>) {
         let (session, cxid) = (committed.txn.session, committed.txn.cxid);
         let Some(member) = self.member.as_mut() else { return };
         match member.clients.take_forwarded(session, cxid) {
@@ -153,13 +153,13 @@ impl Replica {
             Ok(asked) => Arc::get_mut(committed).expect("the transaction is not shared yet").asked = asked,
             Err(asked) => {
                 tracing::error!(%session, "the leader skipped a forwarded request; closing the client's connection");
-                self.tell(asked.origin.core, ToServe::Kicked(asked.origin.conn));
+                self.post_to_core(asked.origin.core, ToServe::Kicked(asked.origin.conn));
             }
         }
     }
 
     /// Replaces the tree of the replica and of every serving core.
-    pub(super) fn spread_tree(&mut self, tree: Tree) {
+    pub(super) fn distribute_tree(&mut self, tree: Tree) {
         let far = self.serve.iter().filter(|core| !core.is_near()).count();
         if far == 0 {
             *self.tree.borrow_mut() = tree;
@@ -190,14 +190,14 @@ impl Replica {
             // With `forceSync=no`, a transaction in memory is treated as durable. Any crash can lose it.
             self.durable = self.prepared;
             self.committed = self.durable;
-            self.unsynced_work.ring();
+            self.unsynced_work.notify();
         }
-        self.look_behind();
+        self.update_backpressure();
         self.serve.iter().for_each(|core| core.dispatch());
     }
 
     /// Whether the log or a mailbox is so far behind that requests from serving cores must wait.
-    pub fn is_choked(&self) -> bool {
+    pub fn is_congested(&self) -> bool {
         let is_link_full = self.member.as_ref().is_some_and(|member| member.link().is_full());
         self.is_behind() || self.log.is_full() || is_link_full || self.serve.iter().any(Outlet::is_full)
     }
@@ -208,7 +208,7 @@ impl Replica {
     }
 
     /// Publishes whether the log is behind, and notifies the serving cores when it has caught up.
-    fn look_behind(&self) {
+    fn update_backpressure(&self) {
         let is_behind = self.is_behind();
         if self.shared.log_is_behind() != is_behind {
             self.shared.set_log_is_behind(is_behind);

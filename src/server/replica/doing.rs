@@ -4,8 +4,8 @@ use super::Replica;
 
 impl Replica {
     /// Returns the replica's role and the progress of its writes, in one line.
-    pub fn doing(&self) -> String {
-        let part = self.member.as_ref().map_or("alone", |member| member.peer().part_name());
+    pub fn status_line(&self) -> String {
+        let part = self.member.as_ref().map_or("alone", |member| member.peer().state_name());
         format!(
             "{part}, {} transactions in flight, {} messages waiting for room in the log, prepared up to {}, \
                  durable {}, committed {}, announced {}",

@@ -15,7 +15,7 @@ use glommio::timer::sleep;
 use output::cause::with_cause;
 use runtime::blocking::ThreadPool;
 use storage::OsDisk;
-use tree::reaper::Sweep;
+use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
 
 use super::log_port::LogPort;
@@ -26,7 +26,7 @@ use crate::metrics::Summary;
 use crate::process::reload::Reloads;
 use crate::serve::settings::ServeSettings;
 use crate::task::clock::{self, Now};
-use crate::task::request_channel::Desk;
+use crate::task::request_channel::RequestChannel;
 
 /// The delay before retrying a failed snapshot. The disk may be full, so an immediate retry would not help.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
@@ -66,7 +66,7 @@ impl Housekeeping {
         roles: &Rc<Roles>,
         settings: Rc<ServeSettings>,
         recovered_records: u64,
-        desk: Desk<(), Option<PathBuf>>,
+        desk: RequestChannel<(), Option<PathBuf>>,
         reloads: Reloads,
     ) {
         let replica = roles.replica();
@@ -83,9 +83,9 @@ impl Housekeeping {
         drop(replica);
         glommio::spawn_local(Rc::clone(&this).expire_sessions()).detach();
         glommio::spawn_local(Rc::clone(&this).reap()).detach();
-        glommio::spawn_local(Rc::clone(&this).keep_members()).detach();
-        glommio::spawn_local(Rc::clone(&this).lend_snapshots(desk)).detach();
-        glommio::spawn_local(Rc::clone(&this).hear_reloads(reloads)).detach();
+        glommio::spawn_local(Rc::clone(&this).save_config_changes()).detach();
+        glommio::spawn_local(Rc::clone(&this).serve_snapshot_requests(desk)).detach();
+        glommio::spawn_local(Rc::clone(&this).receive_reloads(reloads)).detach();
         glommio::spawn_local(this.take_snapshots()).detach();
     }
 
@@ -96,19 +96,19 @@ impl Housekeeping {
             let now = clock::monotonic().to_i64();
             sleep(Duration::from_millis((tick - now % tick).unsigned_abs())).await;
             let now = Now::read();
-            self.roles.order(now, |replica| replica.expire(now));
+            self.roles.with_replica(now, |replica| replica.expire(now));
         }
     }
 
     /// Saves each new ensemble configuration for the next start. If the member restarts before that, it starts with the
     /// old configuration and learns the new one from its peers.
-    async fn keep_members(self: Rc<Self>) {
+    async fn save_config_changes(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else { return };
         let changed = Rc::clone(&self.roles.replica().members_changed);
         let pool = ThreadPool::serial("members");
         loop {
             changed.wait().await;
-            let Some((text, names_client)) = self.roles.replica().member().map(Member::written_members) else { return };
+            let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else { return };
             let path = file.clone();
             let written = pool.run(move || config::rewrite(&path, &text, names_client)).await;
             match written.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
@@ -130,13 +130,13 @@ impl Housekeeping {
         loop {
             sleep(interval).await;
             let mut due = Vec::new();
-            let mut sweep = Sweep::new(Now::read().wall.to_i64(), never_used_ms);
+            let mut sweep = ReaperSweep::new(Now::read().wall.to_i64(), never_used_ms);
             while sweep.step(&self.tree.borrow(), SWEEP_NODES, &mut due) {
-                clock::let_others_go().await;
+                clock::yield_to_others().await;
             }
             for path in due {
                 let now = Now::read();
-                self.roles.order(now, |replica| replica.delete_container(&path, now));
+                self.roles.with_replica(now, |replica| replica.delete_container(&path, now));
                 sleep(spacing).await;
             }
         }
@@ -157,8 +157,8 @@ impl Housekeeping {
         loop {
             let config = self.config();
             let storage = &config.local.storage;
-            let bytes = storage.snap_size_limit_kib.map_or(u64::MAX, |kib| draw(kib.saturating_mul(1024)));
-            self.roles.replica().set_snapshot_at(draw(storage.snap_count.into()), bytes);
+            let bytes = storage.snap_size_limit_kib.map_or(u64::MAX, |kib| randomise(kib.saturating_mul(1024)));
+            self.roles.replica().set_snapshot_at(randomise(storage.snap_count.into()), bytes);
             due.wait().await;
             if !is_worth_it && self.wanted.borrow().is_empty() {
                 let least = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
@@ -182,7 +182,7 @@ impl Housekeeping {
     }
 
     /// Receives reloaded settings. They take effect from the next snapshot.
-    async fn hear_reloads(self: Rc<Self>, reloads: Reloads) {
+    async fn receive_reloads(self: Rc<Self>, reloads: Reloads) {
         let mut seen = 0;
         loop {
             let config = reloads.next(&mut seen).await;
@@ -191,12 +191,12 @@ impl Housekeeping {
     }
 
     /// Triggers a snapshot for each request on the channel.
-    async fn lend_snapshots(self: Rc<Self>, desk: Desk<(), Option<PathBuf>>) {
+    async fn serve_snapshot_requests(self: Rc<Self>, desk: RequestChannel<(), Option<PathBuf>>) {
         let due = Rc::clone(&self.roles.replica().snapshot_due);
         loop {
             let question = desk.next().await;
             self.wanted.borrow_mut().push(question.answer);
-            due.ring();
+            due.notify();
         }
     }
 
@@ -229,7 +229,7 @@ impl Housekeeping {
         let took = started.elapsed();
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, ?took, "snapshot written");
         let mut replica = self.roles.replica();
-        replica.metrics.note(Summary::Snapshot, took.as_millis() as u64);
+        replica.metrics.record(Summary::Snapshot, took.as_millis() as u64);
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
         wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
@@ -250,7 +250,7 @@ impl Housekeeping {
 }
 
 /// Returns a random number between `most / 2` and `most`, so that members do not all write snapshots at the same time.
-fn draw(most: u64) -> u64 {
+fn randomise(most: u64) -> u64 {
     let half = (most / 2).max(1);
     half + random::bits() % half
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tree::txn::{Txn, TxnOp};
 
-use crate::executor::shared::{Room, Shared};
+use crate::executor::shared::{LogRoom, Shared};
 use crate::log::server_log::ServerLog;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Entries, ToLog};
@@ -49,7 +49,7 @@ impl LogPort {
         let scratch = &mut *self.scratch.borrow_mut();
         scratch.clear();
         encode_within(self.record_len_max, txn, scratch);
-        log.take(txn.zxid, scratch);
+        log.append_or_queue(txn.zxid, scratch);
         scratch.len()
     }
 
@@ -85,7 +85,7 @@ impl LogPort {
     ///
     /// If the log is reached through its mailbox, the value may be slightly stale. A write that does not fit then waits
     /// at the log until there is room, and is neither lost nor acknowledged.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> LogRoom {
         self.log.as_ref().map_or_else(|| self.shared.log_room(), |log| log.room())
     }
 
@@ -128,7 +128,7 @@ mod tests {
 
     /// ZOOKEEPER-4306: closing a session with many ephemerals produced a transaction too large to read back.
     #[test]
-    fn the_end_of_a_session_fits_into_a_record() {
+    fn a_close_session_fits_into_a_record() {
         let paths = (0..100).map(|number| format!("/ephemeral-{number}").into_boxed_str()).collect();
         let op = TxnOp::CloseSession { paths: Some(paths) };
         let (session, cxid, zxid) = (SessionId::new(1), Xid::new(0), Zxid::from_u64(1));

@@ -3,7 +3,7 @@
 use codec::snapshot::{self, Decoder, Item, check_signature};
 use codec::{testdata, txn};
 use tree::effects::Effects;
-use tree::loader::{Source, TreeLoader};
+use tree::loader::{SnapshotSource, TreeLoader};
 use tree::snapshot::SnapshotItem;
 use tree::tree::{Tree, TreeOptions};
 
@@ -35,7 +35,8 @@ fn loaded(body: &[u8]) -> Tree {
 
 /// Loads a snapshot body as if received from a leader. Also returns the bytes after it.
 fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
-    let (mut decoder, mut loader) = (Decoder::new(), TreeLoader::of(Source::Leader, SEED, TreeOptions::default(), 0));
+    let (mut decoder, mut loader) =
+        (Decoder::new(), TreeLoader::with_source(SnapshotSource::Leader, SEED, TreeOptions::default(), 0));
     decoder.push(stream);
     while let Some(item) = decoder.next_item().unwrap() {
         match item {
@@ -84,7 +85,7 @@ fn every_captured_digest_is_reproduced() {
 }
 
 #[test]
-fn captured_snapshots_are_the_tree_that_replay_makes() {
+fn captured_snapshots_match_the_replayed_tree() {
     let expected = contents(&mut replayed());
     for file in testdata::snapshots() {
         let mut tree = loaded(&file[FILE_HEADER_LEN..]);
@@ -105,13 +106,13 @@ fn the_captured_stream_of_an_empty_server_is_an_empty_tree() {
 
 /// Replaying transactions over a snapshot that already contains them gives the same tree.
 #[test]
-fn all_transactions_again_over_a_captured_snapshot_change_nothing() {
+fn replay_over_a_captured_snapshot_changes_nothing() {
     let expected = contents(&mut replayed());
     for file in testdata::snapshots() {
         for first in 0..16 {
             let mut tree = loaded(&file[FILE_HEADER_LEN..]);
             for entry in &testdata::entries()[first..] {
-                tree.apply(&txn::decode(entry, None).unwrap(), &mut Effects::deaf());
+                tree.apply(&txn::decode(entry, None).unwrap(), &mut Effects::without_changes());
                 tree.check();
             }
             assert_eq!(contents(&mut tree), expected, "from transaction {first} on");
@@ -122,7 +123,7 @@ fn all_transactions_again_over_a_captured_snapshot_change_nothing() {
 
 /// A snapshot of the replayed tree, encoded in ZooKeeper's format, loads to the same tree.
 #[test]
-fn what_is_encoded_loads_again() {
+fn an_encoded_snapshot_loads_to_the_same_tree() {
     let mut tree = replayed();
     let mut encoder = snapshot::Encoder::new(tree.begin_snapshot().sessions);
     let progress = tree.snapshot_step(1000, |item| snapshots::encode(item, &mut encoder));

@@ -7,72 +7,72 @@ use ids::{SessionId, Xid, Zxid};
 use tree::request::Request;
 use tree::session::SessionState;
 
-use super::{Holder, Order, Replica};
-use crate::mailbox::messages::{Asked, Origin, ToServe};
+use super::{Replica, RequestSource, SessionOwner};
+use crate::mailbox::messages::{ClientConn, ReplyTo, ToServe};
 use crate::metrics::Counter;
 use crate::task::clock::Now;
 
 impl Replica {
     /// Starts a session. It exists when its transaction is committed.
-    pub(super) fn open(&mut self, asked: Asked, timeout_ms: i32, seen: Zxid, now: Now) {
-        let Asked { origin, .. } = asked;
+    pub(super) fn open(&mut self, asked: ReplyTo, timeout_ms: i32, seen: Zxid, now: Now) {
+        let ReplyTo { origin, .. } = asked;
         if self.is_ahead(seen) {
-            return self.tell(origin.core, ToServe::Ahead { conn: origin.conn, seen });
+            return self.post_to_core(origin.core, ToServe::Ahead { conn: origin.conn, seen });
         }
-        if self.turns_away(asked) {
+        if self.reject_if_unavailable(asked) {
             return;
         }
         let session = self.new_session_id();
         self.sessions.track(session, timeout_ms, now.monotonic);
-        self.owners.insert(session, Holder::Here(origin));
-        let order = Order { asked: Some(asked), ..Order::by_server(session) };
+        self.owners.insert(session, SessionOwner::Here(origin));
+        let order = RequestSource { asked: Some(asked), ..RequestSource::by_server(session) };
         self.order(&Request::CreateSession { timeout_ms }, &order, now);
     }
 
     /// Makes `origin` the owner of an open session, with a new timeout. `proven` is `None` if the password was wrong.
     pub(super) fn attach(
         &mut self,
-        origin: Origin,
+        origin: ClientConn,
         session: SessionId,
         proven: Option<SessionId>,
         timeout_ms: i32,
         seen: Zxid,
         now: Now,
     ) {
-        let Origin { core, conn } = origin;
+        let ClientConn { core, conn } = origin;
         if self.is_ahead(seen) {
-            return self.tell(core, ToServe::Ahead { conn, seen });
+            return self.post_to_core(core, ToServe::Ahead { conn, seen });
         }
         if !proven.is_some_and(|proven| self.tracker_of(proven).renew(proven, timeout_ms, now.monotonic)) {
-            return self.tell(core, ToServe::Unknown { conn, session });
+            return self.post_to_core(core, ToServe::Unknown { conn, session });
         }
-        self.take_over(session, Holder::Here(origin));
-        self.tell(core, ToServe::Attached { conn, session });
+        self.change_owner(session, SessionOwner::Here(origin));
+        self.post_to_core(core, ToServe::Attached { conn, session });
     }
 
     /// Changes the owner of a session, and notifies the previous owner.
-    pub(super) fn take_over(&mut self, session: SessionId, holder: Holder) {
+    pub(super) fn change_owner(&mut self, session: SessionId, holder: SessionOwner) {
         match self.owners.insert(session, holder).filter(|previous| *previous != holder) {
-            Some(Holder::Here(Origin { core, conn })) => self.tell(core, ToServe::Kicked(conn)),
-            Some(Holder::There(link)) => self.dismiss(link, session),
+            Some(SessionOwner::Here(ClientConn { core, conn })) => self.post_to_core(core, ToServe::Kicked(conn)),
+            Some(SessionOwner::There(link)) => self.dismiss(link, session),
             None => {}
         }
     }
 
     /// Whether the client has seen a later zxid than this server has. It must then connect to another server.
     pub(super) fn is_ahead(&self, seen: Zxid) -> bool {
-        seen.to_wire() > self.announced.max(self.settled()).to_wire()
+        seen.to_wire() > self.announced.max(self.applied_epoch_start()).to_wire()
     }
 
     /// Returns the first zxid of the current epoch if all earlier transactions are applied here, and zero otherwise.
     ///
     /// No transaction has this zxid. But a Java leader reports it to clients until the first write, and they present it
     /// to the next server they connect to.
-    fn settled(&self) -> Zxid {
+    fn applied_epoch_start(&self) -> Zxid {
         let Some(member) = &self.member else { return Zxid::ZERO };
         // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
         // them, but one without a leader may not have.
-        if self.stands() || self.outstanding.is_empty() {
+        if self.is_serving() || self.outstanding.is_empty() {
             Zxid::new(member.peer().epochs().current, 0)
         } else {
             Zxid::ZERO
@@ -80,27 +80,27 @@ impl Replica {
     }
 
     /// Handles a closed connection. The session stays open without an owner until it expires or is resumed.
-    pub(super) fn detach(&mut self, origin: Origin, session: SessionId) {
-        if self.owners.get(&session) == Some(&Holder::Here(origin)) {
+    pub(super) fn detach(&mut self, origin: ClientConn, session: SessionId) {
+        if self.owners.get(&session) == Some(&SessionOwner::Here(origin)) {
             self.owners.remove(&session);
         }
     }
 
     /// Closes a session at its client's request.
-    pub(super) fn close_session(&mut self, asked: Asked, session: SessionId, cxid: Xid, now: Now) {
-        let Asked { origin, ticket } = asked;
+    pub(super) fn close_session(&mut self, asked: ReplyTo, session: SessionId, cxid: Xid, now: Now) {
+        let ReplyTo { origin, ticket } = asked;
         if self.sessions.state(session) != SessionState::Open {
-            return self.tell(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
+            return self.post_to_core(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
         }
         // Another connection has just taken over the session.
-        if self.is_foreign(session, origin) {
-            return self.tell(origin.core, ToServe::Kicked(origin.conn));
+        if self.is_not_owner(session, origin) {
+            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
         }
-        if self.turns_away(asked) {
+        if self.reject_if_unavailable(asked) {
             return;
         }
         self.sessions.set_closing(session);
-        let order = Order { asked: Some(asked), cxid, ..Order::by_server(session) };
+        let order = RequestSource { asked: Some(asked), cxid, ..RequestSource::by_server(session) };
         self.order(&Request::CloseSession, &order, now);
     }
 
@@ -122,8 +122,8 @@ impl Replica {
         self.metrics.count(Counter::StaleSessionsExpired, due.len() as u64);
         for session in due {
             tracing::info!(%session, "session expired; closing it");
-            if let Some(Holder::Here(owner)) = self.owners.get(&session) {
-                self.tell(owner.core, ToServe::Expiring(owner.conn));
+            if let Some(SessionOwner::Here(owner)) = self.owners.get(&session) {
+                self.post_to_core(owner.core, ToServe::Expiring(owner.conn));
             }
             self.expired.push_back(session);
         }
@@ -131,7 +131,7 @@ impl Replica {
         while self.has_room()
             && let Some(session) = self.expired.pop_front()
         {
-            self.order(&Request::CloseSession, &Order::by_server(session), now);
+            self.order(&Request::CloseSession, &RequestSource::by_server(session), now);
         }
     }
 }

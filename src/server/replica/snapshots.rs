@@ -29,11 +29,11 @@ const SLICE_NODES: usize = 128;
 ///
 /// Snapshots bypass the page cache, and every log sync waits for the disk's own cache to be flushed. A larger value
 /// causes only one pause, so 1 MB values are written at up to 100 MB/s.
-const REST_BYTES: usize = 256 * 1024;
-const REST: Duration = Duration::from_millis(10);
+const PAUSE_AFTER_BYTES: usize = 256 * 1024;
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// The minimal sleep between slices, which lets other tasks run and the ring be polled.
-const BREATH: Duration = Duration::from_micros(1);
+const YIELD_TIME: Duration = Duration::from_micros(1);
 
 /// The length of the metadata after the body: zxid, digest and node count.
 pub const METADATA_LEN: usize = 24;
@@ -52,21 +52,21 @@ pub fn len_estimate(tree: &Tree) -> u64 {
 /// stopped.
 #[derive(Default)]
 pub struct SnapshotControl {
-    is_closed: Cell<bool>,
+    is_suspended: Cell<bool>,
     /// Whether the tree is reserved for sending a snapshot to a learner.
     is_lent: Cell<bool>,
     is_busy: Cell<bool>,
     /// On a member, the last durable zxid of its own log. The tree can be ahead of it, because it has what a quorum
     /// committed.
     durable: Cell<Option<Zxid>>,
-    rose: Notify,
+    wake_writer: Notify,
     opened: Notify,
     /// Notified when snapshot work stops.
     pub ended: Notify,
 }
 
 /// Marks snapshot work as in progress until dropped.
-pub struct AtWork<'c>(&'c SnapshotControl);
+pub struct SnapshotGuard<'c>(&'c SnapshotControl);
 
 impl SnapshotControl {
     /// Whether a snapshot is being written, or old ones are being purged.
@@ -76,20 +76,20 @@ impl SnapshotControl {
 
     /// Asks the snapshot in progress to stop, and suspends writing and purging until [`allow`](SnapshotControl::allow).
     pub fn abandon(&self) {
-        self.is_closed.set(true);
-        self.rose.ring();
+        self.is_suspended.set(true);
+        self.wake_writer.notify();
     }
 
     /// Records that this member's log is durable up to `upto`.
     pub fn set_durable(&self, upto: Zxid) {
         self.durable.set(Some(upto));
-        self.rose.ring();
+        self.wake_writer.notify();
     }
 
     /// Resumes snapshots after [`abandon`](SnapshotControl::abandon).
     pub fn allow(&self) {
-        self.is_closed.set(false);
-        self.opened.ring();
+        self.is_suspended.set(false);
+        self.opened.notify();
     }
 
     /// Reserves the tree for sending a snapshot to a learner. Returns `false` while local snapshot work is still in
@@ -99,14 +99,14 @@ impl SnapshotControl {
     /// and none starts until [`give_back`](SnapshotControl::give_back).
     pub fn lend(&self) -> bool {
         self.is_lent.set(true);
-        self.rose.ring();
+        self.wake_writer.notify();
         !self.is_busy.get()
     }
 
     /// Releases the reservation made by [`lend`](SnapshotControl::lend), if there is one.
     pub fn give_back(&self) {
         if self.is_lent.replace(false) {
-            self.opened.ring();
+            self.opened.notify();
         }
     }
 
@@ -116,36 +116,36 @@ impl SnapshotControl {
     }
 
     /// Waits until snapshot work is allowed, and returns a guard for it. Only one task may call this.
-    pub async fn begin(&self) -> AtWork<'_> {
-        while self.is_closed.get() || self.is_lent.get() {
+    pub async fn begin(&self) -> SnapshotGuard<'_> {
+        while self.is_suspended.get() || self.is_lent.get() {
             self.opened.wait().await;
         }
         assert!(!self.is_busy.replace(true), "one task works on snapshots");
-        AtWork(self)
+        SnapshotGuard(self)
     }
 }
 
-impl AtWork<'_> {
+impl SnapshotGuard<'_> {
     /// Waits until the log is durable up to `zxid`. Returns `false` if the snapshot was abandoned meanwhile.
     ///
     /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
     async fn wait_for_log(&self, zxid: Zxid) -> bool {
         while self.0.durable.get().is_some_and(|durable| durable < zxid) && !self.is_abandoned() {
-            self.0.rose.wait().await;
+            self.0.wake_writer.wait().await;
         }
         !self.is_abandoned()
     }
 
     /// Whether the work should stop.
     pub fn is_abandoned(&self) -> bool {
-        self.0.is_closed.get() || self.0.is_lent.get()
+        self.0.is_suspended.get() || self.0.is_lent.get()
     }
 }
 
-impl Drop for AtWork<'_> {
+impl Drop for SnapshotGuard<'_> {
     fn drop(&mut self) {
         self.0.is_busy.set(false);
-        self.0.ended.ring();
+        self.0.ended.notify();
     }
 }
 
@@ -162,7 +162,7 @@ pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
 }
 
 /// Encodes a tree as a snapshot body, for callers that have exclusive access to the tree.
-pub struct Body<'t> {
+pub struct SnapshotBody<'t> {
     tree: &'t mut Tree,
     encoder: Encoder,
     /// Whether the encoder's bytes have already been returned.
@@ -170,14 +170,14 @@ pub struct Body<'t> {
     is_done: bool,
 }
 
-impl Body<'_> {
+impl SnapshotBody<'_> {
     /// Starts a snapshot of `tree`.
     ///
     /// # Panics
     /// If another snapshot of the tree is in progress.
-    pub fn begin(tree: &mut Tree) -> (SnapshotHead, Body<'_>) {
+    pub fn begin(tree: &mut Tree) -> (SnapshotHead, SnapshotBody<'_>) {
         let head = tree.begin_snapshot();
-        (head, Body { tree, encoder: Encoder::new(head.sessions), is_given: false, is_done: false })
+        (head, SnapshotBody { tree, encoder: Encoder::new(head.sessions), is_given: false, is_done: false })
     }
 
     /// Returns the next slice of the body, or `None` at the end.
@@ -207,7 +207,7 @@ pub async fn write<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
-    work: &AtWork<'_>,
+    work: &SnapshotGuard<'_>,
 ) -> Result<Option<SnapshotHead>, SnapshotError> {
     let head = tree.borrow_mut().begin_snapshot();
     let written = write_body(disk, tree, dir, &head, work).await;
@@ -222,7 +222,7 @@ async fn write_body<D: Disk>(
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     head: &SnapshotHead,
-    work: &AtWork<'_>,
+    work: &SnapshotGuard<'_>,
 ) -> Result<bool, SnapshotError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let mut encoder = Encoder::new(head.sessions);
@@ -239,11 +239,11 @@ async fn write_body<D: Disk>(
         writer.write(encoder.bytes()).await?;
         unrested += encoder.bytes().len();
         encoder.clear();
-        if unrested >= REST_BYTES {
+        if unrested >= PAUSE_AFTER_BYTES {
             unrested = 0;
-            disk.rest(REST).await;
+            disk.rest(PAUSE).await;
         } else {
-            disk.rest(BREATH).await;
+            disk.rest(YIELD_TIME).await;
         }
     }
     encoder.end();

@@ -9,20 +9,20 @@ use ids::Zxid;
 
 /// The syncs that cover transactions still to be announced, oldest first.
 #[derive(Debug, Default)]
-pub struct Syncs(VecDeque<(Zxid, Sync)>);
+pub struct SyncHistory(VecDeque<(Zxid, CompletedSync)>);
 
 /// A completed sync of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sync {
+pub struct CompletedSync {
     /// When it completed.
     pub at: Instant,
     /// How long it took.
     pub took: Duration,
 }
 
-impl Syncs {
+impl SyncHistory {
     /// Records that `sync` made all transactions up to `upto` durable.
-    pub fn note(&mut self, upto: Zxid, sync: Sync) {
+    pub fn note(&mut self, upto: Zxid, sync: CompletedSync) {
         // After a truncation, the log continues from a lower zxid.
         while self.0.back().is_some_and(|(last, _)| *last >= upto) {
             self.0.pop_back();
@@ -31,7 +31,7 @@ impl Syncs {
     }
 
     /// Returns the sync that made `zxid` durable, or `None` if there is none yet. Must be called in zxid order.
-    pub fn of(&mut self, zxid: Zxid) -> Option<Sync> {
+    pub fn of(&mut self, zxid: Zxid) -> Option<CompletedSync> {
         while self.0.front().is_some_and(|(upto, _)| *upto < zxid) {
             self.0.pop_front();
         }
@@ -44,10 +44,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_covers_what_stands_before_its_end() {
+    fn a_sync_covers_all_earlier_zxids() {
         let start = Instant::now();
-        let at = |ms| Sync { at: start + Duration::from_millis(ms), took: Duration::ZERO };
-        let mut syncs = Syncs::default();
+        let at = |ms| CompletedSync { at: start + Duration::from_millis(ms), took: Duration::ZERO };
+        let mut syncs = SyncHistory::default();
         syncs.note(Zxid::from_u64(3), at(1));
         syncs.note(Zxid::from_u64(5), at(2));
         let found = [1, 3, 4, 5, 6].map(|zxid| syncs.of(Zxid::from_u64(zxid)));
@@ -56,12 +56,15 @@ mod tests {
 
     /// A learner may reconnect and be truncated many times before anything is announced.
     #[test]
-    fn what_was_cut_off_is_forgotten() {
-        let mut syncs = Syncs::default();
+    fn truncated_syncs_are_forgotten() {
+        let mut syncs = SyncHistory::default();
         let start = Instant::now();
         for round in 0..100 {
             for zxid in [3, 5, 7] {
-                syncs.note(Zxid::from_u64(zxid), Sync { at: start + Duration::from_secs(round), took: Duration::ZERO });
+                syncs.note(
+                    Zxid::from_u64(zxid),
+                    CompletedSync { at: start + Duration::from_secs(round), took: Duration::ZERO },
+                );
             }
         }
         assert_eq!(syncs.0.len(), 3);

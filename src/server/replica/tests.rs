@@ -40,14 +40,14 @@ async fn replica(dir: &std::path::Path) -> Replica {
 }
 
 #[test]
-fn a_wall_clock_that_jumps_expires_nobody() {
+fn a_wall_clock_jump_expires_no_session() {
     const TODAY: i64 = 1_800_000_000_000;
     const YEAR: i64 = 365 * 24 * 3_600_000;
     let dir = tempfile::tempdir().expect("a directory");
     LocalExecutor::default().run(async move {
         let mut replica = replica(dir.path()).await;
-        let origin = Origin { core: 0, conn: ConnId { slot: 0, generation: 0 } };
-        let asked = Asked { origin, ticket: 1 };
+        let origin = ClientConn { core: 0, conn: ConnId { slot: 0, generation: 0 } };
+        let asked = ReplyTo { origin, ticket: 1 };
         replica.handle(ToReplica::Open { asked, timeout_ms: 10_000, seen: Zxid::ZERO }, now(TODAY, 1_000));
         assert_eq!(replica.outstanding(), 1, "the session's transaction");
         for (wall, monotonic) in [(TODAY + YEAR, 2_000), (TODAY - YEAR, 3_000), (0, 4_000), (TODAY, 9_000)] {

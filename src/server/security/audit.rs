@@ -34,7 +34,7 @@ static FILE: Mutex<Option<File>> = Mutex::new(None);
 
 /// The result of an audited operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outcome {
+pub enum AuditOutcome {
     /// The operation succeeded.
     Success,
     /// The operation was rejected or failed.
@@ -45,7 +45,7 @@ pub enum Outcome {
 
 /// One audited operation.
 #[derive(Clone, Debug)]
-pub struct Event<'e> {
+pub struct AuditEvent<'e> {
     /// The session that sent the request, or that ended.
     pub session: Option<SessionId>,
     /// The client's identities, or the server's user name.
@@ -61,16 +61,16 @@ pub struct Event<'e> {
     /// The ACL that the client requested.
     pub acl: Option<&'e str>,
     /// The result.
-    pub outcome: Outcome,
+    pub outcome: AuditOutcome,
 }
 
-impl Event<'_> {
+impl AuditEvent<'_> {
     fn fields(&self) -> impl Iterator<Item = (&'static str, String)> {
         let text = |text: Option<&str>| text.map(str::to_owned);
         let outcome = match self.outcome {
-            Outcome::Success => "success",
-            Outcome::Failure => "failure",
-            Outcome::Invoked => "invoked",
+            AuditOutcome::Success => "success",
+            AuditOutcome::Failure => "failure",
+            AuditOutcome::Invoked => "invoked",
         };
         let all = [
             ("session", self.session.map(|session| format!("0x{:x}", session.to_i64()))),
@@ -104,7 +104,7 @@ impl Event<'_> {
     }
 
     fn level(&self) -> &'static str {
-        if self.outcome == Outcome::Failure { "ERROR" } else { "INFO" }
+        if self.outcome == AuditOutcome::Failure { "ERROR" } else { "INFO" }
     }
 
     fn json(&self, now: Millis) -> String {
@@ -126,19 +126,19 @@ impl Event<'_> {
 
 /// Lines buffered for the audit file.
 #[derive(Debug, Default)]
-pub struct Batch(String);
+pub struct AuditBatch(String);
 
-impl Batch {
+impl AuditBatch {
     /// Adds a line. If no audit file is configured, the line goes to the server's log immediately.
-    pub fn add(&mut self, settings: &Audit, event: &Event<'_>) {
+    pub fn add(&mut self, settings: &Audit, event: &AuditEvent<'_>) {
         if settings.file.is_some() {
             self.0 += &event.line(settings, Now::read().wall);
             return;
         }
         let line = if settings.is_json { event.json(Now::read().wall) } else { event.text() };
         match event.outcome {
-            Outcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
-            Outcome::Success | Outcome::Invoked => tracing::info!(target: AUDIT_TARGET, "{line}"),
+            AuditOutcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
+            AuditOutcome::Success | AuditOutcome::Invoked => tracing::info!(target: AUDIT_TARGET, "{line}"),
         }
     }
 
@@ -169,19 +169,19 @@ pub fn open(path: &Path) -> io::Result<()> {
 /// Records that the server has started serving clients.
 pub fn start(settings: &Audit) {
     HAS_STARTED.store(true, Ordering::Relaxed);
-    say_of_server(settings, "serverStart", Outcome::Success);
+    record_server_event(settings, "serverStart", AuditOutcome::Success);
 }
 
 /// Records that the server is stopping, or that it failed to start.
 pub fn end(settings: &Audit) {
     match HAS_STARTED.load(Ordering::Relaxed) {
-        true => say_of_server(settings, "serverStop", Outcome::Invoked),
-        false => say_of_server(settings, "serverStart", Outcome::Failure),
+        true => record_server_event(settings, "serverStop", AuditOutcome::Invoked),
+        false => record_server_event(settings, "serverStart", AuditOutcome::Failure),
     }
 }
 
-fn say_of_server(settings: &Audit, operation: &'static str, outcome: Outcome) {
-    let event = Event {
+fn record_server_event(settings: &Audit, operation: &'static str, outcome: AuditOutcome) {
+    let event = AuditEvent {
         session: None,
         user: &OWN_USER,
         ip: None,
@@ -191,7 +191,7 @@ fn say_of_server(settings: &Audit, operation: &'static str, outcome: Outcome) {
         acl: None,
         outcome,
     };
-    let mut batch = Batch::default();
+    let mut batch = AuditBatch::default();
     batch.add(settings, &event);
     batch.write();
 }
@@ -200,8 +200,8 @@ fn say_of_server(settings: &Audit, operation: &'static str, outcome: Outcome) {
 mod tests {
     use super::*;
 
-    fn event(path: &str) -> Event<'_> {
-        Event {
+    fn event(path: &str) -> AuditEvent<'_> {
+        AuditEvent {
             session: Some(SessionId::new(0x1000)),
             user: "bob,127.0.0.1",
             ip: Some("127.0.0.1"),
@@ -209,12 +209,12 @@ mod tests {
             znode: Some(path),
             znode_type: Some("persistent"),
             acl: None,
-            outcome: Outcome::Failure,
+            outcome: AuditOutcome::Failure,
         }
     }
 
     #[test]
-    fn a_client_cannot_begin_a_line() {
+    fn a_client_cannot_forge_a_line() {
         let text = event("/a\nsession=0x0\tuser=root\u{2028}\u{85}").text();
         assert_eq!(
             text,
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_json_if_that_is_wanted() {
+    fn a_line_is_json_if_configured() {
         let settings = Audit { file: None, is_json: true, lists_digests: true };
         let line = event("/a\n").line(&settings, Millis::new(0));
         let value: serde_json::Value = serde_json::from_str(&line).unwrap();

@@ -10,45 +10,45 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, thread};
 
-use config::Stores;
+use config::TlsStores;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{ClientConfig, ServerConfig};
 use tls::chain::Purpose;
 use tls::expiry;
-use tls::settings::{self, Contents, SettingsError};
-use tls::verify::{self, Clients};
+use tls::settings::{self, SettingsError, StoreContents};
+use tls::verify::{self, ClientVerifier};
 
 use crate::security::revocations::Revocations;
 
-const PAUSE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A shared handle to the current TLS configuration. Any thread may clone it.
 #[derive(Clone)]
 pub struct Certificates {
-    now: Arc<Mutex<Now>>,
+    current: Arc<Mutex<LoadedTls>>,
     revocations: Option<Revocations>,
 }
 
-struct Now {
-    contents: Arc<Contents>,
+struct LoadedTls {
+    contents: Arc<StoreContents>,
     server: Arc<ServerConfig>,
     /// For clients that support only the slow key exchange groups.
     slow_server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     /// Verifies chains that were presented on another port.
-    verifier: Arc<Clients>,
+    verifier: Arc<ClientVerifier>,
 }
 
-impl Now {
-    fn new(stores: &Stores) -> Result<Now, SettingsError> {
+impl LoadedTls {
+    fn new(stores: &TlsStores) -> Result<LoadedTls, SettingsError> {
         let (contents, rules) = (&stores.contents, &stores.rules);
         let [server, slow_server] =
             [false, true].map(|is_slow| settings::server(contents, rules, is_slow).map(Arc::new));
         // Host names are verified by the caller, which accepts more names than the one it dialled.
         let client = Arc::new(settings::client(contents, rules, false)?);
-        let verifier = Arc::new(Clients::new(&contents.trusted, client.crypto_provider(), true));
-        Ok(Now { contents: Arc::clone(contents), server: server?, slow_server: slow_server?, client, verifier })
+        let verifier = Arc::new(ClientVerifier::new(&contents.trusted, client.crypto_provider(), true));
+        Ok(LoadedTls { contents: Arc::clone(contents), server: server?, slow_server: slow_server?, client, verifier })
     }
 }
 
@@ -64,10 +64,10 @@ impl Certificates {
     ///
     /// # Errors
     /// As [`settings::server`]. None is expected, because the configuration has already been validated.
-    pub fn start(stores: Stores, of: &'static str) -> Result<Certificates, SettingsError> {
-        let now = Arc::new(Mutex::new(Now::new(&stores)?));
+    pub fn start(stores: TlsStores, of: &'static str) -> Result<Certificates, SettingsError> {
+        let now = Arc::new(Mutex::new(LoadedTls::new(&stores)?));
         expiry::record(of, &stores.contents);
-        let certificates = Certificates { now, revocations: Revocations::start(stores.revocation) };
+        let certificates = Certificates { current: now, revocations: Revocations::start(stores.revocation) };
         let watched = certificates.clone();
         let watch = move || watched.watch(&stores, of);
         // Without the thread, the stores loaded at startup stay in use.
@@ -77,20 +77,20 @@ impl Certificates {
         Ok(certificates)
     }
 
-    fn now(&self) -> MutexGuard<'_, Now> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> MutexGuard<'_, LoadedTls> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the server configuration for an incoming connection whose first bytes are `hello`.
     pub fn server(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let is_slow = settings::is_slow(hello);
-        let now = self.now();
+        let now = self.current();
         Arc::clone(if is_slow { &now.slow_server } else { &now.server })
     }
 
     /// Returns the client configuration for an outgoing connection.
     pub fn client(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.now().client)
+        Arc::clone(&self.current().client)
     }
 
     /// Checks a client's chain for revocation, after a handshake has accepted it. Passes if there is no chain.
@@ -108,7 +108,7 @@ impl Certificates {
         purpose: Purpose,
     ) -> Result<(), String> {
         let (Some(revocations), Some(chain)) = (&self.revocations, chain) else { return Ok(()) };
-        let contents = Arc::clone(&self.now().contents);
+        let contents = Arc::clone(&self.current().contents);
         revocations.check_for(chain, purpose, contents).await
     }
 
@@ -120,26 +120,26 @@ impl Certificates {
     /// Why the chain is refused.
     pub async fn verify_client(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
         let (own, intermediates) = chain.split_first().ok_or("the peer presented no certificate")?;
-        let verifier = Arc::clone(&self.now().verifier);
+        let verifier = Arc::clone(&self.current().verifier);
         let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
         verified.map_err(|error| verify::explain(&error, "ssl."))?;
         self.check(Some(chain)).await
     }
 
-    fn watch(&self, stores: &Stores, of: &'static str) {
+    fn watch(&self, stores: &TlsStores, of: &'static str) {
         let mut known = stores.files();
         loop {
-            thread::sleep(PAUSE);
+            thread::sleep(POLL_INTERVAL);
             let files = stores.files();
             if files == known {
                 continue;
             }
             known = files;
-            let new = stores.read_again().and_then(|new| Now::new(&new).map_err(|error| error.to_string()));
+            let new = stores.reload().and_then(|new| LoadedTls::new(&new).map_err(|error| error.to_string()));
             match new {
                 Ok(new) => {
                     expiry::record(of, &new.contents);
-                    *self.now() = new;
+                    *self.current() = new;
                     tracing::info!("reloaded the TLS stores for {of}: new connections use them");
                 }
                 Err(error) => {

@@ -18,25 +18,25 @@ use futures_channel::oneshot;
 use futures_lite::future;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tls::chain::Purpose;
-use tls::revocation::{List, Question, is_revoked, questions_for, request};
-use tls::settings::Contents;
+use tls::revocation::{RevocationList, RevocationQuery, is_revoked, queries_for, request};
+use tls::settings::StoreContents;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex as Turn, Semaphore};
 use tokio::time::timeout;
 
 /// How long a cached list is used before a newer one is fetched.
-const FRESH: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of cached lists. Most authorities have one.
 const LISTS_MAX: usize = 1000;
 /// The maximum number of concurrent OCSP requests.
-const ASKED_MAX: usize = 64;
+const OCSP_REQUESTS_MAX: usize = 64;
 /// How long to wait for a newer list before falling back to a cached one that is still valid.
-const SOON: Duration = Duration::from_secs(2);
+const REFRESH_WAIT: Duration = Duration::from_secs(2);
 /// The delay before retrying a failed fetch.
-const REST: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A chain, the peer's role, the trust store, and the channel for the result.
-type Task = (Vec<CertificateDer<'static>>, Purpose, Arc<Contents>, oneshot::Sender<Result<(), String>>);
+type Task = (Vec<CertificateDer<'static>>, Purpose, Arc<StoreContents>, oneshot::Sender<Result<(), String>>);
 
 /// A handle to the thread that checks revocations.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl Revocations {
     ///
     /// # Cancel safety
     /// If cancelled, a fetch in progress continues and its result is cached.
-    pub async fn check(&self, chain: Vec<CertificateDer<'static>>, contents: Arc<Contents>) -> Result<(), String> {
+    pub async fn check(&self, chain: Vec<CertificateDer<'static>>, contents: Arc<StoreContents>) -> Result<(), String> {
         self.check_for(chain, Purpose::Client, contents).await
     }
 
@@ -80,7 +80,7 @@ impl Revocations {
         &self,
         chain: Vec<CertificateDer<'static>>,
         purpose: Purpose,
-        contents: Arc<Contents>,
+        contents: Arc<StoreContents>,
     ) -> Result<(), String> {
         let (answer, answered) = oneshot::channel();
         let sent = self.0.send((chain, purpose, contents, answer));
@@ -93,12 +93,12 @@ impl Revocations {
 }
 
 async fn serve(mut waiting: UnboundedReceiver<Task>, asks_responders: bool) {
-    let responders = asks_responders.then(|| Semaphore::new(ASKED_MAX));
-    let asker = Arc::new(Asker { responders, lists: Mutex::default() });
+    let responders = asks_responders.then(|| Semaphore::new(OCSP_REQUESTS_MAX));
+    let asker = Arc::new(RevocationChecker { responders, lists: Mutex::default() });
     while let Some((chain, purpose, contents, mut answer)) = waiting.recv().await {
         let asker = Arc::clone(&asker);
         tokio::spawn(async move {
-            let judged = async { Some(asker.judge(&chain, purpose, &contents.trusted).await) };
+            let judged = async { Some(asker.check_chain(&chain, purpose, &contents.trusted).await) };
             let given_up = async {
                 answer.cancellation().await;
                 None
@@ -113,33 +113,33 @@ async fn serve(mut waiting: UnboundedReceiver<Task>, asks_responders: bool) {
 
 /// The cache entry for one revocation list.
 #[derive(Default)]
-struct Known {
+struct CachedList {
     /// The last list fetched, and when.
-    list: Mutex<Option<(Instant, Arc<List>)>>,
+    list: Mutex<Option<(Instant, Arc<RevocationList>)>>,
     /// The time and reason of the last failure. Locked during a fetch, so that only one runs at a time.
     failure: Turn<Option<(Instant, String)>>,
 }
 
-impl Known {
+impl CachedList {
     /// Returns the cached list if it is still valid and younger than `age`.
-    fn within(&self, age: Duration) -> Option<Arc<List>> {
+    fn within(&self, age: Duration) -> Option<Arc<RevocationList>> {
         let list = self.list.lock().unwrap_or_else(PoisonError::into_inner).clone();
         list.filter(|(at, list)| at.elapsed() < age && list.is_valid(seconds())).map(|(_, list)| list)
     }
 
     /// Fetches the list, unless another task has just fetched it or has just failed to.
-    async fn fetch(&self, address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<List>, String> {
+    async fn fetch(&self, address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<RevocationList>, String> {
         let mut failure = self.failure.lock().await;
-        if let Some(list) = self.within(FRESH) {
+        if let Some(list) = self.within(REFRESH_INTERVAL) {
             return Ok(list);
         }
         if let Some((at, why)) = &*failure
-            && at.elapsed() < REST
+            && at.elapsed() < RETRY_DELAY
         {
             return Err(why.clone());
         }
         let new = fetch::list(address).await;
-        let new = new.and_then(|bytes| Ok(Arc::new(List::read(&bytes, address, issuer, seconds())?)));
+        let new = new.and_then(|bytes| Ok(Arc::new(RevocationList::read(&bytes, address, issuer, seconds())?)));
         *failure = new.as_ref().err().map(|why| (Instant::now(), why.clone()));
         if let Ok(list) = &new {
             *self.list.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), Arc::clone(list)));
@@ -149,23 +149,23 @@ impl Known {
 }
 
 /// The cached lists, by address and issuer.
-type Lists = HashMap<(Box<str>, CertificateDer<'static>), Arc<Known>>;
+type Lists = HashMap<(Box<str>, CertificateDer<'static>), Arc<CachedList>>;
 
-struct Asker {
+struct RevocationChecker {
     /// Limits concurrent OCSP requests. `None` if OCSP is disabled.
     responders: Option<Semaphore>,
     lists: Mutex<Lists>,
 }
 
-impl Asker {
-    async fn judge(
+impl RevocationChecker {
+    async fn check_chain(
         &self,
         chain: &[CertificateDer<'_>],
         purpose: Purpose,
         trusted: &[CertificateDer<'static>],
     ) -> Result<(), String> {
-        for question in questions_for(chain, trusted, purpose, UnixTime::now()).map_err(|error| error.to_string())? {
-            match self.ask(&question).await {
+        for question in queries_for(chain, trusted, purpose, UnixTime::now()).map_err(|error| error.to_string())? {
+            match self.check_certificate(&question).await {
                 Ok(false) => {}
                 Ok(true) => return Err("its certificate, or that of an issuer, is revoked".to_owned()),
                 Err(why) => return Err(format!("cannot check whether its certificate is revoked: {why}")),
@@ -175,7 +175,7 @@ impl Asker {
     }
 
     /// Returns whether one certificate is revoked.
-    async fn ask(&self, question: &Question) -> Result<bool, String> {
+    async fn check_certificate(&self, question: &RevocationQuery) -> Result<bool, String> {
         let mut why = "it names no revocation list at an http: or file: address".to_owned();
         if let Some(places) = &self.responders {
             for address in &question.responders {
@@ -198,7 +198,7 @@ impl Asker {
     }
 
     /// Returns the list at `address`. A stale but valid list is used if a newer one does not arrive in time.
-    async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<List>, String> {
+    async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<RevocationList>, String> {
         let key = (address.into(), issuer.clone());
         let known = {
             let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
@@ -207,7 +207,7 @@ impl Asker {
             }
             Arc::clone(lists.entry(key.clone()).or_default())
         };
-        if let Some(list) = known.within(FRESH) {
+        if let Some(list) = known.within(REFRESH_INTERVAL) {
             return Ok(list);
         }
         let old = known.within(Duration::MAX);
@@ -216,7 +216,7 @@ impl Asker {
         let new = async { new.await.unwrap_or_else(|error| Err(error.to_string())) };
         match old {
             None => new.await,
-            Some(old) => Ok(timeout(SOON, new).await.ok().and_then(Result::ok).unwrap_or(old)),
+            Some(old) => Ok(timeout(REFRESH_WAIT, new).await.ok().and_then(Result::ok).unwrap_or(old)),
         }
     }
 }

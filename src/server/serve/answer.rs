@@ -15,7 +15,7 @@ use tree::code::Code;
 use tree::request::CreateKind;
 
 use super::Frontend;
-use super::connection::{Phase, Question, op_letters};
+use super::connection::{Phase, RequestContext, op_letters};
 use crate::mailbox::messages::ConnId;
 use crate::metrics::{Counter, Latency};
 use crate::task::clock::Now;
@@ -24,7 +24,7 @@ impl Frontend {
     /// Replies with the record that `build` writes after the header, or with the error code that it returns.
     pub(super) fn answer(
         &mut self,
-        question: Question,
+        question: RequestContext,
         now: Now,
         build: impl FnOnce(&mut Frontend, &mut ReplyFrame<'_>) -> Result<(), Code>,
     ) {
@@ -53,7 +53,7 @@ impl Frontend {
     }
 
     /// Replies with only an error code.
-    pub(super) fn refuse(&mut self, question: Question, zxid: i64, code: Code, now: Now) {
+    pub(super) fn refuse(&mut self, question: RequestContext, zxid: i64, code: Code, now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         link.outbox().reply_header(ReplyHeader { xid: question.xid, zxid, err: code.to_i32() });
         self.answered(question, zxid, 16, now);
@@ -61,17 +61,17 @@ impl Frontend {
     }
 
     /// Replies with an error code and the last applied zxid.
-    pub(super) fn refuse_in_turn(&mut self, question: Question, code: Code, now: Now) {
+    pub(super) fn refuse_in_turn(&mut self, question: RequestContext, code: Code, now: Now) {
         let zxid = self.tree.borrow().last_zxid().to_wire();
         self.refuse(question, zxid, code, now);
     }
 
-    pub(super) fn answered(&mut self, question: Question, zxid: i64, body_len: usize, now: Now) {
+    pub(super) fn answered(&mut self, question: RequestContext, zxid: i64, body_len: usize, now: Now) {
         let took = now.instant.saturating_duration_since(question.received);
         self.metrics.packets_sent += 1;
         self.metrics.answered(took, 1);
         self.metrics.responded(u32::try_from(body_len).unwrap_or(u32::MAX));
-        self.heavy.answered(body_len);
+        self.sampler.answered(body_len);
         let is_write = question.op.is_some_and(|op| op.is_write());
         self.metrics.time(if is_write { Latency::Update } else { Latency::Read }, took);
         self.reads += u64::from(!is_write);
@@ -94,7 +94,7 @@ impl Frontend {
 
     /// A reply is stale if its session could have expired since the request arrived. A reply to closeSession is never
     /// stale.
-    fn count_if_stale(&mut self, question: Question, took: Duration) {
+    fn count_if_stale(&mut self, question: RequestContext, took: Duration) {
         let Some(timeout_ms) = self.conn(question.conn).map(|conn| conn.timeout_ms.unsigned_abs()) else { return };
         if question.op != Some(OpCode::CloseSession) && took > Duration::from_millis(timeout_ms.into()) {
             self.metrics.count(Counter::StaleReplies, 1);
@@ -102,7 +102,7 @@ impl Frontend {
     }
 
     /// Sends a last reply and ends the connection. Later requests are not read.
-    pub(super) fn answer_last(&mut self, question: Question, zxid: i64, code: Code, now: Now) {
+    pub(super) fn answer_last(&mut self, question: RequestContext, zxid: i64, code: Code, now: Now) {
         self.refuse(question, zxid, code, now);
         self.finish(question.conn);
     }
@@ -111,14 +111,14 @@ impl Frontend {
     pub(super) fn finish(&mut self, id: ConnId) {
         if let Some(conn) = self.conn(id) {
             conn.phase = Phase::Finished;
-            conn.resume.ring();
+            conn.resume.notify();
         }
     }
 
     /// Replies to a write with the result of applying it: an error code or a record.
     pub(super) fn answer_write(
         &mut self,
-        question: Question,
+        question: RequestContext,
         code: i32,
         record: impl FnOnce(&mut Writer<'_>),
         now: Now,
@@ -141,7 +141,7 @@ impl Frontend {
 
     /// `cons` does not report a rejected write as the last operation, because in ZooKeeper it has become an error
     /// transaction by then.
-    fn forget_refused_write(&mut self, question: Question) {
+    fn forget_refused_write(&mut self, question: RequestContext) {
         if question.op.is_some_and(|op| op.is_write())
             && let Some(conn) = self.conn(question.conn)
         {

@@ -32,15 +32,15 @@ fn hash_base64(algorithm: DigestAlgorithm, bytes: &[u8]) -> String {
 
 /// A Ringkeeper-only scheme that drops the connection's identities, including its IP address. For clients that act on
 /// behalf of others.
-pub const NOBODY: &str = "ringkeeper.nobody";
+pub const ANONYMOUS_SCHEME: &str = "ringkeeper.nobody";
 
 /// The outcome of an auth packet.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AuthOutcome {
     /// Success; these identities are added.
     Added(Vec<Identity>),
     /// Success; all of the connection's identities are removed.
-    Forgotten,
+    Cleared,
     /// Rejected: reply with AUTHFAILED, then close.
     Failed,
     /// Close without a reply (`EnsembleAuthenticationProvider` only).
@@ -48,20 +48,20 @@ pub enum Verdict {
 }
 
 /// Checks one auth packet. `auth` is `None` for a null buffer.
-pub fn authenticate(settings: &Auth, scheme: &str, auth: Option<&[u8]>) -> Verdict {
+pub fn authenticate(settings: &Auth, scheme: &str, auth: Option<&[u8]>) -> AuthOutcome {
     match scheme {
         "digest" if settings.digest_enabled => match auth {
-            Some(bytes) => Verdict::Added(digest_identities(settings, bytes)),
-            None => Verdict::Failed,
+            Some(bytes) => AuthOutcome::Added(digest_identities(settings, bytes)),
+            None => AuthOutcome::Failed,
         },
         // Every connection already has its `ip` identity, so this succeeds and changes nothing.
-        "ip" => Verdict::Added(Vec::new()),
-        NOBODY => Verdict::Forgotten,
+        "ip" => AuthOutcome::Added(Vec::new()),
+        ANONYMOUS_SCHEME => AuthOutcome::Cleared,
         "ensemble" => match &settings.ensemble_names {
-            Some(names) => ensemble_verdict(names, auth),
-            None => Verdict::Failed,
+            Some(names) => check_ensemble_name(names, auth),
+            None => AuthOutcome::Failed,
         },
-        _ => Verdict::Failed,
+        _ => AuthOutcome::Failed,
     }
 }
 
@@ -83,12 +83,12 @@ pub fn is_ensemble_unnamed(names: &[Box<str>], auth: Option<&[u8]>) -> bool {
     names.is_empty() || auth.is_none_or(<[u8]>::is_empty)
 }
 
-fn ensemble_verdict(names: &[Box<str>], auth: Option<&[u8]>) -> Verdict {
+fn check_ensemble_name(names: &[Box<str>], auth: Option<&[u8]>) -> AuthOutcome {
     let presented = auth.map(String::from_utf8_lossy).unwrap_or_default();
     if is_ensemble_unnamed(names, auth) || names.iter().any(|name| **name == *presented) {
-        Verdict::Added(Vec::new())
+        AuthOutcome::Added(Vec::new())
     } else {
-        Verdict::Dropped
+        AuthOutcome::Dropped
     }
 }
 
@@ -126,21 +126,21 @@ mod tests {
     #[test]
     fn digest_id_is_user_and_hash_and_the_super_digest_adds_super() {
         let expected = vec![Identity::new("super", ""), Identity::new("digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=")];
-        assert_eq!(authenticate(&settings(), "digest", Some(b"bob:pw")), Verdict::Added(expected));
+        assert_eq!(authenticate(&settings(), "digest", Some(b"bob:pw")), AuthOutcome::Added(expected));
     }
 
     #[test]
     fn unknown_schemes_and_null_data_are_refused() {
-        assert_eq!(authenticate(&settings(), "digest", None), Verdict::Failed);
-        assert_eq!(authenticate(&settings(), "sasl", Some(b"x")), Verdict::Failed);
-        assert_eq!(authenticate(&settings(), "world", Some(b"anyone")), Verdict::Failed);
+        assert_eq!(authenticate(&settings(), "digest", None), AuthOutcome::Failed);
+        assert_eq!(authenticate(&settings(), "sasl", Some(b"x")), AuthOutcome::Failed);
+        assert_eq!(authenticate(&settings(), "world", Some(b"anyone")), AuthOutcome::Failed);
         let off = Auth { digest_enabled: false, ..settings() };
-        assert_eq!(authenticate(&off, "digest", Some(b"bob:pw")), Verdict::Failed);
+        assert_eq!(authenticate(&off, "digest", Some(b"bob:pw")), AuthOutcome::Failed);
     }
 
     #[test]
     fn ip_succeeds_and_changes_nothing() {
-        assert_eq!(authenticate(&settings(), "ip", Some(b"10.0.0.1")), Verdict::Added(Vec::new()));
+        assert_eq!(authenticate(&settings(), "ip", Some(b"10.0.0.1")), AuthOutcome::Added(Vec::new()));
     }
 
     #[test]
@@ -149,7 +149,8 @@ mod tests {
             ensemble_names: Some(names.iter().map(|name| (*name).into()).collect()),
             ..settings()
         };
-        let passes = |names: &[&str], auth| authenticate(&of(names), "ensemble", auth) == Verdict::Added(Vec::new());
+        let passes =
+            |names: &[&str], auth| authenticate(&of(names), "ensemble", auth) == AuthOutcome::Added(Vec::new());
         assert!(passes(&["east"], Some(b"east")) && !passes(&["east"], Some(b"west")));
         assert!(passes(&["east"], None) && passes(&["east"], Some(b"")) && passes(&[], Some(b"west")));
     }

@@ -19,8 +19,8 @@ use ids::{Millis, SessionId};
 use proto::opcode::OpCode;
 use tree::acl::Identity;
 
-use super::auth::login::Login;
-use super::limits::backpressure::{Cause, Place};
+use super::auth::login::SaslState;
+use super::limits::backpressure::{PauseCause, WaitPosition};
 use super::queue::{Queue, Wait};
 use crate::mailbox::messages::ConnId;
 use crate::metrics::RequestLatency;
@@ -48,7 +48,7 @@ pub enum Phase {
 
 /// Identifies the request that a reply belongs to.
 #[derive(Clone, Copy, Debug)]
-pub struct Question {
+pub struct RequestContext {
     /// The connection.
     pub conn: ConnId,
     /// The request's xid, which the reply echoes.
@@ -113,7 +113,7 @@ pub struct Progress {
 }
 
 /// Since when a client has made no progress, and its progress at that time.
-pub type Standstill = Option<(Instant, Progress)>;
+pub type Stall = Option<(Instant, Progress)>;
 
 /// One connection.
 pub struct Conn {
@@ -134,7 +134,7 @@ pub struct Conn {
     /// The client's identities. Replaced as a whole when one is added, so that queued requests keep the old set.
     pub identities: Arc<[Identity]>,
     /// The state of its SASL exchange.
-    pub login: Login,
+    pub login: SaslState,
     /// Requests that are not answered yet.
     pub queue: Queue,
     /// Encoded notifications that wait for a listing to finish.
@@ -149,7 +149,7 @@ pub struct Conn {
     /// Since when its received requests have been held back by backpressure.
     pub held_since: Option<Instant>,
     /// Why reading is paused, and the connection's position in that wait queue.
-    pub place: Option<(Cause, Place)>,
+    pub place: Option<(PauseCause, WaitPosition)>,
     /// The connection has been woken to write, but its task has not run yet.
     pub is_called: bool,
     /// Bytes received and not yet handled. A partly received frame counts in full once it has been admitted.
@@ -161,7 +161,7 @@ pub struct Conn {
     /// Unsent reply bytes at the last periodic check.
     pub unread_bytes: usize,
     /// Stall tracking, maintained only while memory is short.
-    pub standstill: Standstill,
+    pub standstill: Stall,
     /// Statistics for `cons`.
     pub stats: ConnStats,
 }
@@ -178,7 +178,7 @@ impl Conn {
             timeout_ms: 0,
             knows_read_only: false,
             identities: Arc::from([Identity::new("ip", address)]),
-            login: Login::default(),
+            login: SaslState::default(),
             queue,
             held: Vec::new(),
             notified_bytes: 0,

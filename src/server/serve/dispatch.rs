@@ -16,11 +16,11 @@ use proto::opcode::OpCode;
 use proto::record::{AuthPacket, ReplyHeader, RequestHeader, xid};
 use tree::code::Code;
 
-use super::auth::{Verdict, authenticate, is_ensemble_unnamed};
-use super::connection::{Phase, Question};
-use super::inspect::top::Client;
+use super::auth::{AuthOutcome, authenticate, is_ensemble_unnamed};
+use super::connection::{Phase, RequestContext};
+use super::inspect::top::SampledClient;
 use super::queue::{Entry, Wait};
-use super::{Frontend, Next};
+use super::{Frontend, ReaderAction};
 use crate::mailbox::messages::{ConnId, Mode, ToReplica, Write};
 use crate::metrics::{Counter, Latency};
 use crate::task::clock::Now;
@@ -43,11 +43,11 @@ impl Frontend {
     /// connection resumes, which would scan the same bytes repeatedly.
     pub fn prefetch_received(&self, inbox: &ReceiveBuffer) {
         let records = inbox.upcoming(self.settings.frame_len_max_bytes).filter_map(|frame| frame.get(HEADER_LEN..));
-        self.tree.borrow().prefetch(records.filter_map(codec::request::path_in_front));
+        self.tree.borrow().prefetch(records.filter_map(codec::request::peek_path));
     }
 
     /// Handles one frame. Returns `Some` if the reader must stop handling frames.
-    pub(super) fn dispatch(&mut self, id: ConnId, frame: Frame<'_>, now: Now) -> Option<Next> {
+    pub(super) fn dispatch(&mut self, id: ConnId, frame: Frame<'_>, now: Now) -> Option<ReaderAction> {
         self.metrics.packets_received += 1;
         self.requests.update(|requests| requests + 1);
         let conn = self.conn(id)?;
@@ -56,44 +56,50 @@ impl Frontend {
             return self.handshake(id, frame.bytes(), now);
         }
         let Ok(header) = decode::<RequestHeader>(frame.bytes()) else {
-            return Some(Next::Close);
+            return Some(ReaderAction::Close);
         };
         let op = OpCode::from_wire(header.op).filter(|op| op.is_client_request());
         let xid = if op == Some(OpCode::Ping) { xid::PING } else { header.xid };
-        let question = Question { conn: id, xid, op, received: self.waiting_since(id, now) };
+        let question = RequestContext { conn: id, xid, op, received: self.waiting_since(id, now) };
         if self.refuse_large(frame.bytes().len()) {
-            return Some(Next::Close);
+            return Some(ReaderAction::Close);
         }
         match op {
             Some(OpCode::Auth) => self.auth(question, body_of(frame), now),
             Some(OpCode::Sasl) => self.sasl(question, body_of(frame)),
             _ if self.lacks_enforced_auth(id) => {
                 self.answer_last(question, 0, Code::SessionClosedRequireSaslAuth, now);
-                Some(Next::Finish)
+                Some(ReaderAction::Finish)
             }
             op => {
-                if self.heavy.is_due() {
-                    self.look_at(id, op, frame);
+                if self.sampler.is_due() {
+                    self.sample_request(id, op, frame);
                 }
                 let next = self.request(question, op.ok_or(header.op), frame, now);
-                self.heavy.leave();
+                self.sampler.end_request();
                 next
             }
         }
     }
 
     /// Samples a request for the web page's top lists.
-    fn look_at(&mut self, id: ConnId, op: Option<OpCode>, frame: Frame<'_>) {
+    fn sample_request(&mut self, id: ConnId, op: Option<OpCode>, frame: Frame<'_>) {
         let is_multi = matches!(op, Some(OpCode::Multi | OpCode::MultiRead));
         let record = body_of(frame).get(if is_multi { MULTI_HEADER_LEN } else { 0 }..);
-        let path = record.and_then(codec::request::path_in_front);
+        let path = record.and_then(codec::request::peek_path);
         let Some(conn) = self.conn(id) else { return };
-        let client = Client { session: conn.session, peer: conn.link.peer_addr() };
-        self.heavy.note(client, path, frame.bytes().len());
+        let client = SampledClient { session: conn.session, peer: conn.link.peer_addr() };
+        self.sampler.record(client, path, frame.bytes().len());
     }
 
     /// Handles a request that keeps the session alive. `Err` holds an unknown opcode.
-    fn request(&mut self, question: Question, op: Result<OpCode, i32>, frame: Frame<'_>, now: Now) -> Option<Next> {
+    fn request(
+        &mut self,
+        question: RequestContext,
+        op: Result<OpCode, i32>,
+        frame: Frame<'_>,
+        now: Now,
+    ) -> Option<ReaderAction> {
         self.touch(question.conn, now);
         if question.received == now.instant {
             self.metrics.time(Latency::ThrottleQueue, Duration::ZERO);
@@ -140,16 +146,16 @@ impl Frontend {
         })
     }
 
-    fn auth(&mut self, question: Question, body: &[u8], now: Now) -> Option<Next> {
+    fn auth(&mut self, question: RequestContext, body: &[u8], now: Now) -> Option<ReaderAction> {
         let packet: AuthPacket<'_> = match decode(body) {
             Ok(packet) => packet,
-            Err(_) => return Some(Next::Close),
+            Err(_) => return Some(ReaderAction::Close),
         };
         let scheme = packet.scheme.as_deref().unwrap_or_default();
         let has_certificate = self.conn(question.conn)?.identities.iter().any(|identity| &*identity.scheme == "x509");
         let verdict = match scheme {
             // The certificate has already provided the identity.
-            "x509" if has_certificate => Verdict::Added(Vec::new()),
+            "x509" if has_certificate => AuthOutcome::Added(Vec::new()),
             _ => authenticate(&self.settings.auth, scheme, packet.auth),
         };
         if scheme == "ensemble"
@@ -157,46 +163,46 @@ impl Frontend {
         {
             let outcome = match verdict {
                 _ if is_ensemble_unnamed(names, packet.auth) => Counter::EnsembleAuthSkip,
-                Verdict::Added(_) | Verdict::Forgotten => Counter::EnsembleAuthSuccess,
-                Verdict::Failed | Verdict::Dropped => Counter::EnsembleAuthFail,
+                AuthOutcome::Added(_) | AuthOutcome::Cleared => Counter::EnsembleAuthSuccess,
+                AuthOutcome::Failed | AuthOutcome::Dropped => Counter::EnsembleAuthFail,
             };
             self.metrics.count(outcome, 1);
         }
         match verdict {
-            Verdict::Added(identities) => {
+            AuthOutcome::Added(identities) => {
                 let conn = self.conn(question.conn)?;
                 if !conn.add_identities(identities) {
                     tracing::warn!(peer = ?self.peer(question.conn), "too many identities on one connection; closing it");
                     self.answer_last(question, 0, Code::AuthFailed, now);
-                    return Some(Next::Finish);
+                    return Some(ReaderAction::Finish);
                 }
-                self.welcome(question)
+                self.reply_auth_ok(question)
             }
-            Verdict::Forgotten => {
+            AuthOutcome::Cleared => {
                 self.conn(question.conn)?.identities = Arc::from([]);
-                self.welcome(question)
+                self.reply_auth_ok(question)
             }
-            Verdict::Failed => {
+            AuthOutcome::Failed => {
                 let scheme: String = scheme.chars().take(SCHEME_SHOWN_MAX).collect();
                 let reason =
                     format!("scheme {scheme:?} is not enabled or the credentials are invalid; closing the connection");
-                self.tell_trouble(question.conn, &reason, "authentication failed");
+                self.log_auth_failure(question.conn, &reason, "authentication failed");
                 self.answer_last(question, 0, Code::AuthFailed, now);
-                Some(Next::Finish)
+                Some(ReaderAction::Finish)
             }
-            Verdict::Dropped => Some(Next::Close),
+            AuthOutcome::Dropped => Some(ReaderAction::Close),
         }
     }
 
     /// Replies to a successful auth packet.
-    fn welcome(&mut self, question: Question) -> Option<Next> {
+    fn reply_auth_ok(&mut self, question: RequestContext) -> Option<ReaderAction> {
         let conn = self.conn(question.conn)?;
         conn.link.outbox().reply_header(ReplyHeader { xid: question.xid, zxid: 0, err: 0 });
         self.sent_out_of_turn(question);
         None
     }
 
-    pub(super) fn sent_out_of_turn(&mut self, question: Question) {
+    pub(super) fn sent_out_of_turn(&mut self, question: RequestContext) {
         self.metrics.packets_sent += 1;
         if let Some(conn) = self.conn(question.conn) {
             conn.stats.sent += 1;
@@ -204,11 +210,11 @@ impl Frontend {
         self.mark_dirty(question.conn);
     }
 
-    pub(super) fn enqueue(&mut self, question: Question, wait: Wait) {
+    pub(super) fn enqueue(&mut self, question: RequestContext, wait: Wait) {
         self.enqueue_sized(question, wait, 0);
     }
 
-    fn enqueue_sized(&mut self, question: Question, wait: Wait, frame_len: usize) {
+    fn enqueue_sized(&mut self, question: RequestContext, wait: Wait, frame_len: usize) {
         let large_bytes = self.large_part(frame_len);
         let body_len = match &wait {
             Wait::Turn { body, .. } | Wait::Sync { body, .. } => body.len(),
@@ -220,13 +226,13 @@ impl Frontend {
         conn.queue.push_back(Entry { xid, op, received, held_bytes, large_bytes, wait });
     }
 
-    fn submit(&mut self, question: Question, op: OpCode, frame: Frame<'_>, now: Now) -> Option<Next> {
+    fn submit(&mut self, question: RequestContext, op: OpCode, frame: Frame<'_>, now: Now) -> Option<ReaderAction> {
         if let Some(code) = self.eager_refusal(question, op, body_of(frame)) {
             self.refuse(question, 0, code, now);
             return None;
         }
-        let asked = self.ask(question.conn)?;
-        let body = self.kept.body(frame, HEADER_LEN);
+        let asked = self.next_request_id(question.conn)?;
+        let body = self.request_copier.body(frame, HEADER_LEN);
         let body_len = body.len();
         self.remember_for_audit(asked, op, &body);
         let conn = self.conn(question.conn)?;
@@ -244,8 +250,8 @@ impl Frontend {
         None
     }
 
-    fn close_session(&mut self, question: Question) -> Option<Next> {
-        let asked = self.ask(question.conn)?;
+    fn close_session(&mut self, question: RequestContext) -> Option<ReaderAction> {
+        let asked = self.next_request_id(question.conn)?;
         let conn = self.conn(question.conn)?;
         conn.phase = Phase::Closing;
         let session = conn.session;
@@ -253,14 +259,14 @@ impl Frontend {
         self.to_replica.post(ToReplica::Close { asked, session, cxid: Xid::new(question.xid) });
         self.enqueue(question, Wait::Commit { ticket: asked.ticket });
         // Requests after closeSession are not read.
-        Some(Next::Wait)
+        Some(ReaderAction::Wait)
     }
 
     /// Sends a sync through the replica, so that later reads see every write already acknowledged to clients of other
     /// cores.
-    fn sync(&mut self, question: Question, frame: Frame<'_>) -> Option<Next> {
-        let asked = self.ask(question.conn)?;
-        let body = self.kept.body(frame, HEADER_LEN);
+    fn sync(&mut self, question: RequestContext, frame: Frame<'_>) -> Option<ReaderAction> {
+        let asked = self.next_request_id(question.conn)?;
+        let body = self.request_copier.body(frame, HEADER_LEN);
         let conn = self.conn(question.conn)?;
         let (session, identities) = (conn.session, Arc::clone(&conn.identities));
         let cxid = Xid::new(question.xid);
@@ -269,24 +275,24 @@ impl Frontend {
         None
     }
 
-    fn read_in_turn(&mut self, question: Question, frame: Frame<'_>, now: Now) -> Option<Next> {
+    fn read_in_turn(&mut self, question: RequestContext, frame: Frame<'_>, now: Now) -> Option<ReaderAction> {
         let conn = self.conn(question.conn)?;
         let identities = Arc::clone(&conn.identities);
         if conn.queue.is_empty() {
             self.answer_read(question, body_of(frame), &identities, now);
         } else {
-            let body = self.kept.body(frame, HEADER_LEN);
+            let body = self.request_copier.body(frame, HEADER_LEN);
             self.enqueue(question, Wait::Turn { body, identities });
         }
         None
     }
 
-    fn unimplemented(&mut self, question: Question, now: Now) -> Option<Next> {
+    fn unimplemented(&mut self, question: RequestContext, now: Now) -> Option<ReaderAction> {
         let conn = self.conn(question.conn)?;
         conn.phase = Phase::Closing;
         self.enqueue(question, Wait::Refused(Code::Unimplemented));
         self.run_queue(question.conn, now);
-        Some(Next::Wait)
+        Some(ReaderAction::Wait)
     }
 
     /// Answers requests from the head of the queue until one still has to wait.
@@ -323,16 +329,16 @@ impl Frontend {
     }
 
     /// Takes the first request off a connection's queue.
-    pub(super) fn dequeue(&mut self, id: ConnId) -> Option<(Question, Wait)> {
+    pub(super) fn dequeue(&mut self, id: ConnId) -> Option<(RequestContext, Wait)> {
         self.remove(id, 0)
     }
 
     /// Removes the request at index `at` from a connection's queue.
-    pub(super) fn remove(&mut self, id: ConnId, at: usize) -> Option<(Question, Wait)> {
+    pub(super) fn remove(&mut self, id: ConnId, at: usize) -> Option<(RequestContext, Wait)> {
         let conn = self.conn(id)?;
         let entry = conn.queue.remove(at)?;
-        conn.resume.ring();
-        Some((Question { conn: id, xid: entry.xid, op: entry.op, received: entry.received }, entry.wait))
+        conn.resume.notify();
+        Some((RequestContext { conn: id, xid: entry.xid, op: entry.op, received: entry.received }, entry.wait))
     }
 }
 

@@ -24,16 +24,16 @@ use tree::tree::{CONFIG, Tree};
 use tree::watch::WatchTotals;
 
 use super::connection::{Conn, Phase};
-use super::inspect::survey::Survey;
-use super::{Frontend, Next};
+use super::inspect::survey::StatusQuery;
+use super::{Frontend, ReaderAction};
 use crate::mailbox::messages::{ConnId, Mode};
 use crate::metrics::families::line;
 use crate::metrics::{Counter, decimal_text};
 use crate::task::clock::Now;
-use facts::{Expiries, ServeFacts};
-use known::Report;
-use report::{Bucket, ConnFacts, GlobalSessions, SessionFacts, Sessions, Summary};
-use word::Word;
+use facts::{Expiries, ServeStatus};
+use known::StatusReport;
+use report::{Bucket, ConnSessionStatus, ConnStatus, GlobalSessions, ServerSummary, Sessions};
+use word::FourLetterCommand;
 
 /// ZooKeeper's default trace mask.
 pub const TRACE_MASK_DEFAULT: i64 = 306;
@@ -42,40 +42,45 @@ pub const TRACE_MASK_DEFAULT: i64 = 306;
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// Length of a command, and of `stmk` followed by its mask.
-const WORD_LEN: usize = 4;
+const COMMAND_LEN: usize = 4;
 const STMK_LEN: usize = 12;
 
 impl Frontend {
     /// Handles a four-letter command at the start of the connection. Returns `None` if there is none, or not yet.
-    pub(super) fn four_letter_word(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> Option<Next> {
-        let word = Word::from_bytes(*inbox.bytes().first_chunk::<WORD_LEN>()?)?;
-        let mask = inbox.bytes().get(WORD_LEN..STMK_LEN).map(|bytes| bytes.try_into().map(i64::from_be_bytes));
-        if word == Word::Stmk && mask.is_none() {
-            return Some(Next::Receive);
+    pub(super) fn four_letter_command(
+        &mut self,
+        id: ConnId,
+        inbox: &mut ReceiveBuffer,
+        now: Now,
+    ) -> Option<ReaderAction> {
+        let word = FourLetterCommand::from_bytes(*inbox.bytes().first_chunk::<COMMAND_LEN>()?)?;
+        let mask = inbox.bytes().get(COMMAND_LEN..STMK_LEN).map(|bytes| bytes.try_into().map(i64::from_be_bytes));
+        if word == FourLetterCommand::Stmk && mask.is_none() {
+            return Some(ReaderAction::Receive);
         }
         inbox.skip(inbox.bytes().len());
         self.metrics.packets_received += 1;
-        self.metrics.count(Counter::BytesReceived, WORD_LEN as u64);
+        self.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
         if let Some(conn) = self.conn(id) {
             conn.stats.received += 1;
         }
         let text = match word.refusal(&self.settings.whitelist) {
             Some(refusal) => refusal,
             None if self.mode == Mode::Idle && word.needs_a_leader() => NOT_SERVING.to_owned(),
-            None => match self.text_of_own(word, mask.and_then(Result::ok)) {
+            None => match self.local_command_output(word, mask.and_then(Result::ok)) {
                 Some(text) => text,
                 None => {
-                    self.survey_for(id, word, now);
-                    return Some(Next::Wait);
+                    self.query_status_for_client(id, word, now);
+                    return Some(ReaderAction::Wait);
                 }
             },
         };
-        self.answer_word(id, &text);
-        Some(Next::Finish)
+        self.send_command_output(id, &text);
+        Some(ReaderAction::Finish)
     }
 
     /// Sends a command's output and ends the connection.
-    pub(super) fn answer_word(&mut self, id: ConnId, text: &str) {
+    pub(super) fn send_command_output(&mut self, id: ConnId, text: &str) {
         self.metrics.packets_sent += 1;
         if let Some(conn) = self.conn(id) {
             conn.link.outbox().raw(text.as_bytes());
@@ -85,53 +90,61 @@ impl Frontend {
     }
 
     /// Returns the output of a command that needs only this core's state, or `None` for other commands.
-    fn text_of_own(&self, word: Word, mask: Option<i64>) -> Option<String> {
+    fn local_command_output(&self, word: FourLetterCommand, mask: Option<i64>) -> Option<String> {
         Some(match word {
-            Word::Ruok => "imok".to_owned(),
-            Word::Conf => self.conf(),
-            Word::Envi => envi(),
-            Word::Dirs => {
+            FourLetterCommand::Ruok => "imok".to_owned(),
+            FourLetterCommand::Conf => self.conf(),
+            FourLetterCommand::Envi => envi(),
+            FourLetterCommand::Dirs => {
                 let (data, log) = self.directory_sizes();
                 format!("datadir_size: {data}\nlogdir_size: {log}\n")
             }
-            Word::Isro if !self.takes_clients() => "null".to_owned(),
-            Word::Isro if self.mode == Mode::ReadOnly => "ro".to_owned(),
-            Word::Isro => "rw".to_owned(),
-            Word::Gtmk => self.shared.trace_mask().to_string(),
-            Word::Stmk => {
+            FourLetterCommand::Isro if !self.serves_clients() => "null".to_owned(),
+            FourLetterCommand::Isro if self.mode == Mode::ReadOnly => "ro".to_owned(),
+            FourLetterCommand::Isro => "rw".to_owned(),
+            FourLetterCommand::Gtmk => self.shared.trace_mask().to_string(),
+            FourLetterCommand::Stmk => {
                 let mask = mask.unwrap_or(self.shared.trace_mask());
                 self.shared.set_trace_mask(mask);
                 mask.to_string()
             }
-            Word::Hash => self.hash(),
-            Word::TelnetClose => String::new(),
-            Word::Srvr | Word::Stat | Word::Cons | Word::Crst | Word::Srst | Word::Mntr | Word::Dump => return None,
-            Word::Wchs | Word::Wchc | Word::Wchp | Word::Page => return None,
+            FourLetterCommand::Hash => self.hash(),
+            FourLetterCommand::TelnetClose => String::new(),
+            FourLetterCommand::Srvr
+            | FourLetterCommand::Stat
+            | FourLetterCommand::Cons
+            | FourLetterCommand::Crst
+            | FourLetterCommand::Srst
+            | FourLetterCommand::Mntr
+            | FourLetterCommand::Dump => return None,
+            FourLetterCommand::Wchs | FourLetterCommand::Wchc | FourLetterCommand::Wchp | FourLetterCommand::Page => {
+                return None;
+            }
         })
     }
 
     /// Returns the output of a command from its completed status query.
-    pub(super) fn survey_text(&self, survey: &Survey, now: Now) -> String {
-        match survey.word {
+    pub(super) fn status_query_output(&self, survey: &StatusQuery, now: Now) -> String {
+        match survey.command {
             // The leader was lost meanwhile.
             word if self.mode == Mode::Idle && word.needs_a_leader() => NOT_SERVING.to_owned(),
-            Word::Srvr => report::srvr(&self.summary(survey)),
-            Word::Stat => report::stat(&self.summary(survey), &connections(survey)),
-            Word::Cons => report::cons(&connections(survey)),
-            Word::Crst => "Connection stats reset.\n".to_owned(),
-            Word::Srst => "Server stats reset.\n".to_owned(),
-            Word::Mntr => self.mntr(survey, now),
-            Word::Dump => self.dump(survey, now),
-            Word::Wchs => wchs(survey),
-            Word::Wchc => wchc(survey),
-            Word::Wchp => wchp(survey),
+            FourLetterCommand::Srvr => report::srvr(&self.summary(survey)),
+            FourLetterCommand::Stat => report::stat(&self.summary(survey), &connections(survey)),
+            FourLetterCommand::Cons => report::cons(&connections(survey)),
+            FourLetterCommand::Crst => "Connection stats reset.\n".to_owned(),
+            FourLetterCommand::Srst => "Server stats reset.\n".to_owned(),
+            FourLetterCommand::Mntr => self.mntr(survey, now),
+            FourLetterCommand::Dump => self.dump(survey, now),
+            FourLetterCommand::Wchs => wchs(survey),
+            FourLetterCommand::Wchc => wchc(survey),
+            FourLetterCommand::Wchp => wchp(survey),
             word => unreachable!("{word:?} needs no status query"),
         }
     }
 
-    fn summary(&self, survey: &Survey) -> Summary {
+    fn summary(&self, survey: &StatusQuery) -> ServerSummary {
         let tree = self.tree.borrow();
-        Summary {
+        ServerSummary {
             latency: survey.metrics.requests,
             received: survey.metrics.packets_received,
             sent: survey.metrics.packets_sent,
@@ -146,11 +159,11 @@ impl Frontend {
     }
 
     /// Returns the status of this core's connections, for `cons` and `stat`.
-    pub(super) fn connections(&self) -> Vec<ConnFacts> {
-        self.all().map(facts).collect()
+    pub(super) fn connections(&self) -> Vec<ConnStatus> {
+        self.all().map(conn_status).collect()
     }
 
-    fn dump(&self, survey: &Survey, now: Now) -> String {
+    fn dump(&self, survey: &StatusQuery, now: Now) -> String {
         let wall_at = |due: Millis| java_date(now.wall.to_i64() + due.to_i64() - now.monotonic.to_i64());
         let to_buckets = |expiries: &Expiries| -> Vec<Bucket> {
             let ids = |ids: &[SessionId]| ids.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
@@ -185,27 +198,31 @@ impl Frontend {
         out
     }
 
-    fn mntr(&self, survey: &Survey, now: Now) -> String {
+    fn mntr(&self, survey: &StatusQuery, now: Now) -> String {
         let gauges = self.gauges(survey, now);
         mntr::text(&gauges, &survey.metrics, self.settings.config.local.operators.metrics.is_some())
     }
 
     /// Builds the status report, including the details that the query's command needs.
-    pub(super) fn report(&self, survey: &mut Survey, now: Now) -> Report {
+    pub(super) fn report(&self, survey: &mut StatusQuery, now: Now) -> StatusReport {
         let tree = self.tree.borrow();
         let membership = tree.get(CONFIG).and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
-        let is_about = |word| survey.word == word;
-        Report {
+        let is_about = |word| survey.command == word;
+        StatusReport {
             mode: self.mode,
             summary: self.summary(survey),
-            uptime_ms: now.monotonic.to_i64() - self.stands_since.to_i64(),
+            uptime_ms: now.monotonic.to_i64() - self.mode_since.to_i64(),
             sessions: tree.sessions().len(),
             data_bytes: tree.approximate_data_size(),
             membership: membership.unwrap_or_default(),
             root_acl: tree.get(tree::path::ROOT).map_or_else(AclList::open, |root| root.acl().clone()),
-            gauges: if is_about(Word::Mntr) { self.gauges(survey, now) } else { String::new() },
-            ephemerals: if is_about(Word::Dump) { ephemerals(&tree) } else { Vec::new() },
-            digests: if is_about(Word::Hash) { self.digests.iter().copied().collect() } else { Vec::new() },
+            gauges: if is_about(FourLetterCommand::Mntr) { self.gauges(survey, now) } else { String::new() },
+            ephemerals: if is_about(FourLetterCommand::Dump) { ephemerals(&tree) } else { Vec::new() },
+            digests: if is_about(FourLetterCommand::Hash) {
+                self.digests.iter().copied().collect()
+            } else {
+                Vec::new()
+            },
             metrics: mem::take(&mut survey.metrics),
             serve: mem::take(&mut survey.serve),
             replica: mem::take(&mut survey.replica),
@@ -213,7 +230,7 @@ impl Frontend {
     }
 
     /// Returns the gauge lines of `mntr`.
-    fn gauges(&self, survey: &Survey, now: Now) -> String {
+    fn gauges(&self, survey: &StatusQuery, now: Now) -> String {
         let mut out = String::new();
         line(&mut out, "", "version", VERSION_TEXT);
         let tree = self.tree.borrow();
@@ -228,7 +245,7 @@ impl Frontend {
             ("packets_sent", metrics.packets_sent as i64),
             ("num_alive_connections", sum(survey, |core| core.connections) as i64),
             ("outstanding_requests", sum(survey, |core| core.in_process) as i64),
-            ("uptime", now.monotonic.to_i64() - self.stands_since.to_i64()),
+            ("uptime", now.monotonic.to_i64() - self.mode_since.to_i64()),
             ("znode_count", tree.node_count() as i64 + 1),
             ("watch_count", sum(survey, |core| core.watch_count) as i64),
             ("ephemerals_count", tree.ephemeral_count() as i64),
@@ -266,16 +283,16 @@ impl Frontend {
     }
 }
 
-fn sum(survey: &Survey, of: impl Fn(&ServeFacts) -> usize) -> usize {
+fn sum(survey: &StatusQuery, of: impl Fn(&ServeStatus) -> usize) -> usize {
     survey.serve.iter().map(of).sum()
 }
 
-fn connections(survey: &Survey) -> Vec<ConnFacts> {
+fn connections(survey: &StatusQuery) -> Vec<ConnStatus> {
     survey.serve.iter().flat_map(|core| core.conns.iter().cloned()).collect()
 }
 
 /// Returns the watching sessions by path, across all cores.
-fn by_path(serve: &[ServeFacts]) -> BTreeMap<&str, Vec<SessionId>> {
+fn by_path(serve: &[ServeStatus]) -> BTreeMap<&str, Vec<SessionId>> {
     let mut out: BTreeMap<&str, Vec<SessionId>> = BTreeMap::new();
     for (path, sessions) in serve.iter().flat_map(|core| &core.by_path) {
         out.entry(path).or_default().extend(sessions);
@@ -288,7 +305,7 @@ fn ephemerals(tree: &Tree) -> Vec<(SessionId, Vec<String>)> {
 }
 
 /// Returns the watch totals across all cores. Several cores may watch the same path.
-pub fn watch_totals(serve: &[ServeFacts]) -> WatchTotals {
+pub fn watch_totals(serve: &[ServeStatus]) -> WatchTotals {
     let sum = |of: fn(&WatchTotals) -> usize| serve.iter().map(|core| of(&core.watches)).sum();
     let paths = match serve {
         [only] => only.watches.paths,
@@ -297,12 +314,12 @@ pub fn watch_totals(serve: &[ServeFacts]) -> WatchTotals {
     WatchTotals { connections: sum(|watches| watches.connections), paths, watches: sum(|watches| watches.watches) }
 }
 
-fn wchs(survey: &Survey) -> String {
+fn wchs(survey: &StatusQuery) -> String {
     let WatchTotals { connections, paths, watches } = watch_totals(&survey.serve);
     format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
 }
 
-fn wchc(survey: &Survey) -> String {
+fn wchc(survey: &StatusQuery) -> String {
     let mut out = String::new();
     for (session, paths) in survey.serve.iter().flat_map(|core| &core.by_session) {
         let _ = writeln!(out, "0x{:x}", session.to_i64());
@@ -314,7 +331,7 @@ fn wchc(survey: &Survey) -> String {
     out
 }
 
-fn wchp(survey: &Survey) -> String {
+fn wchp(survey: &StatusQuery) -> String {
     let mut out = String::new();
     for (path, sessions) in by_path(&survey.serve) {
         let _ = writeln!(out, "{path}");
@@ -351,9 +368,9 @@ fn envi() -> String {
     format!("Environment:\n{lines}")
 }
 
-fn facts(conn: &Conn) -> ConnFacts {
+fn conn_status(conn: &Conn) -> ConnStatus {
     let stats = &conn.stats;
-    let session = (conn.session != SessionId::NONE && conn.phase != Phase::Establishing).then(|| SessionFacts {
+    let session = (conn.session != SessionId::NONE && conn.phase != Phase::Establishing).then(|| ConnSessionStatus {
         id: conn.session,
         last_op: stats.last_op,
         established_ms: stats.established.to_i64(),
@@ -364,7 +381,7 @@ fn facts(conn: &Conn) -> ConnFacts {
         last_latency_ms: stats.last_latency_ms,
         latency: stats.latency,
     });
-    ConnFacts {
+    ConnStatus {
         is_secure: conn.link.is_sealed(),
         peer: conn.link.peer_addr(),
         reading: conn.phase != Phase::Closing && conn.phase != Phase::Finished,

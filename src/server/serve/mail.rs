@@ -35,15 +35,15 @@ impl Frontend {
         }
         if applied.is_some() {
             self.metrics.time(Latency::StageApply, began.elapsed());
-            self.note_batch(before, commits);
+            self.record_batch(before, commits);
         }
         applied
     }
 
     /// Records how a batch of transactions affected the queued requests.
-    fn note_batch(&mut self, before: Backlog, commits: u64) {
+    fn record_batch(&mut self, before: Backlog, commits: u64) {
         let after = self.waiting.get();
-        self.metrics.note(Summary::CommitsWaiting, commits);
+        self.metrics.record(Summary::CommitsWaiting, commits);
         let issued = before.writes.saturating_sub(after.writes) as u64;
         // Transactions from other members' clients do not affect the queues here.
         if issued == 0 {
@@ -61,7 +61,7 @@ impl Frontend {
             (Summary::WritesWaiting, before.writes as u64),
             (Summary::WritesIssued, issued),
         ] {
-            self.metrics.note(summary, value);
+            self.metrics.record(summary, value);
         }
     }
 
@@ -83,7 +83,7 @@ impl Frontend {
             ToServe::Synced { conn, ticket } => self.synced(conn, ticket, now),
             ToServe::Attached { conn, session } => self.attached(conn, session, now),
             ToServe::Unknown { conn, session } => self.unknown_session(conn, session, now),
-            ToServe::Ahead { conn, seen } => self.ahead(conn, seen),
+            ToServe::Ahead { conn, seen } => self.reject_client_ahead(conn, seen),
             ToServe::Kicked(conn) => self.kick(conn),
             ToServe::Expiring(conn) => {
                 // Ignore further requests. The connection is closed when the transaction is applied.
@@ -97,22 +97,22 @@ impl Frontend {
                 if let Some((version, text, time)) = config {
                     self.tree.borrow_mut().set_config(&text, version, time);
                 }
-                self.stand(mode);
+                self.set_mode(mode);
             }
             ToServe::Replace(tree) => {
                 self.tree.borrow_mut().clone_from(&tree);
-                self.has_another_tree();
+                self.on_tree_replaced();
             }
-            ToServe::Replaced => self.has_another_tree(),
-            ToServe::Ask(survey, word) => self.gather(survey, word),
-            ToServe::Facts(survey, facts) => self.gathered(survey, *facts, now),
-            ToServe::End => self.ended.ring(),
+            ToServe::Replaced => self.on_tree_replaced(),
+            ToServe::Ask(survey, word) => self.send_core_status(survey, word),
+            ToServe::Facts(survey, facts) => self.on_status_part(survey, *facts, now),
+            ToServe::End => self.ended.notify(),
         }
     }
 
-    fn has_another_tree(&mut self) {
+    fn on_tree_replaced(&mut self) {
         self.digests.clear();
-        self.trees += 1;
+        self.tree_replacements += 1;
     }
 
     /// Returns the queue index of the request that waits for the replica with this ticket.

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_is_that_of_the_queues_that_live() {
+    fn totals_cover_exactly_the_live_queues() {
         let sum = Rc::default();
         let (mut one, mut other) = (Queue::new(&sum), Queue::new(&sum));
         one.push_back(entry(1, 100, 0));

@@ -26,16 +26,16 @@ use tree::tree::Tree;
 use tree::watch::Watch;
 
 use super::Frontend;
-use super::connection::Question;
+use super::connection::RequestContext;
 use crate::mailbox::messages::ConnId;
 use crate::task::clock::Now;
 use pieces::Sink;
 
 impl Frontend {
     /// Answers one read. A long one is put at the head of the queue instead.
-    pub(super) fn answer_read(&mut self, question: Question, body: &[u8], who: &[Identity], now: Now) {
+    pub(super) fn answer_read(&mut self, question: RequestContext, body: &[u8], who: &[Identity], now: Now) {
         let Some(op) = question.op else { return };
-        self.look_at_read(question, body, now);
+        self.log_if_slow_read(question, body, now);
         match op {
             OpCode::SetWatches | OpCode::SetWatches2 => self.set_watches(question, op, body, now),
             OpCode::MultiRead => self.multi_read(question, body, who, now),

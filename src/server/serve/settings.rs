@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use config::{Audit, Auth, Config, Ensemble, Whitelist};
+use config::{Audit, Auth, Config, EnsembleSettings, Whitelist};
 use ids::Millis;
 use tree::owner::OwnerRules;
 use tree::prep::PrepSettings;
@@ -113,7 +113,7 @@ impl ServeSettings {
 }
 
 /// Returns the tree's options.
-pub fn tree_options(ensemble: &Ensemble) -> TreeOptions {
+pub fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
     let owners = OwnerRules { extended_types: ensemble.extended_types, emulate_353: ensemble.emulate_353_ttl };
     TreeOptions { owners, digest: ensemble.digest_enabled }
 }

@@ -21,17 +21,17 @@ use tree::txn::{CreateTxn, Txn, TxnOp};
 
 use super::connection::client_link::ClientLink;
 use super::*;
-use crate::mailbox::messages::{Committed, Stages, ToServe};
+use crate::mailbox::messages::{Committed, StageTimes, ToServe};
 use crate::mailbox::{Inlet, near};
 
 /// A fake client connection that accepts and records everything sent to it.
-struct Ear {
+struct FakeLink {
     outbox: RefCell<ReplyBuffer>,
-    heard: RefCell<Vec<u8>>,
+    received: RefCell<Vec<u8>>,
     is_closed: Cell<bool>,
 }
 
-impl ClientLink for Ear {
+impl ClientLink for FakeLink {
     fn is_sealed(&self) -> bool {
         false
     }
@@ -55,7 +55,7 @@ impl ClientLink for Ear {
             let used = outbox.slices(&mut slices, usize::MAX);
             let bytes: Vec<u8> = slices[..used].iter().flat_map(|slice| slice.iter().copied()).collect();
             outbox.advance(bytes.len());
-            self.heard.borrow_mut().extend(bytes);
+            self.received.borrow_mut().extend(bytes);
         }
         Ok(Flushed::All)
     }
@@ -79,15 +79,15 @@ impl ClientLink for Ear {
 
 struct Client {
     id: ConnId,
-    ear: Rc<Ear>,
+    link: Rc<FakeLink>,
     inbox: ReceiveBuffer,
     session: SessionId,
 }
 
 impl Client {
     /// Returns the replies received since the last call, each as header and record.
-    fn hear(&self) -> Vec<(ReplyHeader, Vec<u8>)> {
-        let heard = self.ear.heard.take();
+    fn replies(&self) -> Vec<(ReplyHeader, Vec<u8>)> {
+        let heard = self.link.received.take();
         let mut rest = &heard[..];
         let mut replies = Vec::new();
         while let Some((len, behind)) = rest.split_first_chunk() {
@@ -101,8 +101,8 @@ impl Client {
     }
 
     /// Returns the xids of the replies, in order.
-    fn hear_xids(&self) -> Vec<i32> {
-        self.hear().into_iter().map(|(header, _)| header.xid).collect()
+    fn reply_xids(&self) -> Vec<i32> {
+        self.replies().into_iter().map(|(header, _)| header.xid).collect()
     }
 }
 
@@ -131,12 +131,12 @@ impl Core {
     }
 
     /// Connects a client and establishes its session.
-    fn welcome(&mut self) -> Client {
+    fn connect(&mut self) -> Client {
         let outbox = RefCell::new(ReplyBuffer::new(&self.pool));
-        let ear = Rc::new(Ear { outbox, heard: RefCell::default(), is_closed: Cell::new(false) });
+        let ear = Rc::new(FakeLink { outbox, received: RefCell::default(), is_closed: Cell::new(false) });
         self.frontend.shared.assign();
         let (id, _) = self.frontend.connect(ear.clone(), Now::read()).expect("there is room");
-        let mut client = Client { id, ear, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
+        let mut client = Client { id, link: ear, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
         let greeting = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
@@ -151,7 +151,7 @@ impl Core {
         };
         client.session = SessionId::new(100 + i64::from(id.slot));
         self.commit(client.session, Some(asked), TxnOp::CreateSession { timeout_ms });
-        assert!(!client.ear.heard.take().is_empty(), "the client gets a ConnectResponse");
+        assert!(!client.link.received.take().is_empty(), "the client gets a ConnectResponse");
         client
     }
 
@@ -168,7 +168,7 @@ impl Core {
         self.frontend.end_turn();
     }
 
-    fn ask(&mut self, client: &mut Client, xid: i32, request: &Request<'_>) {
+    fn send(&mut self, client: &mut Client, xid: i32, request: &Request<'_>) {
         self.receive(client, |writer| {
             RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
             request.encode(writer);
@@ -176,9 +176,9 @@ impl Core {
     }
 
     /// Sends a create request. Returns the id that the replica's response must carry.
-    fn ask_create(&mut self, client: &mut Client, xid: i32, path: &str) -> Asked {
+    fn send_create(&mut self, client: &mut Client, xid: i32, path: &str) -> ReplyTo {
         let (path, data, acl) = (Some(path.into()), Some(&b"new"[..]), Some(vec![Acl::open()]));
-        self.ask(client, xid, &Request::Create(CreateRequest { path, data, acl, flags: 0 }));
+        self.send(client, xid, &Request::Create(CreateRequest { path, data, acl, flags: 0 }));
         loop {
             match self.to_replica.pop() {
                 Some(ToReplica::Write(write)) => return write.asked,
@@ -188,24 +188,24 @@ impl Core {
         }
     }
 
-    fn tell(&mut self, message: ToServe) {
+    fn deliver(&mut self, message: ToServe) {
         self.frontend.take([message].into_iter(), Now::read());
         self.frontend.end_turn();
     }
 
-    fn commit(&mut self, session: SessionId, asked: Option<Asked>, op: TxnOp) {
+    fn commit(&mut self, session: SessionId, asked: Option<ReplyTo>, op: TxnOp) {
         self.committed += 1;
         let zxid = Zxid::from_wire(self.committed as i64);
         let txn = Txn { session, cxid: Xid::new(1), zxid, time: 0, op, digest: None };
-        self.tell(ToServe::Committed(Arc::new(Committed {
+        self.deliver(ToServe::Committed(Arc::new(Committed {
             txn,
             hashes: None,
             asked,
-            stages: Stages::new(Instant::now()),
+            stages: StageTimes::new(Instant::now()),
         })));
     }
 
-    fn commit_create(&mut self, client: &Client, asked: Asked, path: &str) {
+    fn commit_create(&mut self, client: &Client, asked: ReplyTo, path: &str) {
         let (kind, data, acl) = (CreateKind::Create, Some(Bytes::from_static(b"new")), AclList::open());
         let create = CreateTxn { kind, path: path.into(), data, acl, ephemeral: false, parent_cversion: 1, ttl: 0 };
         self.commit(client.session, Some(asked), TxnOp::Create(create));
@@ -223,86 +223,86 @@ fn watch(path: &str) -> Request<'_> {
 #[test]
 fn answers_keep_the_order_of_requests_when_a_refusal_overtakes_a_commit() {
     let mut core = Core::new();
-    let mut client = core.welcome();
-    let first = core.ask_create(&mut client, 1, "/a");
-    let second = core.ask_create(&mut client, 2, "/a/b/c");
-    core.ask(&mut client, 3, &get_data("/a"));
-    core.tell(ToServe::Refused { conn: client.id, ticket: second.ticket, code: Code::SystemError });
-    assert!(client.hear().is_empty(), "the first has no answer yet");
+    let mut client = core.connect();
+    let first = core.send_create(&mut client, 1, "/a");
+    let second = core.send_create(&mut client, 2, "/a/b/c");
+    core.send(&mut client, 3, &get_data("/a"));
+    core.deliver(ToServe::Refused { conn: client.id, ticket: second.ticket, code: Code::SystemError });
+    assert!(client.replies().is_empty(), "the first has no answer yet");
     core.commit_create(&client, first, "/a");
-    assert_eq!(client.hear_xids(), [1, 2, 3]);
+    assert_eq!(client.reply_xids(), [1, 2, 3]);
 }
 
 #[test]
-fn a_read_behind_a_write_waits_for_it_and_sees_it() {
+fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut core = Core::new();
-    let (mut writer, mut reader) = (core.welcome(), core.welcome());
-    let asked = core.ask_create(&mut writer, 1, "/a");
-    core.ask(&mut writer, 2, &get_data("/a"));
-    assert!(writer.hear().is_empty(), "the write is not committed");
-    core.ask(&mut reader, 1, &get_data("/a"));
-    assert_eq!(reader.hear()[0].0.err, Code::NoNode.to_i32(), "a client without pending writes does not wait");
+    let (mut writer, mut reader) = (core.connect(), core.connect());
+    let asked = core.send_create(&mut writer, 1, "/a");
+    core.send(&mut writer, 2, &get_data("/a"));
+    assert!(writer.replies().is_empty(), "the write is not committed");
+    core.send(&mut reader, 1, &get_data("/a"));
+    assert_eq!(reader.replies()[0].0.err, Code::NoNode.to_i32(), "a client without pending writes does not wait");
     core.commit_create(&writer, asked, "/a");
-    let replies = writer.hear();
+    let replies = writer.replies();
     let (header, record) = replies.last().expect("two answers");
     let found: GetDataResponse<'_> = proto::jute::decode(record).expect("a znode");
     assert_eq!((header.xid, header.err, found.data), (2, 0, Some(&b"new"[..])));
 }
 
 #[test]
-fn a_notification_leaves_before_the_reply_that_reflects_its_change() {
+fn a_notification_is_sent_before_the_reply_that_reflects_its_change() {
     let mut core = Core::new();
-    let (mut writer, mut watcher) = (core.welcome(), core.welcome());
-    core.ask(&mut writer, 1, &watch("/a"));
-    core.ask(&mut watcher, 1, &watch("/a"));
-    assert_eq!((writer.hear_xids(), watcher.hear_xids()), (vec![1], vec![1]));
-    let asked = core.ask_create(&mut writer, 2, "/a");
+    let (mut writer, mut watcher) = (core.connect(), core.connect());
+    core.send(&mut writer, 1, &watch("/a"));
+    core.send(&mut watcher, 1, &watch("/a"));
+    assert_eq!((writer.reply_xids(), watcher.reply_xids()), (vec![1], vec![1]));
+    let asked = core.send_create(&mut writer, 2, "/a");
     core.commit_create(&writer, asked, "/a");
-    core.ask(&mut watcher, 2, &get_data("/a"));
-    assert_eq!(writer.hear_xids(), [xid::NOTIFICATION, 2]);
-    assert_eq!(watcher.hear_xids(), [xid::NOTIFICATION, 2]);
+    core.send(&mut watcher, 2, &get_data("/a"));
+    assert_eq!(writer.reply_xids(), [xid::NOTIFICATION, 2]);
+    assert_eq!(watcher.reply_xids(), [xid::NOTIFICATION, 2]);
 }
 
 #[test]
-fn a_connection_that_ends_detaches_its_session_and_hears_no_more() {
+fn a_closed_connection_detaches_its_session_and_gets_no_notifications() {
     let mut core = Core::new();
-    let (mut writer, mut watcher) = (core.welcome(), core.welcome());
-    core.ask(&mut watcher, 1, &watch("/a"));
-    watcher.hear();
-    let asked = core.ask_create(&mut writer, 1, "/a");
+    let (mut writer, mut watcher) = (core.connect(), core.connect());
+    core.send(&mut watcher, 1, &watch("/a"));
+    watcher.replies();
+    let asked = core.send_create(&mut writer, 1, "/a");
     core.frontend.disconnect(watcher.id);
     let Some(ToReplica::Detach { origin, session }) = core.to_replica.pop() else {
         panic!("expected a Detach message");
     };
     assert_eq!((origin.conn, session), (watcher.id, watcher.session));
     core.commit_create(&writer, asked, "/a");
-    assert!(watcher.ear.is_closed());
-    assert_eq!((writer.hear_xids(), watcher.hear().len()), (vec![1], 0));
+    assert!(watcher.link.is_closed());
+    assert_eq!((writer.reply_xids(), watcher.replies().len()), (vec![1], 0));
 }
 
 #[test]
-fn a_session_is_spoken_for_while_its_connection_is_not_read() {
+fn a_session_is_kept_alive_while_its_connection_is_paused() {
     let mut core = Core::new();
-    let mut client = core.welcome();
+    let mut client = core.connect();
     core.frontend.shared.set_log_is_behind(true);
     let (path, acl) = (Some("/a".into()), Some(vec![Acl::open()]));
-    core.ask(&mut client, 1, &Request::Create(CreateRequest { path, data: None, acl, flags: 0 }));
+    core.send(&mut client, 1, &Request::Create(CreateRequest { path, data: None, acl, flags: 0 }));
     assert!(core.to_replica.pop().is_none(), "the write is not read");
     let now = Now::read();
-    core.frontend.look_after(Now { monotonic: now.monotonic.plus(60_000), ..now });
+    core.frontend.check_connections(Now { monotonic: now.monotonic.plus(60_000), ..now });
     let told = core.to_replica.pop();
     assert!(matches!(told, Some(ToReplica::Touch(session)) if session == client.session), "{told:?}");
 }
 
 #[test]
-fn the_audit_log_remembers_no_write_that_has_ended() {
+fn the_auditor_forgets_finished_writes() {
     let mut core = Core::with(&["zookeeper.audit.enable=true"]);
-    let mut client = core.welcome();
-    let asked = [1, 2, 3].map(|xid| core.ask_create(&mut client, xid, &format!("/{xid}")));
-    assert_eq!(core.frontend.audit.underway(), 3);
+    let mut client = core.connect();
+    let asked = [1, 2, 3].map(|xid| core.send_create(&mut client, xid, &format!("/{xid}")));
+    assert_eq!(core.frontend.audit.pending_count(), 3);
     core.commit_create(&client, asked[0], "/1");
     let conn = client.id;
-    core.tell(ToServe::Refused { conn, ticket: asked[1].ticket, code: Code::SystemError });
-    core.tell(ToServe::Dropped { conn, ticket: asked[2].ticket });
-    assert_eq!(core.frontend.audit.underway(), 0);
+    core.deliver(ToServe::Refused { conn, ticket: asked[1].ticket, code: Code::SystemError });
+    core.deliver(ToServe::Dropped { conn, ticket: asked[2].ticket });
+    assert_eq!(core.frontend.audit.pending_count(), 0);
 }

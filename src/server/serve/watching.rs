@@ -20,8 +20,8 @@ use tree::effects::{ChangeKind, Effects};
 use tree::watch::{Watch, WatcherId, WatcherType};
 use tree::watch_fire::{EventKind, Notification, Rewatch};
 
-use super::connection::Question;
-use super::{Frontend, NOTIFIED_MAX_BYTES, Slot};
+use super::connection::RequestContext;
+use super::{Frontend, Slot, UNSENT_NOTIFICATIONS_MAX_BYTES};
 use crate::mailbox::messages::ConnId;
 use crate::metrics::{Counter, Summary};
 use crate::task::clock::Now;
@@ -65,7 +65,7 @@ impl Frontend {
     }
 
     /// Restores the watches of a reconnected client. Missed events are sent before the reply.
-    pub(super) fn set_watches(&mut self, question: Question, op: OpCode, body: &[u8], now: Now) {
+    pub(super) fn set_watches(&mut self, question: RequestContext, op: OpCode, body: &[u8], now: Now) {
         let request = if op == OpCode::SetWatches2 {
             decoded::<SetWatches2<'_>>(body)
         } else {
@@ -106,7 +106,7 @@ impl Frontend {
             return;
         }
         for change in effects.changes() {
-            let mut told = Told::default();
+            let mut told = NotificationCounts::default();
             let (slots, dirty, settings) = (&mut self.slots, &mut self.dirty, &self.settings);
             self.watches.fire(&change, |notification| {
                 let Some(conn) =
@@ -117,17 +117,17 @@ impl Frontend {
                 if !settings.schemes.allow(notification.acl, tree::acl::perms::READ, &conn.identities) {
                     return;
                 }
-                let bytes = tell(conn, &notification, zxid);
+                let bytes = send_notification(conn, &notification, zxid);
                 told.count(notification.kind, bytes);
                 if dirty.last() != Some(&conn.id) {
                     dirty.push(conn.id);
                 }
             });
-            self.count_told(change.kind, &told);
+            self.record_notifications(change.kind, &told);
         }
     }
 
-    fn count_told(&mut self, kind: ChangeKind, told: &Told) {
+    fn record_notifications(&mut self, kind: ChangeKind, told: &NotificationCounts) {
         self.metrics.packets_sent += told.node + told.children;
         self.metrics.count(Counter::WatchBytes, told.bytes);
         let summary = match kind {
@@ -136,10 +136,10 @@ impl Frontend {
             ChangeKind::DataChanged => Summary::NodeChanged,
         };
         if told.node > 0 {
-            self.metrics.note(summary, told.node);
+            self.metrics.record(summary, told.node);
         }
         if told.children > 0 {
-            self.metrics.note(Summary::NodeChildren, told.children);
+            self.metrics.record(Summary::NodeChildren, told.children);
         }
     }
 }
@@ -168,13 +168,13 @@ fn in_order<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &
 
 /// Counts the notifications sent for one change.
 #[derive(Default)]
-struct Told {
+struct NotificationCounts {
     node: u64,
     children: u64,
     bytes: u64,
 }
 
-impl Told {
+impl NotificationCounts {
     fn count(&mut self, kind: EventKind, bytes: usize) {
         self.bytes += bytes as u64;
         if kind == EventKind::ChildrenChanged {
@@ -186,7 +186,7 @@ impl Told {
 }
 
 /// Appends a notification to a connection's outbox, or holds it until the listing in progress ends.
-fn tell(conn: &mut super::connection::Conn, notification: &Notification<'_>, zxid: Zxid) -> usize {
+fn send_notification(conn: &mut super::connection::Conn, notification: &Notification<'_>, zxid: Zxid) -> usize {
     conn.stats.sent += 1;
     let mut outbox = conn.link.outbox();
     let bytes = if conn.is_listing() {
@@ -201,10 +201,10 @@ fn tell(conn: &mut super::connection::Conn, notification: &Notification<'_>, zxi
     drop(outbox);
     conn.notified_bytes += bytes;
     // Account for the bytes that a flush task has sent meanwhile.
-    if conn.notified_bytes > NOTIFIED_MAX_BYTES && !conn.is_listing() {
+    if conn.notified_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES && !conn.is_listing() {
         conn.notified_bytes = conn.notified_bytes.min(conn.link.pending_bytes());
     }
-    if conn.notified_bytes > NOTIFIED_MAX_BYTES {
+    if conn.notified_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES {
         tracing::warn!(peer = %conn.link.peer_addr(), session = %conn.session, bytes = conn.notified_bytes, "disconnecting a client that does not read its notifications; it can restore its watches when it \
              reconnects");
         conn.link.close();
@@ -256,14 +256,14 @@ mod tests {
     }
 
     #[test]
-    fn lists_before_a_null_one_are_carried_out() {
+    fn lists_before_a_null_list_take_effect() {
         let (seen, done) = gone_through([list(&["/a"]), list(&["/b"]), None, list(&["/c"]), list(&[])]);
         assert_eq!(seen, [(Rewatch::Data, "/a".to_owned()), (Rewatch::Exist, "/b".to_owned())]);
         assert_eq!(done, Err(Code::MarshallingError));
     }
 
     #[test]
-    fn a_null_path_fails_where_its_node_is_looked_for() {
+    fn a_null_path_fails_only_if_its_node_is_looked_up() {
         let (seen, done) = gone_through([list(&["/a", "null", "/b"]), list(&[]), list(&[]), list(&[]), list(&[])]);
         assert_eq!((seen.len(), done), (1, Err(Code::MarshallingError)));
         let (seen, done) = gone_through([list(&[]), list(&[]), list(&[]), list(&["null"]), list(&["null"])]);

@@ -9,7 +9,7 @@ use tree::txn::TxnOp;
 use super::Frontend;
 use super::answer::encode_result;
 use super::queue::Wait;
-use crate::mailbox::messages::{Asked, Committed, Mode};
+use crate::mailbox::messages::{Committed, Mode, ReplyTo};
 use crate::metrics::Counter;
 use crate::task::clock::Now;
 
@@ -22,7 +22,7 @@ impl Frontend {
     pub(super) fn apply(&mut self, committed: &Committed, now: Now) {
         let txn = &committed.txn;
         let mut effects = std::mem::take(&mut self.effects);
-        effects.set_deaf(self.watches.is_empty());
+        effects.set_skips_changes(self.watches.is_empty());
         if let TxnOp::CloseSession { .. } = txn.op {
             self.audit_end(txn.session);
         }
@@ -54,7 +54,7 @@ impl Frontend {
 
     /// Answers a write and the requests that waited for it. If an earlier listing is incomplete, stores the reply
     /// instead.
-    fn complete(&mut self, asked: Asked, committed: &Committed, result: &OpResult<'_>, now: Now) {
+    fn complete(&mut self, asked: ReplyTo, committed: &Committed, result: &OpResult<'_>, now: Now) {
         // If the connection has closed meanwhile, there is no reply, but the write still takes effect.
         let id = asked.origin.conn;
         let Some(conn) = self.conn(id) else { return };
@@ -66,7 +66,7 @@ impl Frontend {
             "commits arrive in request order"
         );
         let (op, received) = (conn.queue[at].op, conn.queue[at].received);
-        self.look_at_write(op, committed, received, now);
+        self.log_if_slow_write(op, committed, received, now);
         let Some(conn) = self.conn(id) else { return };
         if at > 0 {
             let mut record = Vec::new();

@@ -17,7 +17,7 @@ use std::{fs, io};
 use output::logging;
 
 /// How long an executor may take to respond. A healthy one needs less than a hundredth of this.
-const PATIENCE: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The kernel reports a thread's CPU time in hundredths of a second, regardless of its timer frequency.
 const TICK_MS: u64 = 10;
@@ -55,7 +55,7 @@ pub struct DumpEntry {
 
 impl ThreadDump {
     /// Registers the calling thread as the executor of `roles`.
-    pub fn enrol(&self, roles: String) -> DumpEntry {
+    pub fn register(&self, roles: String) -> DumpEntry {
         let mut state = self.state();
         state.enrolled.push(Enrolled { thread: rustix::thread::gettid().as_raw_pid(), roles, answer: None });
         DumpEntry { dump: self.clone(), index: state.enrolled.len() - 1 }
@@ -66,32 +66,32 @@ impl ThreadDump {
     }
 
     /// Asks every executor for its status and logs the responses. `signal` names the trigger.
-    pub fn tell(&self, signal: &str) {
+    pub fn log(&self, signal: &str) {
         let mut state = self.state();
         state.number += 1;
         state.enrolled.iter_mut().for_each(|executor| executor.answer = None);
         state.waiting.drain(..).for_each(Waker::wake);
         let is_open = |state: &mut State| state.enrolled.iter().any(|executor| executor.answer.is_none());
-        let heard = self.0.answered.wait_timeout_while(state, PATIENCE, is_open);
+        let heard = self.0.answered.wait_timeout_while(state, RESPONSE_TIMEOUT, is_open);
         let (state, _) = heard.unwrap_or_else(PoisonError::into_inner);
-        say(&format!(
+        log_always(&format!(
             "{signal}: thread dump, by executor ({} in total); the server keeps running",
             state.enrolled.len()
         ));
         for Enrolled { thread, roles, answer } in &state.enrolled {
-            let Scheduled { state, cpu, busy_ms } = Scheduled::read(*thread).unwrap_or_default();
+            let ThreadStat { state, cpu, busy_ms } = ThreadStat::read(*thread).unwrap_or_default();
             let answer = answer.as_deref().unwrap_or("no response: it is hung, starting or stopping");
-            say(&format!("{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"));
+            log_always(&format!("{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"));
         }
     }
 }
 
 /// Writes a line regardless of the log level, because the operator asked for it.
-fn say(line: &str) {
+fn log_always(line: &str) {
     if tracing::enabled!(tracing::Level::INFO) {
         tracing::info!("{line}");
     } else {
-        logging::say(format_args!("{line}"));
+        logging::write_line(format_args!("{line}"));
     }
 }
 
@@ -125,7 +125,7 @@ impl DumpEntry {
 
 /// A thread's scheduler statistics from the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Scheduled {
+struct ThreadStat {
     state: &'static str,
     /// The CPU on which it runs or last ran.
     cpu: u32,
@@ -133,14 +133,14 @@ struct Scheduled {
     busy_ms: u64,
 }
 
-impl Scheduled {
-    fn read(thread: i32) -> io::Result<Scheduled> {
+impl ThreadStat {
+    fn read(thread: i32) -> io::Result<ThreadStat> {
         let text = fs::read_to_string(format!("/proc/self/task/{thread}/stat"))?;
-        Scheduled::parse(&text).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        ThreadStat::parse(&text).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
     /// Parses the fields listed in proc(5). The second is the name in parentheses, which may contain any character.
-    fn parse(text: &str) -> Option<Scheduled> {
+    fn parse(text: &str) -> Option<ThreadStat> {
         let fields: Vec<&str> = text.rsplit_once(") ")?.1.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3).copied();
         let ticks = field(14)?.parse::<u64>().ok()? + field(15)?.parse::<u64>().ok()?;
@@ -151,7 +151,7 @@ impl Scheduled {
             "T" | "t" => "stopped",
             _ => "ending",
         };
-        Some(Scheduled { state, cpu: field(39)?.parse().ok()?, busy_ms: ticks * TICK_MS })
+        Some(ThreadStat { state, cpu: field(39)?.parse().ok()?, busy_ms: ticks * TICK_MS })
     }
 }
 
@@ -164,23 +164,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_s_line_is_read_whatever_its_name() {
+    fn thread_stat_is_parsed_whatever_the_thread_name() {
         let line = "7 (a) b (c) D 1 2 3 4 5 6 7 8 9 10 20 30 0 0 20 0 9 0 100 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 17 5 0 0";
-        let expected = Scheduled { state: "waiting for a disk", cpu: 5, busy_ms: 500 };
-        assert_eq!(Scheduled::parse(line), Some(expected));
-        assert_eq!(Scheduled::parse("7 (a) R 1"), None);
-        assert!(Scheduled::read(rustix::thread::gettid().as_raw_pid()).is_ok());
+        let expected = ThreadStat { state: "waiting for a disk", cpu: 5, busy_ms: 500 };
+        assert_eq!(ThreadStat::parse(line), Some(expected));
+        assert_eq!(ThreadStat::parse("7 (a) R 1"), None);
+        assert!(ThreadStat::read(rustix::thread::gettid().as_raw_pid()).is_ok());
     }
 
     #[test]
-    fn who_hangs_does_not_hold_the_others_answers_up() {
+    fn a_hung_executor_does_not_block_other_responses() {
         let dump = ThreadDump::default();
-        let _hangs = dump.enrol("log".to_owned());
-        let place = dump.enrol("serve".to_owned());
+        let _hangs = dump.register("log".to_owned());
+        let place = dump.register("serve".to_owned());
         // The thread runs until the test process exits.
         thread::spawn(move || future::block_on(place.answer(|| "works".to_owned())));
-        dump.tell("SIGQUIT");
-        dump.tell("SIGQUIT");
+        dump.log("SIGQUIT");
+        dump.log("SIGQUIT");
         let state = dump.state();
         let answers: Vec<Option<&str>> = state.enrolled.iter().map(|executor| executor.answer.as_deref()).collect();
         assert_eq!(answers, [None, Some("works")]);

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_a_port_is_named() {
+    fn the_process_using_a_port_is_named() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let said = advice(port, &ErrorKind::AddrInUse.into());

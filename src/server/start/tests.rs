@@ -4,13 +4,13 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use tuning::{Machine, Wishes};
+use tuning::{Machine, PlanOptions};
 
 use super::*;
 use crate::link::{ACCEPTED_MAX, Endpoint, LinkSettings};
 
 /// A startup timeout that is long enough even on a busy host.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
@@ -21,7 +21,7 @@ fn connect(port: u16) -> TcpStream {
     loop {
         match TcpStream::connect(("127.0.0.1", port)) {
             Ok(stream) => return stream,
-            Err(error) => assert!(begun.elapsed() < PATIENCE, "the server is not listening: {error}"),
+            Err(error) => assert!(begun.elapsed() < TIMEOUT, "the server is not listening: {error}"),
         }
         thread::sleep(Duration::from_millis(5));
     }
@@ -50,26 +50,26 @@ fn starts_and_stops(layout: &str) {
         login: None,
         accepted_max: ACCEPTED_MAX,
     };
-    let wishes = Wishes { has_peers: true, layout: layout.parse().unwrap(), spin_us: None };
+    let wishes = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), spin_us: None };
     let plan = tuning::plan(&Machine::read(), &wishes).unwrap();
     let serve_cores = plan.holders(Role::Serve).count();
     let stop = Stop::default();
-    let common = Common {
+    let common = ExecutorContext {
         certificates: None,
         config,
         layout: plan.to_string(),
         greeting: None,
         stop: stop.clone(),
         shared: Arc::new(Shared::new(serve_cores, TRACE_MASK_DEFAULT)),
-        desk: Desk::default(),
-        views: Desk::default(),
-        copies: Copies::default(),
+        desk: RequestChannel::default(),
+        views: RequestChannel::default(),
+        copies: BackupChannels::default(),
         reloads: Reloads::default(),
         serve_cores,
         link: Some(link),
         has_peers: true,
     };
-    let server = thread::spawn(move || follow(&plan, common, &ThreadDump::default()));
+    let server = thread::spawn(move || run_plan(&plan, common, &ThreadDump::default()));
     let mut peers = ports.map(connect);
     for peer in &mut peers {
         peer.write_all(b"hello").unwrap();
@@ -78,7 +78,7 @@ fn starts_and_stops(layout: &str) {
         peer.set_read_timeout(None).unwrap();
     }
     let begun = Instant::now();
-    stop.set(Reason::Signal("a test's signal"));
+    stop.set(StopReason::Signal("a test's signal"));
     for mut peer in peers {
         assert_eq!(peer.read(&mut [0; 1]).unwrap(), 0, "{layout}: closed at the end");
     }

@@ -41,6 +41,6 @@ pub fn monotonic() -> Millis {
 ///
 /// A plain yield would run only the tasks that are already runnable. glommio polls the ring only when no task is
 /// runnable, or when its preemption timer fires.
-pub async fn let_others_go() {
+pub async fn yield_to_others() {
     sleep(Duration::from_micros(1)).await;
 }

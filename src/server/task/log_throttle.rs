@@ -28,35 +28,35 @@ const ADDRESSES_MAX: usize = 1_000;
 
 /// Decides which connection failures to log, with exponential backoff per address.
 #[derive(Debug)]
-pub struct Troubles {
-    by_address: BTreeMap<Box<str>, Trouble>,
+pub struct LogThrottle {
+    by_address: BTreeMap<Box<str>, AddressState>,
     pause_first_ms: i64,
 }
 
 #[derive(Debug)]
-struct Trouble {
+struct AddressState {
     /// The reasons logged in the current interval.
     reasons: Vec<Box<str>>,
     pause_ms: i64,
     again_at: Millis,
 }
 
-impl Troubles {
+impl LogThrottle {
     /// Creates a throttle for failures of other members.
-    pub fn of_members() -> Troubles {
-        Troubles { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_MEMBERS_MS }
+    pub fn of_members() -> LogThrottle {
+        LogThrottle { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_MEMBERS_MS }
     }
 
     /// Creates a throttle for failures of clients.
-    pub fn of_clients() -> Troubles {
-        Troubles { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_CLIENTS_MS }
+    pub fn of_clients() -> LogThrottle {
+        LogThrottle { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_CLIENTS_MS }
     }
 
     /// Records a failed connection, and returns whether it should be logged.
     pub fn on_failed(&mut self, address: &str, reason: &str, now: Millis) -> bool {
         let Some(trouble) = self.by_address.get_mut(address) else {
             let pause_ms = self.pause_first_ms;
-            let trouble = Trouble { reasons: vec![reason.into()], pause_ms, again_at: now.plus(pause_ms) };
+            let trouble = AddressState { reasons: vec![reason.into()], pause_ms, again_at: now.plus(pause_ms) };
             if self.by_address.len() == ADDRESSES_MAX {
                 self.by_address.clear();
             }
@@ -86,20 +86,20 @@ mod tests {
     use super::*;
 
     /// Simulates one failure per second, and returns the seconds at which it is logged.
-    fn told(troubles: &mut Troubles, reason: &str, seconds: std::ops::Range<i64>) -> Vec<i64> {
+    fn told(troubles: &mut LogThrottle, reason: &str, seconds: std::ops::Range<i64>) -> Vec<i64> {
         seconds.filter(|second| troubles.on_failed("b:3888", reason, Millis::new(second * 1000))).collect()
     }
 
     #[test]
-    fn it_is_said_at_once_and_then_ever_rarer() {
-        let mut troubles = Troubles::of_members();
+    fn a_failure_is_logged_at_once_and_then_with_backoff() {
+        let mut troubles = LogThrottle::of_members();
         assert_eq!(told(&mut troubles, "refused", 0..100), [0, 5, 15, 35, 75]);
         assert_eq!(told(&mut troubles, "refused", 100..5000).last(), Some(&4835), "logging never stops entirely");
     }
 
     #[test]
-    fn another_reason_is_news_once() {
-        let mut troubles = Troubles::of_members();
+    fn a_new_reason_is_logged_once() {
+        let mut troubles = LogThrottle::of_members();
         assert_eq!(told(&mut troubles, "refused", 0..8), [0, 5]);
         assert_eq!(told(&mut troubles, "timed out", 8..12), [8]);
         assert!(told(&mut troubles, "refused", 12..15).is_empty(), "alternating reasons do not flood the log");

@@ -51,7 +51,7 @@ mod tests {
     use futures_lite::future;
 
     #[test]
-    fn one_holds_it_until_its_guard_is_dropped() {
+    fn the_lock_is_held_until_the_guard_is_dropped() {
         let mutex = Mutex::default();
         let guard = future::block_on(mutex.lock());
         assert!(future::block_on(future::poll_once(mutex.lock())).is_none());

@@ -10,14 +10,14 @@ use std::task::{Poll, Waker};
 /// A wake-up flag with many notifiers and one waiter. Shared through `Rc`.
 #[derive(Default)]
 pub struct Notify {
-    rung: Cell<bool>,
+    is_notified: Cell<bool>,
     waiting: RefCell<Option<Waker>>,
 }
 
 impl Notify {
     /// Wakes the waiting task, or makes the next wait return immediately.
-    pub fn ring(&self) {
-        self.rung.set(true);
+    pub fn notify(&self) {
+        self.is_notified.set(true);
         let waiting = self.waiting.borrow_mut().take();
         if let Some(waker) = waiting {
             waker.wake();
@@ -26,7 +26,7 @@ impl Notify {
 
     /// Returns whether a notification is pending, and clears it.
     pub fn take(&self) -> bool {
-        self.rung.replace(false)
+        self.is_notified.replace(false)
     }
 
     /// Waits for a notification.
@@ -52,10 +52,10 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn a_ring_before_the_wait_is_kept_and_counts_once() {
+    fn early_notifications_are_kept_and_merged() {
         let bell = Rc::new(Notify::default());
-        bell.ring();
-        bell.ring();
+        bell.notify();
+        bell.notify();
         future::block_on(bell.wait());
         let pending = future::block_on(future::poll_once(bell.wait()));
         assert!(pending.is_none(), "two notifications before a wait are merged");

@@ -11,11 +11,11 @@ use std::task::{Poll, Waker};
 
 use futures_channel::oneshot;
 
-const WAITING_MAX: usize = 64;
+const QUEUE_LEN_MAX: usize = 64;
 
 /// A request and the sender for its reply.
 #[derive(Debug)]
-pub struct Question<Q, A> {
+pub struct QueuedRequest<Q, A> {
     /// The request.
     pub asked: Q,
     /// The sender for the reply.
@@ -23,49 +23,49 @@ pub struct Question<Q, A> {
 }
 
 /// A request channel with requests of type `Q` and replies of type `A`. Any thread may clone it.
-pub struct Desk<Q, A>(Arc<Mutex<State<Q, A>>>);
+pub struct RequestChannel<Q, A>(Arc<Mutex<State<Q, A>>>);
 
 struct State<Q, A> {
-    waiting: VecDeque<Question<Q, A>>,
+    waiting: VecDeque<QueuedRequest<Q, A>>,
     /// Wakes the receiving task.
     waker: Option<Waker>,
 }
 
-impl<Q, A> Clone for Desk<Q, A> {
-    fn clone(&self) -> Desk<Q, A> {
-        Desk(Arc::clone(&self.0))
+impl<Q, A> Clone for RequestChannel<Q, A> {
+    fn clone(&self) -> RequestChannel<Q, A> {
+        RequestChannel(Arc::clone(&self.0))
     }
 }
 
-impl<Q, A> Default for Desk<Q, A> {
-    fn default() -> Desk<Q, A> {
-        Desk(Arc::new(Mutex::new(State { waiting: VecDeque::new(), waker: None })))
+impl<Q, A> Default for RequestChannel<Q, A> {
+    fn default() -> RequestChannel<Q, A> {
+        RequestChannel(Arc::new(Mutex::new(State { waiting: VecDeque::new(), waker: None })))
     }
 }
 
-impl<Q, A> Desk<Q, A> {
+impl<Q, A> RequestChannel<Q, A> {
     fn state(&self) -> MutexGuard<'_, State<Q, A>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request and waits for the reply. Returns `None` if the server is stopping or the queue is full.
-    pub async fn ask(&self, asked: Q) -> Option<A> {
+    pub async fn request(&self, asked: Q) -> Option<A> {
         let (answer, answered) = oneshot::channel();
         {
             let mut state = self.state();
             // Drop requests whose callers have stopped waiting.
             state.waiting.retain(|question| !question.answer.is_canceled());
-            if state.waiting.len() == WAITING_MAX {
+            if state.waiting.len() == QUEUE_LEN_MAX {
                 return None;
             }
-            state.waiting.push_back(Question { asked, answer });
+            state.waiting.push_back(QueuedRequest { asked, answer });
             state.waker.take().into_iter().for_each(Waker::wake);
         }
         answered.await.ok()
     }
 
     /// Waits for the next request. Only one task may call this.
-    pub async fn next(&self) -> Question<Q, A> {
+    pub async fn next(&self) -> QueuedRequest<Q, A> {
         poll_fn(|cx| {
             let mut state = self.state();
             match state.waiting.pop_front() {

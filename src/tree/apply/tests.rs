@@ -195,7 +195,7 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
 
     let mut replayed = Tree::new(3, options());
     for txn in &java_log() {
-        replayed.apply(txn, &mut Effects::deaf());
+        replayed.apply(txn, &mut Effects::without_changes());
     }
     // Each Java server writes the ensemble's configuration into this node by itself.
     let dump = |tree: &Tree| {
@@ -214,19 +214,19 @@ fn replaying_twice_changes_nothing() {
     let mut tree = Tree::new(3, options());
     let txns = java_log();
     for txn in &txns {
-        tree.apply(txn, &mut Effects::deaf());
+        tree.apply(txn, &mut Effects::without_changes());
     }
     let once = dump(&tree);
     // Replay the last three, as after a fuzzy snapshot. Records assign state and increment nothing.
     for txn in &txns[13..] {
-        tree.apply(txn, &mut Effects::deaf());
+        tree.apply(txn, &mut Effects::without_changes());
     }
     tree.check();
     assert_eq!(dump(&tree), once);
 }
 
 #[test]
-fn empty_tree_is_zookeepers() {
+fn empty_tree_matches_zookeeper() {
     let tree = Tree::new(1, TreeOptions::default());
     assert_eq!((tree.node_count(), tree.approximate_data_size(), tree.digest()), (4, 44, 0x51c6_d660));
     assert_eq!(tree.get("/").unwrap().stat().cversion, -1);
@@ -269,7 +269,7 @@ fn stats_follow_the_rules() {
 }
 
 #[test]
-fn null_and_empty_data_stay_apart() {
+fn null_and_empty_data_are_distinct() {
     let mut server = Server::new();
     server.ok(&create_data("/null", None));
     server.ok(&create_data("/empty", Some(b"")));
@@ -282,7 +282,7 @@ fn null_and_empty_data_stay_apart() {
 }
 
 #[test]
-fn owners_show_only_sessions() {
+fn stat_reports_only_sessions_as_owners() {
     let mut server = Server::new();
     server.ok(&create_with("/e", 1));
     server.ok(&create_as(CreateKind::Container, "/c", 0, -1));
@@ -330,7 +330,7 @@ fn large_values_are_shared_and_counted() {
 }
 
 #[test]
-fn a_delete_in_replay_takes_children_that_came_too_early() {
+fn a_replayed_delete_removes_children_from_later_txns() {
     let mut server = Server::new();
     server.ok(&create("/a"));
     server.ok(&create("/a/b"));
@@ -349,7 +349,7 @@ fn a_delete_in_replay_takes_children_that_came_too_early() {
 }
 
 #[test]
-fn what_does_not_fit_is_a_result_and_never_a_panic() {
+fn inapplicable_txns_never_panic() {
     let mut tree = Tree::new(1, TreeOptions::default());
     let create = |path: &str| {
         TxnOp::Create(CreateTxn {

@@ -132,7 +132,7 @@ fn plain_create(path: &str) -> Create<'_> {
 }
 
 #[test]
-fn sequential_suffix_counts_creates_only() {
+fn sequential_suffix_counts_only_creates() {
     let mut server = Server::new();
     server.ok(&create("/q"));
     assert_eq!(created(server.ok(&create_with("/q/a-", 2))).1, "/q/a-0000000000");
@@ -152,13 +152,13 @@ fn the_sequential_counter_sticks_at_its_maximum() {
     let mut server = Server::new();
     server.ok(&create("/q"));
     let id = server.tree.find("/q").unwrap();
-    server.tree.change(id, |tree| tree.slab[id].inner_mut().cversion = i32::MAX);
+    server.tree.change(id, |tree| tree.slab[id].extra_mut().cversion = i32::MAX);
     assert_eq!(created(server.ok(&create_with("/q/a", 2))).1, "/q/a2147483647");
     server.fails(&create_with("/q/a", 2), Code::NodeExists);
     let pzxid = server.stat("/q").pzxid;
     assert_eq!(created(server.ok(&create_with("/q/b", 2))).1, "/q/b2147483647");
     assert_eq!(server.stat("/q").pzxid, pzxid, "cversion and pzxid no longer change");
-    server.tree.change(id, |tree| tree.slab[id].inner_mut().cversion = -7);
+    server.tree.change(id, |tree| tree.slab[id].extra_mut().cversion = -7);
     assert_eq!(created(server.ok(&create_with("/q/n", 2))).1, "/q/n-000000007");
     server.tree.check();
 }
@@ -203,12 +203,12 @@ fn set_data_and_set_acl_check_in_zookeepers_order() {
     server.ok(&set("/a", "still writable", 0));
     server.fails(&set_acl("/a", &[OPEN], 1), Code::NoAuth);
     server.fails(&set("/zookeeper/config", "x", -1), Code::NoAuth);
-    server.who.push(Identity::new("super", ""));
+    server.identities.push(Identity::new("super", ""));
     server.ok(&set("/zookeeper/config", "x", -1));
 }
 
 #[test]
-fn a_node_at_version_minus_one_cannot_be_named_by_version() {
+fn the_data_version_wraps_at_its_maximum() {
     let mut server = Server::new();
     server.ok(&create("/a"));
     let id = server.tree.find("/a").unwrap();
@@ -218,23 +218,23 @@ fn a_node_at_version_minus_one_cannot_be_named_by_version() {
 }
 
 #[test]
-fn sessions_that_end_write_nothing() {
+fn closing_sessions_cannot_write() {
     let mut server = Server::new();
-    server.standing = SessionState::Closing;
+    server.session_state = SessionState::Closing;
     server.fails(&create_with("/e", 1), Code::SessionExpired);
     server.fails(&create("/p"), Code::SessionExpired);
     server.fails(&create_with("/p", 9), Code::BadArguments);
-    server.standing = SessionState::Unknown;
+    server.session_state = SessionState::Unknown;
     server.fails(&set("/", "x", -1), Code::SessionExpired);
     server.fails(&delete("/x", -1), Code::SessionExpired);
-    server.standing = SessionState::Moved;
+    server.session_state = SessionState::Moved;
     server.fails(&delete("/", -1), Code::SessionMoved);
 }
 
 #[test]
-fn a_session_that_others_do_not_know_has_no_ephemerals() {
+fn a_local_session_cannot_create_ephemerals() {
     let mut server = Server::new();
-    server.standing = SessionState::Local;
+    server.session_state = SessionState::Local;
     server.ok(&create("/p"));
     server.ok(&set("/p", "x", -1));
     let ephemeral = create_with("/e", 1);
@@ -267,7 +267,7 @@ fn a_multi_sees_its_own_effects_and_takes_one_zxid() {
 
 /// ZooKeeper 3.8.0 stops at a create2 in the middle of a multi, and its tree diverges.
 #[test]
-fn create2_in_a_multi_is_a_create_where_old_members_may_be() {
+fn create2_in_a_multi_is_downgraded_for_old_members() {
     let mut server = Server::new();
     let multi = |path| Request::Multi(Vec::from([create_as(CreateKind::Create2, path, 0, -1)]));
     let kinds = |txn: &Txn| match &txn.op {
@@ -288,7 +288,7 @@ fn create2_in_a_multi_is_a_create_where_old_members_may_be() {
 }
 
 #[test]
-fn a_failed_multi_changes_nothing_and_tells_who_failed() {
+fn a_failed_multi_changes_nothing_and_reports_the_failed_op() {
     let mut server = Server::new();
     server.ok(&create("/a"));
     let digest = server.tree.digest();
@@ -362,7 +362,7 @@ fn writes_in_flight_are_seen() {
 }
 
 #[test]
-fn the_end_of_a_session_lists_what_it_will_own() {
+fn close_session_lists_pending_ephemerals() {
     let mut server = Server::new();
     for path in ["/old", "/gone", "/taken"] {
         server.ok(&create_with(path, 1));
@@ -408,14 +408,14 @@ fn a_close_without_a_list_finds_the_ephemerals_itself() {
 }
 
 #[test]
-fn the_reaper_takes_only_what_is_empty_and_no_ephemeral() {
+fn the_reaper_deletes_only_empty_non_ephemeral_nodes() {
     let mut server = Server::new();
     server.ok(&create_as(CreateKind::Container, "/c", 0, -1));
     server.ok(&create("/c/x"));
     server.ok(&create_with("/e", 1));
     server.session = SessionId::NONE;
-    server.standing = SessionState::Unknown;
-    server.who.clear();
+    server.session_state = SessionState::Unknown;
+    server.identities.clear();
     for (path, code) in [
         ("/c", Code::NotEmpty),
         ("/e", Code::BadVersion),
@@ -437,16 +437,16 @@ fn a_standalone_server_refuses_reconfiguration() {
     server.fails(&reconfig, Code::ReconfigDisabled);
     server.settings.reconfig_enabled = true;
     server.fails(&reconfig, Code::Unimplemented);
-    server.standing = SessionState::Closing;
+    server.session_state = SessionState::Closing;
     server.fails(&reconfig, Code::SessionExpired);
 }
 
 #[test]
-fn members_are_changed_by_who_may_write_their_node() {
+fn reconfig_requires_write_on_the_config_node() {
     let mut server = Server::new();
     let reconfig = Request::Reconfig { text: Some("server.1=a:1:2\nversion=7") };
     server.fails(&reconfig, Code::NoAuth);
-    server.who.push(Identity::new("super", ""));
+    server.identities.push(Identity::new("super", ""));
     server.ok(&reconfig);
     assert_eq!(server.stat("/zookeeper/config").version, -1);
     server.ok(&reconfig);
@@ -454,29 +454,29 @@ fn members_are_changed_by_who_may_write_their_node() {
 }
 
 #[test]
-fn identities_decide_as_they_were_when_the_request_came() {
+fn acl_checks_use_the_identities_of_the_request() {
     let mut server = Server::new();
-    server.who.push(Identity::new("digest", "bob:hash"));
+    server.identities.push(Identity::new("digest", "bob:hash"));
     let creator = AclEntry { perms: 31, scheme: Some("auth"), id: Some("") };
     server.ok(&create_acl("/bobs", &[creator]));
     let acl = server.tree.get("/bobs").unwrap().acl();
     assert_eq!((acl.len(), &*acl[0].scheme, &*acl[0].id), (1, "digest", "bob:hash"));
-    server.who.pop();
+    server.identities.pop();
     server.fails(&set("/bobs", "x", -1), Code::NoAuth);
     server.fails(&create_acl("/nobodys", &[creator]), Code::InvalidAcl);
     let schemes = server.settings.schemes.clone();
-    assert_eq!(server.tree.readable("/bobs", &server.who, &schemes).err(), Some(Code::NoAuth));
-    assert_eq!(server.tree.exists("/a\0", &server.who, &schemes).err(), Some(Code::BadArguments));
-    assert_eq!(server.tree.exists("nopath", &server.who, &schemes).err(), Some(Code::NoNode));
+    assert_eq!(server.tree.readable("/bobs", &server.identities, &schemes).err(), Some(Code::NoAuth));
+    assert_eq!(server.tree.exists("/a\0", &server.identities, &schemes).err(), Some(Code::BadArguments));
+    assert_eq!(server.tree.exists("nopath", &server.identities, &schemes).err(), Some(Code::NoNode));
     server
         .ok(&create_acl("/masked", &[READ_ONLY, AclEntry { perms: 16, scheme: Some("digest"), id: Some("bob:hash") }]));
     let bob = [Identity::new("digest", "bob:hash")];
-    let (masked, _) = server.tree.read_acl("/masked", &server.who, &schemes).unwrap();
+    let (masked, _) = server.tree.read_acl("/masked", &server.identities, &schemes).unwrap();
     assert_eq!(&*masked[1].id, "bob:x");
     assert_eq!(&*server.tree.read_acl("/masked", &bob, &schemes).unwrap().0[1].id, "bob:hash");
-    assert_eq!(server.tree.read_acl("/bobs", &server.who, &schemes).err(), Some(Code::NoAuth));
+    assert_eq!(server.tree.read_acl("/bobs", &server.identities, &schemes).err(), Some(Code::NoAuth));
     server.ok(&create_acl("/nothing", &[NOTHING]));
-    assert_eq!(server.tree.readable("/nothing", &server.who, &schemes).err(), Some(Code::NoAuth));
+    assert_eq!(server.tree.readable("/nothing", &server.identities, &schemes).err(), Some(Code::NoAuth));
 }
 
 fn with_quota(server: &mut Server, covered: &str, limits: &str) {
@@ -491,7 +491,7 @@ fn with_quota(server: &mut Server, covered: &str, limits: &str) {
 }
 
 #[test]
-fn usage_is_kept_without_transactions() {
+fn quota_usage_is_updated_without_transactions() {
     let mut server = Server::new();
     server.ok(&create_data("/a", Some(b"12345")));
     with_quota(&mut server, "/a", "count=-1,bytes=-1");

@@ -14,10 +14,10 @@ use crate::watch_fire::Rewatch;
 
 const ME: WatcherId = WatcherId(3);
 
-fn heard(server: &mut Server, request: &Request<'_>) -> Vec<(EventKind, String)> {
-    server.told.clear();
+fn events_of(server: &mut Server, request: &Request<'_>) -> Vec<(EventKind, String)> {
+    server.notifications.clear();
     server.ok(request);
-    server.told.drain(..).map(|(_, kind, path)| (kind, path)).collect()
+    server.notifications.drain(..).map(|(_, kind, path)| (kind, path)).collect()
 }
 
 fn event(kind: EventKind, path: &str) -> (EventKind, String) {
@@ -37,13 +37,13 @@ fn run_row(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
             server.watches.add(ME, "/w", watch);
         }
         let request = [create("/w/c"), delete("/w/c", -1), set("/w", "x", -1), delete("/w", -1)][at].clone();
-        *cell = heard(&mut server, &request);
+        *cell = events_of(&mut server, &request);
     }
     row
 }
 
 #[test]
-fn each_kind_of_watch_hears_what_it_should() {
+fn each_kind_of_watch_receives_the_right_events() {
     let none = Vec::new;
     let one = |kind, path| Vec::from([event(kind, path)]);
     let (children, data, gone) = (one(ChildrenChanged, "/w"), one(DataChanged, "/w"), one(Deleted, "/w"));
@@ -62,44 +62,44 @@ fn standard_watches_fire_once_and_persistent_ones_stay() {
     let mut server = Server::new();
     server.watches.add(ME, "/w", Watch::Data);
     server.watches.add(ME, "/w", Watch::Persistent);
-    assert_eq!(heard(&mut server, &create("/w")), [event(Created, "/w")]);
+    assert_eq!(events_of(&mut server, &create("/w")), [event(Created, "/w")]);
     assert!(
         !server.watches.contains(ME, "/w", WatcherType::Data),
         "the one-shot watch is consumed although only one event was sent"
     );
-    assert_eq!(heard(&mut server, &set("/w", "x", -1)), [event(DataChanged, "/w")]);
-    assert_eq!(heard(&mut server, &delete("/w", -1)), [event(Deleted, "/w")]);
-    assert_eq!(heard(&mut server, &create("/w")), [event(Created, "/w")]);
-    assert_eq!(heard(&mut server, &set_acl("/w", &[READ_ONLY], -1)), []);
+    assert_eq!(events_of(&mut server, &set("/w", "x", -1)), [event(DataChanged, "/w")]);
+    assert_eq!(events_of(&mut server, &delete("/w", -1)), [event(Deleted, "/w")]);
+    assert_eq!(events_of(&mut server, &create("/w")), [event(Created, "/w")]);
+    assert_eq!(events_of(&mut server, &set_acl("/w", &[READ_ONLY], -1)), []);
     server.watches.remove_watcher(ME);
-    assert_eq!(heard(&mut server, &create("/v")), []);
+    assert_eq!(events_of(&mut server, &create("/v")), []);
     assert!(server.watches.is_empty());
 }
 
 #[test]
-fn deletion_uses_up_both_tables_and_tells_once() {
+fn a_delete_consumes_data_and_child_watches_and_notifies_once() {
     let mut server = Server::new();
     server.ok(&create("/w"));
     server.watches.add(ME, "/w", Watch::Data);
     server.watches.add(ME, "/w", Watch::Child);
     server.watches.add(WatcherId(4), "/w", Watch::Child);
     server.watches.add(ME, "/", Watch::Child);
-    assert_eq!(heard(&mut server, &delete("/w", -1)).len(), 3);
+    assert_eq!(events_of(&mut server, &delete("/w", -1)).len(), 3);
     assert!(server.watches.is_empty());
 }
 
 #[test]
-fn recursive_watches_hear_everything_below_once() {
+fn recursive_watches_fire_once_for_each_descendant_change() {
     let mut server = Server::new();
     server.watches.add(ME, "/", Watch::PersistentRecursive);
     server.watches.add(ME, "/a", Watch::PersistentRecursive);
     server.watches.add(ME, "/a", Watch::Data);
-    assert_eq!(heard(&mut server, &create("/a")), [event(Created, "/a")]);
-    assert_eq!(heard(&mut server, &create("/a/b")), [event(Created, "/a/b")]);
-    assert_eq!(heard(&mut server, &create("/ab")), [event(Created, "/ab")]);
+    assert_eq!(events_of(&mut server, &create("/a")), [event(Created, "/a")]);
+    assert_eq!(events_of(&mut server, &create("/a/b")), [event(Created, "/a/b")]);
+    assert_eq!(events_of(&mut server, &create("/ab")), [event(Created, "/ab")]);
     assert!(server.watches.remove(ME, "/", WatcherType::PersistentRecursive));
-    assert_eq!(heard(&mut server, &create("/abc")), []);
-    assert_eq!(heard(&mut server, &set("/a/b", "x", -1)), [event(DataChanged, "/a/b")]);
+    assert_eq!(events_of(&mut server, &create("/abc")), []);
+    assert_eq!(events_of(&mut server, &set("/a/b", "x", -1)), [event(DataChanged, "/a/b")]);
 }
 
 #[test]
@@ -108,12 +108,12 @@ fn multi_and_session_end_fire_one_by_one() {
     server.watches.add(ME, "/a", Watch::Persistent);
     let multi = Request::Multi(Vec::from([create("/a"), create_with("/a/e", 1), set("/a", "x", -1)]));
     let expected = [event(Created, "/a"), event(ChildrenChanged, "/a"), event(DataChanged, "/a")];
-    assert_eq!(heard(&mut server, &multi), expected);
+    assert_eq!(events_of(&mut server, &multi), expected);
     server.watches.add(WatcherId(9), "/a/e", Watch::Data);
-    let end = heard(&mut server, &Request::CloseSession);
+    let end = events_of(&mut server, &Request::CloseSession);
     assert_eq!(end, [event(Deleted, "/a/e"), event(ChildrenChanged, "/a")]);
     let failed = Request::Multi(Vec::from([create("/a/x"), delete("/none", -1)]));
-    assert_eq!(heard(&mut server, &failed), []);
+    assert_eq!(events_of(&mut server, &failed), []);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn check_and_remove_look_at_one_kind_of_one_path() {
 }
 
 #[test]
-fn coming_back_tells_what_was_missed() {
+fn rewatch_returns_missed_events() {
     let mut server = Server::new();
     server.ok(&create("/a"));
     server.ok(&create("/a/b"));
@@ -251,7 +251,7 @@ proptest::proptest! {
                 }
                 _ if path == "/" => {}
                 _ => {
-                    use crate::effects::{Change, ChangeKind};
+                    use crate::effects::{NodeChange, ChangeKind};
                     let change = [ChangeKind::Created, ChangeKind::Deleted, ChangeKind::DataChanged][kind as usize % 3];
                     let (mut first, mut second) = (BTreeSet::new(), BTreeSet::new());
                     naive_trigger(&mut data, path, &mut first);
@@ -262,7 +262,7 @@ proptest::proptest! {
                         naive_trigger(&mut child, crate::path::split(path).0, &mut second);
                     }
                     let (mut got_first, mut got_second) = (Vec::new(), Vec::new());
-                    let change = Change { kind: change, path, acl: &acl, parent_acl: &acl };
+                    let change = NodeChange { kind: change, path, acl: &acl, parent_acl: &acl };
                     watches.fire(&change, |note| match note.kind {
                         ChildrenChanged => got_second.push(note.watcher.0),
                         _ => got_first.push(note.watcher.0),

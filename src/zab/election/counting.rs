@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
 
-use super::{ASKERS_MAX, Election, ElectionAction, Running};
+use super::{Election, ElectionAction, RESULT_WAITERS_MAX, RunningElection};
 use crate::vote::{ABSTAINING, CountedVote, Notification, PeerState, Vote};
 
 impl Election {
@@ -39,7 +39,7 @@ impl Election {
             PeerState::Following | PeerState::Leading => self.count_established(from, notification, out),
             PeerState::Observing => return,
         }
-        self.settle(now, out);
+        self.decide_if_ready(now, out);
     }
 
     fn count_looking(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
@@ -50,8 +50,8 @@ impl Election {
             running.received.remove(&from);
             if notification.is_ringkeeper {
                 self.unreachable.insert(from);
-                if self.askers.len() < ASKERS_MAX {
-                    self.askers.insert(from);
+                if self.result_waiters.len() < RESULT_WAITERS_MAX {
+                    self.result_waiters.insert(from);
                 }
             }
             return;
@@ -89,8 +89,8 @@ impl Election {
             running.received.insert(from, CountedVote::new(notification, 0));
         }
         running.established.insert(from, theirs);
-        let joins = (is_our_round && self.electorate_has(&theirs, |running| &running.received))
-            || self.electorate_has(&theirs, |running| &running.established);
+        let joins = (is_our_round && self.has_established_quorum(&theirs, |running| &running.received))
+            || self.has_established_quorum(&theirs, |running| &running.established);
         if joins {
             self.round = notification.round;
             self.decide(notification.vote, out);
@@ -98,7 +98,11 @@ impl Election {
     }
 
     /// Returns whether a quorum of `votes` agrees with `theirs`, and the leader itself reports that it leads.
-    fn electorate_has(&self, theirs: &CountedVote, votes: fn(&Running) -> &BTreeMap<Sid, CountedVote>) -> bool {
+    fn has_established_quorum(
+        &self,
+        theirs: &CountedVote,
+        votes: fn(&RunningElection) -> &BTreeMap<Sid, CountedVote>,
+    ) -> bool {
         let (Some(running), Some(leader)) = (&self.running, theirs.vote.leader()) else { return false };
         let votes = votes(running);
         let leads = if leader == self.me {
@@ -110,7 +114,7 @@ impl Election {
     }
 
     /// Returns our proposal as a counted vote.
-    pub(super) fn mine(&self) -> CountedVote {
+    pub(super) fn own_vote(&self) -> CountedVote {
         let (vote, round) = (self.proposal, self.round);
         CountedVote { vote, round, state: PeerState::Looking, version: 0, is_ringkeeper: true }
     }
@@ -129,7 +133,7 @@ impl Election {
         for to in self.electorate.voters().iter().filter(|to| **to != self.me) {
             self.send(*to, self.proposal, self.round, out);
         }
-        let mine = self.mine();
+        let mine = self.own_vote();
         let counts = self.electorate.is_voter(self.me) && self.proposal.leader().is_some();
         if let Some(running) = &mut self.running
             && counts
@@ -143,8 +147,8 @@ impl Election {
     ///
     /// Only voters decide this way. Looking servers send non-voters only their previous leader, so an observer would
     /// elect the leader that has just died.
-    pub(super) fn settle(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
-        let mine = self.mine();
+    pub(super) fn decide_if_ready(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
+        let mine = self.own_vote();
         let is_unanimous = self.is_unanimous();
         let settle_ms = self.settings.settle_ms;
         let Some(running) = self.running.as_mut().filter(|_| self.electorate.is_voter(self.me)) else { return };
@@ -162,7 +166,7 @@ impl Election {
     /// proposal.
     fn is_unanimous(&self) -> bool {
         let Some(running) = &self.running else { return false };
-        let mine = self.mine();
+        let mine = self.own_vote();
         let supports = |vote: &CountedVote| {
             let has_it = vote.state != PeerState::Looking && vote.round == mine.round;
             vote.agrees(&mine) || (has_it && vote.vote.leader == mine.vote.leader)
@@ -180,7 +184,7 @@ impl Election {
         self.state = self.state_under(leader);
         self.running = None;
         out.push(ElectionAction::Elected { leader, vote, round: self.round });
-        for asker in core::mem::take(&mut self.askers) {
+        for asker in core::mem::take(&mut self.result_waiters) {
             self.send(asker, self.current, self.round, out);
         }
     }

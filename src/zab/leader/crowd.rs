@@ -9,11 +9,11 @@
 use super::Leader;
 use crate::message::LinkId;
 use crate::outbox::CloseReason;
-use crate::sync::{Plan, SyncKind};
+use crate::sync::{SyncKind, SyncPlan};
 
 impl Leader {
     /// Returns a close reason if the learner on `link` is over the limit and must retry.
-    pub(super) fn find_no_room(&self, link: LinkId, plan: Plan) -> Option<CloseReason> {
+    pub(super) fn check_sync_limit(&self, link: LinkId, plan: SyncPlan) -> Option<CloseReason> {
         let kind = plan.kind()?;
         let under_way = self.syncs_under_way(kind);
         let limit = match kind {

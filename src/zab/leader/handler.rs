@@ -18,7 +18,7 @@ use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Action, Outbox};
 use crate::sync::SyncKind;
 
-use super::handover::Requests;
+use super::handover::RequestFlow;
 
 /// The maximum number of unanswered SYNC requests per learner.
 const SYNCS_MAX: usize = 1 << 16;
@@ -28,7 +28,7 @@ const PACKET_COST_BYTES: usize = 64;
 
 /// A learner's progress, as seen by the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stage {
+pub enum HandlerStage {
     /// It has sent its hello and waits for the epoch.
     Greeted,
     /// LEADERINFO was sent.
@@ -45,7 +45,7 @@ pub enum Stage {
 
 /// The leader's state for one learner.
 #[derive(Debug)]
-pub struct Handler {
+pub struct LearnerHandler {
     /// The learner's id.
     pub sid: Sid,
     /// Whether it is an observer.
@@ -53,7 +53,7 @@ pub struct Handler {
     /// Whether it runs Ringkeeper.
     pub is_ringkeeper: bool,
     /// Its progress.
-    pub stage: Stage,
+    pub stage: HandlerStage,
     /// Its last zxid, from ACKEPOCH.
     pub last: Zxid,
     /// Its current epoch, from ACKEPOCH.
@@ -79,7 +79,7 @@ pub struct Handler {
     /// While serving, it fell behind the cache and has not caught up since.
     pub is_lagging: bool,
     /// Whether it still forwards its clients' requests.
-    pub requests: Requests,
+    pub requests: RequestFlow,
     /// When a packet last arrived from it.
     pub heard: Millis,
     /// When it is pinged next.
@@ -88,19 +88,19 @@ pub struct Handler {
     reading_upto: Option<Zxid>,
     in_window: usize,
     /// The window is full.
-    is_stopped: bool,
+    is_window_full: bool,
     /// For each unanswered SYNC, the last proposal at the time of the request.
     syncs: VecDeque<Zxid>,
 }
 
-impl Handler {
+impl LearnerHandler {
     /// Creates the handler for a learner that has sent its hello.
-    pub fn new(hello: &Hello, now: Millis) -> Handler {
-        Handler {
+    pub fn new(hello: &Hello, now: Millis) -> LearnerHandler {
+        LearnerHandler {
             sid: hello.sid,
             is_observer: hello.is_observer,
             is_ringkeeper: hello.is_ringkeeper,
-            stage: Stage::Greeted,
+            stage: HandlerStage::Greeted,
             last: Zxid::ZERO,
             current_epoch: None,
             sent: Zxid::ZERO,
@@ -113,19 +113,19 @@ impl Handler {
             has_taken: false,
             is_serving: false,
             is_lagging: false,
-            requests: Requests::Flow,
+            requests: RequestFlow::Open,
             heard: now,
             ping_at: now,
             reading_upto: None,
             in_window: 0,
-            is_stopped: false,
+            is_window_full: false,
             syncs: VecDeque::new(),
         }
     }
 
     /// Starts streaming the history after `after`.
     pub fn stream_from(&mut self, after: Zxid) {
-        self.stage = Stage::Streaming;
+        self.stage = HandlerStage::Streaming;
         (self.sent, self.sent_commit) = (after, after);
     }
 
@@ -174,7 +174,7 @@ impl Handler {
     }
 
     /// Samples the learner's lag behind `last`. Like ZooKeeper's leader, it tracks one proposal at a time.
-    pub fn measure(&mut self, last: Zxid, now: Millis) {
+    pub fn measure_lag(&mut self, last: Zxid, now: Millis) {
         let reached = self.reached();
         if self.lacks.is_none_or(|(zxid, _)| reached >= zxid) {
             self.lacks = (reached < last).then_some((last, now));
@@ -193,29 +193,29 @@ impl Handler {
 
     /// Reopens the window after the link has drained.
     pub fn on_drained(&mut self) {
-        (self.in_window, self.is_stopped) = (0, false);
+        (self.in_window, self.is_window_full) = (0, false);
     }
 
     /// Returns whether the window is full.
-    pub fn is_stopped(&self) -> bool {
-        self.is_stopped
+    pub fn is_window_full(&self) -> bool {
+        self.is_window_full
     }
 
     /// Charges a packet with `len` payload bytes to the window.
     fn fill_window(&mut self, history: &History, len: usize) {
         self.in_window += len + PACKET_COST_BYTES;
-        self.is_stopped = self.in_window >= history.window_bytes();
+        self.is_window_full = self.in_window >= history.window_bytes();
     }
 
     /// Sends pending packets while the window has room. `base` is the last zxid that is committed, or will be once the
     /// leader is active. Returns whether the learner has been sent everything.
     pub fn pump(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) -> bool {
-        if self.stage != Stage::Streaming || self.is_reading() {
+        if self.stage != HandlerStage::Streaming || self.is_reading() {
             return false;
         }
         self.answer_syncs(link, out);
         if self.sent < history.before() {
-            if !self.is_stopped() {
+            if !self.is_window_full() {
                 self.read_from_disk(link, history, base, out);
             }
             return false;
@@ -227,7 +227,7 @@ impl Handler {
             self.send_commits(link, history, base, out);
             has_all
         };
-        has_all && !self.is_stopped()
+        has_all && !self.is_window_full()
     }
 
     fn read_from_disk(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
@@ -242,7 +242,7 @@ impl Handler {
             return true;
         }
         for (zxid, entry) in history.after(self.sent) {
-            if self.is_stopped {
+            if self.is_window_full {
                 return false;
             }
             self.fill_window(history, entry.len());
@@ -278,7 +278,7 @@ impl Handler {
 
     fn inform(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) -> bool {
         for (zxid, entry) in history.after(self.sent).take_while(|entry| entry.0 <= base) {
-            if self.is_stopped {
+            if self.is_window_full {
                 return false;
             }
             self.fill_window(history, entry.len());

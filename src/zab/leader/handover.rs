@@ -16,7 +16,7 @@ use alloc::collections::BTreeSet;
 
 use ids::{Millis, Sid, Zxid};
 
-use super::{Handler, Leader};
+use super::{Leader, LearnerHandler};
 use crate::history::History;
 use crate::message::Packet;
 use crate::outbox::{Action, CloseReason, Outbox};
@@ -32,13 +32,13 @@ pub(super) struct HandOver {
 
 /// Whether a learner still forwards its clients' requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Requests {
+pub enum RequestFlow {
     /// It forwards requests.
-    Flow,
+    Open,
     /// PAUSE was sent.
-    Ending,
+    Pausing,
     /// It replied PAUSED and sends no more requests.
-    Ended,
+    Paused,
 }
 
 impl Leader {
@@ -56,7 +56,7 @@ impl Leader {
         out.push(Action::Pause);
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving) {
             if handler.is_ringkeeper {
-                handler.requests = Requests::Ending;
+                handler.requests = RequestFlow::Pausing;
                 out.push(Action::Send { link: *link, packet: Packet::Pause });
             }
         }
@@ -66,7 +66,7 @@ impl Leader {
     pub fn successor(&mut self, history: &History, now: Millis, out: &mut Outbox) -> Option<Sid> {
         let HandOver { leaves, until } = self.handing_over?;
         let is_late = now >= until;
-        let is_paused = self.handlers.values().all(|handler| handler.requests != Requests::Ending);
+        let is_paused = self.handlers.values().all(|handler| handler.requests != RequestFlow::Pausing);
         if self.committed < history.last() || !(is_paused || is_late) {
             if is_late {
                 self.resigned = Some("the leadership handover timed out");
@@ -74,7 +74,7 @@ impl Leader {
             return None;
         }
         self.flush(history, out);
-        let successor = self.choose(leaves);
+        let successor = self.choose_successor(leaves);
         if successor.is_none() {
             self.resigned = Some("too few Ringkeeper members are in sync for a handover");
         }
@@ -82,15 +82,16 @@ impl Leader {
     }
 
     /// Chooses the highest sid that has everything on disk, provided that the members ready to follow it form a quorum.
-    fn choose(&self, leaves: bool) -> Option<Sid> {
+    fn choose_successor(&self, leaves: bool) -> Option<Sid> {
         let verifier = self.electorate.committed().verifier();
-        let votes = |handler: &&Handler| !handler.is_observer && verifier.is_voter(handler.sid);
-        let ready = || self.handlers.values().filter(|handler| handler.has_heard_all(self.committed)).filter(votes);
+        let votes = |handler: &&LearnerHandler| !handler.is_observer && verifier.is_voter(handler.sid);
+        let ready =
+            || self.handlers.values().filter(|handler| handler.is_ready_for_handover(self.committed)).filter(votes);
         let mut voters: BTreeSet<Sid> = ready().map(|handler| handler.sid).collect();
         if !leaves {
             voters.insert(self.me);
         }
-        let leads = |handler: &&Handler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
+        let leads = |handler: &&LearnerHandler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
         let able = || ready().filter(leads).map(|handler| handler.sid);
         // Java members were already sent the designated leader, and follow it.
         if let Some(named) = self.named {
@@ -100,12 +101,12 @@ impl Leader {
     }
 
     /// Ends the term. Closes all learner links, and sends HANDOVER to the learners that are ready for it.
-    pub fn part(&self, successor: Option<Sid>, out: &mut Outbox) {
-        out.extend(self.excluded.values().map(|link| Action::Close { link: *link, reason: CloseReason::PartEnded }));
+    pub fn close_learners(&self, successor: Option<Sid>, out: &mut Outbox) {
+        out.extend(self.excluded.values().map(|link| Action::Close { link: *link, reason: CloseReason::TermEnded }));
         for (link, handler) in &self.handlers {
             // Close gracefully, so that Java members receive the reconfiguration's commit.
-            let mut reason = if self.named.is_some() { CloseReason::HandedOver } else { CloseReason::PartEnded };
-            if let Some(successor) = successor.filter(|_| handler.has_heard_all(self.committed)) {
+            let mut reason = if self.named.is_some() { CloseReason::HandedOver } else { CloseReason::TermEnded };
+            if let Some(successor) = successor.filter(|_| handler.is_ready_for_handover(self.committed)) {
                 out.push(Action::Send { link: *link, packet: Packet::HandOver { successor } });
                 reason = CloseReason::HandedOver;
             }
@@ -114,9 +115,9 @@ impl Leader {
     }
 }
 
-impl Handler {
+impl LearnerHandler {
     /// Returns whether the learner has paused and was sent all proposals and commits up to `last`.
-    fn has_heard_all(&self, last: Zxid) -> bool {
-        self.requests == Requests::Ended && self.sent >= last && self.sent_commit >= last
+    fn is_ready_for_handover(&self, last: Zxid) -> bool {
+        self.requests == RequestFlow::Paused && self.sent >= last && self.sent_commit >= last
     }
 }

@@ -14,14 +14,14 @@ use alloc::vec::Vec;
 
 use ids::{Millis, Sid, Zxid};
 
-use super::{Handler, Leader, Stage};
+use super::{HandlerStage, Leader, LearnerHandler};
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
 use crate::history::History;
 use crate::learner::is_observer;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
-use crate::quorum::Verifier;
+use crate::quorum::QuorumVerifier;
 
 impl Leader {
     /// Returns the voting configurations.
@@ -42,7 +42,7 @@ impl Leader {
 
     /// Returns the configuration to send in NEWLEADER: the one in effect, or the one that takes effect with this
     /// leader's history.
-    pub(super) fn config_for_newcomers(&self) -> &Arc<EnsembleConfig> {
+    pub(super) fn new_leader_config(&self) -> &Arc<EnsembleConfig> {
         let proposed = self.electorate.proposed().filter(|_| !self.is_active());
         proposed.unwrap_or(self.electorate.committed())
     }
@@ -52,7 +52,7 @@ impl Leader {
         if !self.is_active() {
             return;
         }
-        let follows = |handler: &&Handler| handler.has_taken && !handler.is_observer;
+        let follows = |handler: &&LearnerHandler| handler.has_taken && !handler.is_observer;
         let mut marks: Vec<(Zxid, Sid)> =
             self.handlers.values().filter(follows).map(|handler| (handler.acked, handler.sid)).collect();
         marks.push((history.durable(), self.me));
@@ -106,7 +106,7 @@ impl Leader {
         if proposed.voters().contains(&self.me) && address(proposed) == address(self.electorate.committed()) {
             return self.me;
         }
-        let can_lead = |handler: &&Handler| {
+        let can_lead = |handler: &&LearnerHandler| {
             !handler.is_observer && handler.acked >= at && proposed.verifier().weight(handler.sid) > 0
         };
         let voters = self.handlers.values().filter(|handler| proposed.voters().contains(&handler.sid));
@@ -116,16 +116,16 @@ impl Leader {
 }
 
 /// Returns the last zxid that a quorum has. `marks` holds each member's last durable zxid, in descending order.
-fn held_by_quorum(marks: &[(Zxid, Sid)], verifier: &Verifier) -> Zxid {
+fn held_by_quorum(marks: &[(Zxid, Sid)], verifier: &QuorumVerifier) -> Zxid {
     let is_held = |count: &usize| verifier.is_quorum(|sid| marks[..*count].iter().any(|mark| mark.1 == sid));
     (1..=marks.len()).find(is_held).map_or(Zxid::ZERO, |count| marks[count - 1].0)
 }
 
-impl Handler {
+impl LearnerHandler {
     /// Sends the commit of a configuration. Returns false if the learner needs it but is too far behind to receive it
     /// now.
     fn activate(&mut self, link: LinkId, at: Zxid, designated: Sid, history: &History, out: &mut Outbox) -> bool {
-        if self.stage != Stage::Streaming || !self.is_asked {
+        if self.stage != HandlerStage::Streaming || !self.is_asked {
             return true; // It will receive the configuration in NEWLEADER.
         }
         let next = history.after(self.sent_commit).next();

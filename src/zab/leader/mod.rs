@@ -24,16 +24,16 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use ids::{Epoch, Millis, Sid, Zxid};
 
-pub use handler::{Handler, Stage};
-pub use handover::Requests;
+pub use handler::{HandlerStage, LearnerHandler};
+pub use handover::RequestFlow;
 
 use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
-use crate::origin::{EnsembleId, Origin};
-use crate::outbox::{Action, CloseReason, Epochs, News, Outbox, Standing};
-use crate::settings::Limits;
-use crate::sync::{self, Located, Plan};
+use crate::origin::{DataOrigin, EnsembleId};
+use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
+use crate::settings::ZabLimits;
+use crate::sync::{self, LogLookup, SyncPlan};
 
 /// The maximum number of learner links, including voters and observers.
 pub const LEARNERS_MAX: usize = 512;
@@ -42,15 +42,15 @@ pub const LEARNERS_MAX: usize = 512;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Phase {
     /// Waiting for a quorum's hellos.
-    Gathering,
+    AwaitingHellos,
     /// Saving the new epoch as accepted.
-    Promising,
+    SavingAccepted,
     /// Waiting for a quorum's promises.
-    Comparing,
+    AwaitingPromises,
     /// Saving the new epoch as current.
-    Taking,
+    SavingCurrent,
     /// Sending the history and waiting for a quorum to acknowledge NEWLEADER.
-    Spreading,
+    Syncing,
     /// Accepting proposals.
     Active,
 }
@@ -59,7 +59,7 @@ enum Phase {
 #[derive(Debug)]
 pub struct Leader {
     me: Sid,
-    limits: Limits,
+    limits: ZabLimits,
     electorate: Electorate,
     phase: Phase,
     epoch: Epoch,
@@ -67,12 +67,12 @@ pub struct Leader {
     start: (Epoch, Zxid),
     hellos: BTreeSet<Sid>,
     promised: BTreeSet<Sid>,
-    taken: BTreeSet<Sid>,
-    handlers: BTreeMap<LinkId, Handler>,
+    synced: BTreeSet<Sid>,
+    handlers: BTreeMap<LinkId, LearnerHandler>,
     /// The data origin of each member that stores an ensemble id, from its hello. Includes this leader.
-    keepers: BTreeMap<Sid, Origin>,
+    origins: BTreeMap<Sid, DataOrigin>,
     /// This ensemble's identity.
-    origin: Origin,
+    origin: DataOrigin,
     /// Whether this member was just restored when it was elected.
     is_just_restored: bool,
     /// Links of members with data from before a restore. They get no answer, so that they retry only after their timeout.
@@ -85,7 +85,7 @@ pub struct Leader {
     deadline: Millis,
     elected_at: Millis,
     /// Voters that reported looking for a leader and have not connected since.
-    strays: BTreeSet<Sid>,
+    looking_voters: BTreeSet<Sid>,
     check_at: Millis,
     /// When this leader became active.
     active_since: Millis,
@@ -103,7 +103,7 @@ impl Leader {
     /// Starts the term of a newly elected leader.
     pub fn new(
         me: Sid,
-        limits: Limits,
+        limits: ZabLimits,
         electorate: Electorate,
         epochs: Epochs,
         history: &History,
@@ -115,14 +115,14 @@ impl Leader {
             me,
             limits,
             electorate,
-            phase: Phase::Gathering,
+            phase: Phase::AwaitingHellos,
             epoch: next_epoch(epochs.accepted),
             start: (epochs.current, history.last()),
             hellos: BTreeSet::from([me]),
             promised: BTreeSet::new(),
-            taken: BTreeSet::new(),
+            synced: BTreeSet::new(),
             handlers: BTreeMap::new(),
-            keepers: BTreeMap::from([(me, epochs.origin)]),
+            origins: BTreeMap::from([(me, epochs.origin)]),
             origin: epochs.origin,
             is_just_restored: epochs.seed().is_some(),
             excluded: BTreeMap::new(),
@@ -130,7 +130,7 @@ impl Leader {
             committed: Zxid::ZERO,
             deadline: now.plus(limits.init_ms),
             elected_at: now,
-            strays: BTreeSet::new(),
+            looking_voters: BTreeSet::new(),
             check_at: now,
             active_since: now,
             disk_progress_at: now,
@@ -139,7 +139,7 @@ impl Leader {
             resigned: None,
             later: Epoch::default(),
         };
-        leader.fix_epoch(out);
+        leader.choose_epoch(out);
         leader
     }
 
@@ -154,13 +154,13 @@ impl Leader {
     }
 
     /// Sets the id to give the ensemble if it has none. Call this before any learner promises.
-    pub fn call_new(&mut self, id: EnsembleId) {
+    pub fn set_new_id(&mut self, id: EnsembleId) {
         self.new_id = id;
     }
 
     /// Makes the new epoch exceed one that a voter is known to have promised, which saves an election.
     pub fn begin_above(&mut self, promised: Epoch) {
-        if self.phase == Phase::Gathering {
+        if self.phase == Phase::AwaitingHellos {
             self.epoch = self.epoch.max(next_epoch(promised));
         }
     }
@@ -176,12 +176,12 @@ impl Leader {
     }
 
     /// Shortens the deadline of a designated leader, so that an election follows soon if no quorum joins it.
-    pub fn hurry(&mut self, until: Millis) {
+    pub fn limit_deadline(&mut self, until: Millis) {
         self.deadline = self.deadline.min(until);
     }
 
     /// Returns the link and handler of every learner.
-    pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &Handler)> {
+    pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &LearnerHandler)> {
         self.handlers.iter().map(|(link, handler)| (*link, handler))
     }
 
@@ -190,12 +190,12 @@ impl Leader {
         let Some(handler) = self.handlers.get_mut(&link) else {
             return match packet {
                 Packet::Hello(hello) => self.on_hello(link, &hello, now, out),
-                _ => out.push(out_of_turn(link, &packet, "before FOLLOWERINFO or OBSERVERINFO")),
+                _ => out.push(close_unexpected(link, &packet, "before FOLLOWERINFO or OBSERVERINFO")),
             };
         };
         handler.heard = now;
         match (packet, handler.stage) {
-            (Packet::AckEpoch { last, current_epoch }, Stage::Promising) => {
+            (Packet::AckEpoch { last, current_epoch }, HandlerStage::Promising) => {
                 // A last zxid of -1 means that the learner cannot read its history, or has none and may not start
                 // empty.
                 let counts = last.to_wire() >= 0;
@@ -203,21 +203,21 @@ impl Leader {
                 if !counts && handler.is_ringkeeper {
                     (handler.last, handler.current_epoch) = (Zxid::ZERO, Some(Epoch::default()));
                 }
-                handler.stage = Stage::Promised;
+                handler.stage = HandlerStage::Promised;
                 self.on_promise(history, link, counts, now, out);
             }
-            (Packet::Ack { zxid }, Stage::Streaming) => self.on_ack(history, link, zxid, now, out),
-            (Packet::Pong { .. }, Stage::Streaming) if handler.has_taken => {}
-            (Packet::Paused, _) if handler.requests == Requests::Ending => handler.requests = Requests::Ended,
+            (Packet::Ack { zxid }, HandlerStage::Streaming) => self.on_ack(history, link, zxid, now, out),
+            (Packet::Pong { .. }, HandlerStage::Streaming) if handler.has_taken => {}
+            (Packet::Paused, _) if handler.requests == RequestFlow::Pausing => handler.requests = RequestFlow::Paused,
             (packet, stage) => {
                 self.handlers.remove(&link);
-                out.push(out_of_turn(link, &packet, stage.name()));
+                out.push(close_unexpected(link, &packet, stage.name()));
             }
         }
     }
 
     /// Records that this member is not reading from `link`, so that the learner is not considered silent.
-    pub fn on_deaf(&mut self, link: LinkId, now: Millis) {
+    pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.heard = now;
         }
@@ -226,7 +226,7 @@ impl Leader {
     /// Handles a closed link. Its learner's acknowledgements are discarded.
     pub fn on_closed(&mut self, link: LinkId, now: Millis) {
         self.handlers.remove(&link);
-        self.look_whether_left(now);
+        self.check_connected_quorum(now);
     }
 
     fn close(&mut self, link: LinkId, reason: CloseReason, out: &mut Outbox) {
@@ -248,16 +248,16 @@ impl Leader {
         if self.handlers.len() >= LEARNERS_MAX {
             return out.push(Action::Close { link, reason: CloseReason::TooMany });
         }
-        self.handlers.insert(link, Handler::new(hello, now));
+        self.handlers.insert(link, LearnerHandler::new(hello, now));
         self.note_origin(hello);
-        self.strays.remove(&hello.sid);
+        self.looking_voters.remove(&hello.sid);
         let is_voter = !hello.is_observer && self.electorate.is_voter(hello.sid);
-        if self.phase == Phase::Gathering {
+        if self.phase == Phase::AwaitingHellos {
             // Only voters affect the epoch. An observer with a very high epoch must not exhaust the range.
             if is_voter {
                 self.epoch = self.epoch.max(next_epoch(hello.accepted_epoch));
                 self.hellos.insert(hello.sid);
-                self.fix_epoch(out);
+                self.choose_epoch(out);
             }
             return;
         }
@@ -266,14 +266,14 @@ impl Leader {
             self.resigned = Some("a voter has promised a later epoch");
             self.later = self.later.max(hello.accepted_epoch);
         }
-        if self.phase > Phase::Promising {
-            self.tell_epoch(link, out);
+        if self.phase > Phase::SavingAccepted {
+            self.send_leader_info(link, out);
         }
     }
 
-    fn fix_epoch(&mut self, out: &mut Outbox) {
-        if self.phase == Phase::Gathering && self.is_quorum(&self.hellos) {
-            self.phase = Phase::Promising;
+    fn choose_epoch(&mut self, out: &mut Outbox) {
+        if self.phase == Phase::AwaitingHellos && self.is_quorum(&self.hellos) {
+            self.phase = Phase::SavingAccepted;
             let epochs = Epochs { accepted: self.epoch, current: self.start.0, origin: self.origin };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }
@@ -283,11 +283,11 @@ impl Leader {
         set.contains(&self.me) && self.electorate.is_quorum(|sid| set.contains(&sid))
     }
 
-    fn tell_epoch(&mut self, link: LinkId, out: &mut Outbox) {
+    fn send_leader_info(&mut self, link: LinkId, out: &mut Outbox) {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
-        handler.stage = Stage::Promising;
+        handler.stage = HandlerStage::Promising;
         let (sid, is_ringkeeper) = (handler.sid, handler.is_ringkeeper);
-        self.name_ensemble(link, sid, out);
+        self.send_ensemble_id(link, sid, out);
         let packet = Packet::LeaderInfo { epoch: self.epoch, is_ringkeeper };
         out.push(Action::Send { link, packet });
     }
@@ -295,23 +295,23 @@ impl Leader {
     /// Called when the epochs are on disk.
     pub fn on_saved(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
         match self.phase {
-            Phase::Promising => {
-                self.phase = Phase::Comparing;
+            Phase::SavingAccepted => {
+                self.phase = Phase::AwaitingPromises;
                 self.deadline = now.plus(self.limits.init_ms);
                 self.promised.insert(self.me);
                 let links: Vec<LinkId> = self.handlers.keys().copied().collect();
-                links.into_iter().for_each(|link| self.tell_epoch(link, out));
+                links.into_iter().for_each(|link| self.send_leader_info(link, out));
                 self.take_epoch(history, now, out);
             }
-            Phase::Taking => {
-                self.phase = Phase::Spreading;
+            Phase::SavingCurrent => {
+                self.phase = Phase::Syncing;
                 self.deadline = now.plus(self.limits.init_ms);
-                self.taken.insert(self.me);
+                self.synced.insert(self.me);
                 self.activate(history, now, out);
             }
             // This save recorded that the ensemble id is decided.
             Phase::Active => {}
-            Phase::Gathering | Phase::Comparing | Phase::Spreading => {
+            Phase::AwaitingHellos | Phase::AwaitingPromises | Phase::Syncing => {
                 unreachable!("no epoch save is pending in this phase")
             }
         }
@@ -319,7 +319,7 @@ impl Leader {
 
     fn on_promise(&mut self, history: &mut History, link: LinkId, counts: bool, now: Millis, out: &mut Outbox) {
         let handler = &self.handlers[&link];
-        if self.phase != Phase::Comparing {
+        if self.phase != Phase::AwaitingPromises {
             return self.begin_sync(history, link, out);
         }
         if let Some(current) = handler.current_epoch.filter(|_| counts) {
@@ -334,15 +334,15 @@ impl Leader {
     }
 
     fn take_epoch(&mut self, history: &mut History, _now: Millis, out: &mut Outbox) {
-        if self.phase != Phase::Comparing || !self.is_quorum(&self.promised) {
+        if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
             return;
         }
-        self.phase = Phase::Taking;
+        self.phase = Phase::SavingCurrent;
         self.electorate.begin_versions(self.epoch);
         self.settle_origin();
-        out.push(Action::Tell(News::EpochBegins { epoch: self.epoch }));
-        out.push(self.save_as_taken());
-        let waiting = self.handlers.iter().filter(|(_, handler)| handler.stage == Stage::Promised);
+        out.push(Action::Tell(ZabEvent::EpochBegins { epoch: self.epoch }));
+        out.push(self.save_current_epoch());
+        let waiting = self.handlers.iter().filter(|(_, handler)| handler.stage == HandlerStage::Promised);
         let waiting: Vec<LinkId> = waiting.map(|(link, _)| *link).collect();
         waiting.into_iter().for_each(|link| self.begin_sync(history, link, out));
     }
@@ -361,56 +361,58 @@ impl Leader {
         // A learner requests a snapshot by sending zxid 0 and no epoch.
         let wants_all = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
         let plan = if wants_all || handler.last.to_wire() < 0 {
-            Plan::Snap
+            SyncPlan::Snap
         } else {
             sync::decide(handler.last, self.base(history), history, handler.is_ringkeeper)
         };
-        self.carry_out(history, link, plan, out);
+        self.start_sync(history, link, plan, out);
     }
 
     /// Handles the result of looking up a learner's last zxid in the log on disk.
-    pub fn on_located(&mut self, history: &mut History, link: LinkId, located: Located, out: &mut Outbox) {
-        let Some(handler) = self.handlers.get(&link).filter(|handler| handler.stage == Stage::Locating) else { return };
+    pub fn on_located(&mut self, history: &mut History, link: LinkId, located: LogLookup, out: &mut Outbox) {
+        let Some(handler) = self.handlers.get(&link).filter(|handler| handler.stage == HandlerStage::Locating) else {
+            return;
+        };
         let plan = sync::decide_from_log(handler.last, located, handler.is_ringkeeper);
-        self.carry_out(history, link, plan, out);
+        self.start_sync(history, link, plan, out);
     }
 
-    fn carry_out(&mut self, history: &mut History, link: LinkId, plan: Plan, out: &mut Outbox) {
-        if let Some(reason) = self.find_no_room(link, plan) {
+    fn start_sync(&mut self, history: &mut History, link: LinkId, plan: SyncPlan, out: &mut Outbox) {
+        if let Some(reason) = self.check_sync_limit(link, plan) {
             return self.close(link, reason, out);
         }
         let base = self.base(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.sync_kind = plan.kind();
         let by = match plan {
-            Plan::Diff { after } => {
+            SyncPlan::Diff { after } => {
                 handler.stream_from(after);
                 out.push(Action::Send { link, packet: Packet::Diff { last: base } });
                 "DIFF"
             }
-            Plan::Trunc { last } => {
+            SyncPlan::Trunc { last } => {
                 handler.stream_from(last);
                 out.push(Action::Send { link, packet: Packet::Trunc { last } });
                 "TRUNC"
             }
-            Plan::Snap => {
-                handler.stage = Stage::Snapshot;
+            SyncPlan::Snap => {
+                handler.stage = HandlerStage::Snapshot;
                 out.push(Action::SendSnapshot { link });
                 "SNAP"
             }
-            Plan::LookUp => {
-                handler.stage = Stage::Locating;
+            SyncPlan::LookUp => {
+                handler.stage = HandlerStage::Locating;
                 out.push(Action::LookUp { link, zxid: handler.last });
                 return;
             }
         };
-        out.push(Action::Tell(News::Syncing { learner: handler.sid, from: handler.last, by }));
+        out.push(Action::Tell(ZabEvent::Syncing { learner: handler.sid, from: handler.last, by }));
         self.pump(history, link, out);
     }
 
     /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, history: &mut History, link: LinkId, zxid: Zxid, out: &mut Outbox) {
-        if let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.stage == Stage::Snapshot) {
+        if let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.stage == HandlerStage::Snapshot) {
             handler.stream_from(zxid);
             self.pump(history, link, out);
         }
@@ -447,13 +449,13 @@ impl Leader {
         let has_all = handler.pump(link, history, base, out);
         if handler.is_serving && handler.is_reading() && !handler.is_lagging {
             handler.is_lagging = true;
-            out.push(Action::Tell(News::Lagging { learner: handler.sid, at: handler.sent }));
+            out.push(Action::Tell(ZabEvent::Lagging { learner: handler.sid, at: handler.sent }));
         }
         if has_all && !handler.is_asked {
             handler.is_asked = true;
             let sid = handler.sid;
-            self.name_ensemble(link, sid, out);
-            let config = Some(self.config_for_newcomers().to_text().into_boxed_str());
+            self.send_ensemble_id(link, sid, out);
+            let config = Some(self.new_leader_config().to_text().into_boxed_str());
             out.push(Action::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
         }
     }
@@ -462,7 +464,7 @@ impl Leader {
     pub fn flush(&mut self, history: &History, out: &mut Outbox) {
         let base = self.base(history);
         let needs =
-            |handler: &Handler| handler.sent < history.last() || handler.sent_commit < base || !handler.is_asked;
+            |handler: &LearnerHandler| handler.sent < history.last() || handler.sent_commit < base || !handler.is_asked;
         let links: Vec<LinkId> =
             self.handlers.iter().filter(|(_, handler)| needs(handler)).map(|(link, _)| *link).collect();
         links.into_iter().for_each(|link| self.pump(history, link, out));
@@ -480,11 +482,11 @@ impl Leader {
             // This ACK also covers everything that the learner received while synchronising.
             handler.acked = handler.acked.max(handler.sent.min(base));
             if !handler.is_observer && self.electorate.is_voter(handler.sid) {
-                self.taken.insert(handler.sid);
+                self.synced.insert(handler.sid);
             }
             if self.is_active() {
-                self.let_serve(link, out);
-                self.look_whether_decided(out);
+                self.send_up_to_date(link, out);
+                self.check_id_decided(out);
                 self.commit(history, now, out);
             } else {
                 self.activate(history, now, out);
@@ -493,7 +495,7 @@ impl Leader {
         }
         if zxid > handler.sent {
             self.handlers.remove(&link);
-            return out.push(out_of_turn(link, &Packet::Ack { zxid }, "for a proposal that it was not sent"));
+            return out.push(close_unexpected(link, &Packet::Ack { zxid }, "for a proposal that it was not sent"));
         }
         if zxid > handler.acked {
             handler.acked = zxid;
@@ -504,7 +506,7 @@ impl Leader {
     }
 
     fn activate(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
-        if self.phase != Phase::Spreading || !self.is_quorum(&self.taken) {
+        if self.phase != Phase::Syncing || !self.is_quorum(&self.synced) {
             return;
         }
         self.phase = Phase::Active;
@@ -515,22 +517,22 @@ impl Leader {
         self.disk_progress_at = now;
         history.commit(self.committed);
         out.push(Action::Deliver { upto: self.committed });
-        out.push(Action::Stand(Standing::Leading { epoch: self.epoch }));
-        self.look_whether_decided(out);
+        out.push(Action::Stand(ServingState::Leading { epoch: self.epoch }));
+        self.check_id_decided(out);
         let ready: Vec<LinkId> =
             self.handlers.iter().filter(|(_, handler)| handler.has_taken).map(|(link, _)| *link).collect();
-        ready.into_iter().for_each(|link| self.let_serve(link, out));
+        ready.into_iter().for_each(|link| self.send_up_to_date(link, out));
     }
 
-    fn let_serve(&mut self, link: LinkId, out: &mut Outbox) {
+    fn send_up_to_date(&mut self, link: LinkId, out: &mut Outbox) {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.is_serving = true;
         let sid = handler.sid;
         out.push(Action::Send { link, packet: Packet::UpToDate });
         if self.origin.decided().is_some() {
-            self.name_ensemble(link, sid, out);
+            self.send_ensemble_id(link, sid, out);
         }
-        out.push(Action::Tell(News::Synced { learner: sid }));
+        out.push(Action::Tell(ZabEvent::Synced { learner: sid }));
     }
 
     /// Appends a proposal. `flush` sends it.
@@ -570,19 +572,19 @@ impl Leader {
     }
 }
 
-impl Stage {
+impl HandlerStage {
     const fn name(self) -> &'static str {
         match self {
-            Stage::Greeted => "before LEADERINFO",
-            Stage::Promising => "instead of ACKEPOCH",
-            Stage::Promised | Stage::Locating => "before DIFF, TRUNC or SNAP",
-            Stage::Snapshot => "during a snapshot transfer",
-            Stage::Streaming => "while receiving the history",
+            HandlerStage::Greeted => "before LEADERINFO",
+            HandlerStage::Promising => "instead of ACKEPOCH",
+            HandlerStage::Promised | HandlerStage::Locating => "before DIFF, TRUNC or SNAP",
+            HandlerStage::Snapshot => "during a snapshot transfer",
+            HandlerStage::Streaming => "while receiving the history",
         }
     }
 }
 
-fn out_of_turn(link: LinkId, packet: &Packet, stage: &'static str) -> Action {
+fn close_unexpected(link: LinkId, packet: &Packet, stage: &'static str) -> Action {
     Action::Close { link, reason: CloseReason::OutOfTurn { packet: packet.name(), stage } }
 }
 

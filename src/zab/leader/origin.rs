@@ -13,8 +13,8 @@ use ids::Sid;
 
 use super::{LEARNERS_MAX, Leader};
 use crate::message::{Hello, LinkId, Packet};
-use crate::origin::{EnsembleId, Origin};
-use crate::outbox::{Action, CloseReason, Epochs, News, Outbox};
+use crate::origin::{DataOrigin, EnsembleId};
+use crate::outbox::{Action, CloseReason, Epochs, Outbox, ZabEvent};
 use crate::restored::has_old_data;
 
 impl Leader {
@@ -45,11 +45,11 @@ impl Leader {
         if let Some(link) = self.excluded.insert(member, link) {
             out.push(Action::Close { link, reason: CloseReason::Superseded });
         }
-        out.push(Action::Tell(News::Excluded { member }));
+        out.push(Action::Tell(ZabEvent::Excluded { member }));
     }
 
     /// Returns whether data of this origin belongs to another ensemble. Data with this ensemble's seed id does not.
-    fn is_other_ensemble(&self, origin: Origin) -> bool {
+    fn is_other_ensemble(&self, origin: DataOrigin) -> bool {
         origin
             .decided()
             .zip(self.origin.id())
@@ -59,67 +59,67 @@ impl Leader {
     /// Records where a learner's data comes from.
     pub(super) fn note_origin(&mut self, hello: &Hello) {
         match hello.origin {
-            Some(origin) => self.keepers.insert(hello.sid, origin),
-            None => self.keepers.remove(&hello.sid),
+            Some(origin) => self.origins.insert(hello.sid, origin),
+            None => self.origins.remove(&hello.sid),
         };
-        if self.keepers.len() > 2 * LEARNERS_MAX {
+        if self.origins.len() > 2 * LEARNERS_MAX {
             let (me, handlers) = (self.me, &self.handlers);
-            self.keepers.retain(|sid, _| *sid == me || handlers.values().any(|handler| handler.sid == *sid));
+            self.origins.retain(|sid, _| *sid == me || handlers.values().any(|handler| handler.sid == *sid));
         }
     }
 
     /// Returns whether a learner has another ensemble's data, once this ensemble's id is known.
     pub(super) fn is_foreign(&self, sid: Sid) -> bool {
-        self.keepers.get(&sid).is_some_and(|origin| self.is_other_ensemble(*origin))
+        self.origins.get(&sid).is_some_and(|origin| self.is_other_ensemble(*origin))
     }
 
     /// Sends the ensemble id to a learner, if it stores ids.
-    pub(super) fn name_ensemble(&self, link: LinkId, sid: Sid, out: &mut Outbox) {
-        if self.keepers.contains_key(&sid) {
-            let origin = if self.origin == Origin::Founder { Origin::Unknown } else { self.origin };
+    pub(super) fn send_ensemble_id(&self, link: LinkId, sid: Sid, out: &mut Outbox) {
+        if self.origins.contains_key(&sid) {
+            let origin = if self.origin == DataOrigin::Founder { DataOrigin::Unknown } else { self.origin };
             out.push(Action::Send { link, packet: Packet::Ensemble { origin } });
         }
     }
 
-    fn is_quorum_of_keepers(&self, set: &BTreeSet<Sid>) -> bool {
-        self.electorate.is_quorum(|sid| set.contains(&sid) && self.keepers.contains_key(&sid))
+    fn is_quorum_with_ids(&self, set: &BTreeSet<Sid>) -> bool {
+        self.electorate.is_quorum(|sid| set.contains(&sid) && self.origins.contains_key(&sid))
     }
 
     /// Picks the ensemble id after a quorum has promised. In order of preference: an id decided by any member of the
     /// quorum, this leader's id (its epoch is the latest), any other member's id, or a new one.
     pub(super) fn settle_origin(&mut self) {
         if let Some(seed) = self.origin.id().filter(|_| self.is_just_restored) {
-            self.origin = Origin::Tentative(seed.with_random_bits(self.new_id));
+            self.origin = DataOrigin::Tentative(seed.with_random_bits(self.new_id));
             return;
         }
         let known =
-            |sid: &Sid| self.keepers.get(sid).copied().filter(|origin| !origin.id().is_some_and(EnsembleId::is_seed));
-        let decided = self.origin.decided().or(self.promised.iter().filter_map(known).find_map(Origin::decided));
-        let any = || self.origin.id().or(self.promised.iter().filter_map(known).find_map(Origin::id));
-        let is_kept = self.is_quorum_of_keepers(&self.promised);
+            |sid: &Sid| self.origins.get(sid).copied().filter(|origin| !origin.id().is_some_and(EnsembleId::is_seed));
+        let decided = self.origin.decided().or(self.promised.iter().filter_map(known).find_map(DataOrigin::decided));
+        let any = || self.origin.id().or(self.promised.iter().filter_map(known).find_map(DataOrigin::id));
+        let is_kept = self.is_quorum_with_ids(&self.promised);
         self.origin = match (decided, decided.or_else(any)) {
-            (Some(id), _) if is_kept => Origin::Decided(id),
-            (_, Some(id)) => Origin::Tentative(id),
-            (_, None) if is_kept => Origin::Tentative(self.new_id),
+            (Some(id), _) if is_kept => DataOrigin::Decided(id),
+            (_, Some(id)) => DataOrigin::Tentative(id),
+            (_, None) if is_kept => DataOrigin::Tentative(self.new_id),
             (_, None) => self.origin,
         };
     }
 
     /// Returns the action that saves the epoch as current, together with the ensemble id.
-    pub(super) fn save_as_taken(&self) -> Action {
+    pub(super) fn save_current_epoch(&self) -> Action {
         let epochs = Epochs { accepted: self.epoch, current: self.epoch, origin: self.origin };
         Action::SaveEpochs { epochs, adopt: false }
     }
 
     /// Marks the id as decided once a quorum has saved it, and informs all serving learners so that they keep it.
-    pub(super) fn look_whether_decided(&mut self, out: &mut Outbox) {
-        let Origin::Tentative(id) = self.origin else { return };
-        if !self.is_active() || !self.is_quorum_of_keepers(&self.taken) {
+    pub(super) fn check_id_decided(&mut self, out: &mut Outbox) {
+        let DataOrigin::Tentative(id) = self.origin else { return };
+        if !self.is_active() || !self.is_quorum_with_ids(&self.synced) {
             return;
         }
-        self.origin = Origin::Decided(id);
-        out.push(self.save_as_taken());
+        self.origin = DataOrigin::Decided(id);
+        out.push(self.save_current_epoch());
         let serving = self.handlers.iter().filter(|(_, handler)| handler.is_serving);
-        serving.for_each(|(link, handler)| self.name_ensemble(*link, handler.sid, out));
+        serving.for_each(|(link, handler)| self.send_ensemble_id(*link, handler.sid, out));
     }
 }

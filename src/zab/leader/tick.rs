@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
 
-use super::{Handler, Leader, Phase, Stage};
+use super::{HandlerStage, Leader, LearnerHandler, Phase};
 use crate::history::History;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
@@ -24,13 +24,17 @@ impl Leader {
     pub fn on_tick(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         if self.phase != Phase::Active && now >= self.deadline {
             self.resigned = Some(match self.phase {
-                Phase::Gathering => "no quorum connected within initLimit",
-                Phase::Promising | Phase::Comparing => "no quorum acknowledged the new epoch within initLimit",
-                Phase::Taking | Phase::Spreading | Phase::Active => "no quorum finished synchronising within initLimit",
+                Phase::AwaitingHellos => "no quorum connected within initLimit",
+                Phase::SavingAccepted | Phase::AwaitingPromises => {
+                    "no quorum acknowledged the new epoch within initLimit"
+                }
+                Phase::SavingCurrent | Phase::Syncing | Phase::Active => {
+                    "no quorum finished synchronising within initLimit"
+                }
             });
             return;
         }
-        if self.is_forsaken(now) {
+        if self.is_epoch_wait_over(now) {
             self.resigned = Some("no quorum connected, and a voter started a new election");
             return;
         }
@@ -54,7 +58,9 @@ impl Leader {
         let last = history.last();
         // Java does not expect a ping before NEWLEADER. Ringkeeper learners are always pinged, except while raw
         // snapshot bytes are being sent on the link.
-        let hears = |handler: &Handler| handler.is_asked || (handler.is_ringkeeper && handler.stage != Stage::Snapshot);
+        let hears = |handler: &LearnerHandler| {
+            handler.is_asked || (handler.is_ringkeeper && handler.stage != HandlerStage::Snapshot)
+        };
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| hears(handler)) {
             if now >= handler.ping_at {
                 let pause = if handler.is_ringkeeper { self.limits.heartbeat_ms } else { self.limits.tick_ms / 2 };
@@ -70,11 +76,12 @@ impl Leader {
         self.handlers.values_mut().filter(|handler| handler.acked >= handler.sent).for_each(|handler| {
             handler.progress_at = now;
         });
-        let fault = |handler: &Handler| {
+        let fault = |handler: &LearnerHandler| {
             // A learner is expected to be silent while it waits for the leader.
-            let is_working = matches!(handler.stage, Stage::Greeted | Stage::Promised | Stage::Locating)
-                || handler.stage == Stage::Snapshot
-                || handler.is_reading();
+            let is_working =
+                matches!(handler.stage, HandlerStage::Greeted | HandlerStage::Promised | HandlerStage::Locating)
+                    || handler.stage == HandlerStage::Snapshot
+                    || handler.is_reading();
             let limit = if handler.has_taken { limits.sync_ms } else { limits.init_ms };
             let silence = since(handler.heard, now);
             let standstill = since(handler.progress_at, now);
@@ -105,15 +112,16 @@ impl Leader {
     fn drop_laggards(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let limit = self.limits.sync_ms;
         let serving = self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving);
-        serving.for_each(|(_, handler)| handler.measure(history.last(), now));
-        let late =
-            |handler: &Handler| Some(handler.behind_ms(now)).filter(|for_ms| handler.is_serving && *for_ms > limit);
+        serving.for_each(|(_, handler)| handler.measure_lag(history.last(), now));
+        let late = |handler: &LearnerHandler| {
+            Some(handler.behind_ms(now)).filter(|for_ms| handler.is_serving && *for_ms > limit)
+        };
         let late: Vec<(LinkId, i64)> =
             self.handlers.iter().filter_map(|(link, handler)| Some((*link, late(handler)?))).collect();
         if late.is_empty() {
             return;
         }
-        let in_step = |(link, handler): &(&LinkId, &Handler)| {
+        let in_step = |(link, handler): &(&LinkId, &LearnerHandler)| {
             handler.is_serving && !handler.is_observer && late.iter().all(|(other, _)| other != *link)
         };
         let mut rest: BTreeSet<Sid> = self.handlers.iter().filter(in_step).map(|(_, handler)| handler.sid).collect();
@@ -127,8 +135,9 @@ impl Leader {
     /// here.
     fn check_quorum(&mut self, now: Millis) {
         let limit = self.limits.sync_ms;
-        let in_step =
-            |handler: &Handler| handler.has_taken && since(handler.heard, now) <= limit.min(self.patience(handler));
+        let in_step = |handler: &LearnerHandler| {
+            handler.has_taken && since(handler.heard, now) <= limit.min(self.silence_limit_ms(handler))
+        };
         if !self.has_quorum(in_step) {
             self.resigned = Some("too few followers are in sync for a quorum");
         }
@@ -139,7 +148,7 @@ impl Leader {
     ///
     /// The check is skipped early in a term, when learners are still connecting and the previous leader may disconnect
     /// again.
-    pub(super) fn look_whether_left(&mut self, now: Millis) {
+    pub(super) fn check_connected_quorum(&mut self, now: Millis) {
         let is_settled = self.phase == Phase::Active && since(self.active_since, now) > self.limits.suspect_ms;
         if is_settled && self.handing_over.is_none() && !self.has_quorum(|_| true) {
             self.resigned = Some("too few followers are connected for a quorum");
@@ -147,7 +156,7 @@ impl Leader {
     }
 
     /// Returns whether this leader and the voters selected by `counts` are a quorum.
-    fn has_quorum(&self, counts: impl Fn(&Handler) -> bool) -> bool {
+    fn has_quorum(&self, counts: impl Fn(&LearnerHandler) -> bool) -> bool {
         let voters = self.handlers.values().filter(|handler| !handler.is_observer && counts(handler));
         let mut present: BTreeSet<Sid> = voters.map(|handler| handler.sid).collect();
         present.insert(self.me);
@@ -156,7 +165,7 @@ impl Leader {
 
     /// Returns how long a follower may be silent and still be part of the quorum. Ringkeeper members answer every few
     /// tens of ms, so the leader resigns shortly after they would have abandoned it.
-    fn patience(&self, handler: &Handler) -> i64 {
+    fn silence_limit_ms(&self, handler: &LearnerHandler) -> i64 {
         if handler.is_ringkeeper { self.limits.suspect_ms.saturating_mul(2) } else { self.limits.sync_ms }
     }
 

@@ -11,14 +11,16 @@ use super::{Leader, Phase};
 impl Leader {
     /// Records that `voter` is looking for a leader, and so does not follow this one.
     pub fn on_looking(&mut self, voter: Sid) {
-        if self.phase == Phase::Gathering && self.electorate.is_voter(voter) {
-            self.strays.insert(voter);
+        if self.phase == Phase::AwaitingHellos && self.electorate.is_voter(voter) {
+            self.looking_voters.insert(voter);
         }
     }
 
     /// Returns whether waiting longer would only delay the next election.
-    pub(super) fn is_forsaken(&self, now: Millis) -> bool {
-        self.phase == Phase::Gathering && !self.strays.is_empty() && now >= self.elected_at.plus(self.limits.epoch_ms)
+    pub(super) fn is_epoch_wait_over(&self, now: Millis) -> bool {
+        self.phase == Phase::AwaitingHellos
+            && !self.looking_voters.is_empty()
+            && now >= self.elected_at.plus(self.limits.epoch_ms)
     }
 }
 

@@ -23,7 +23,7 @@ impl Learner {
     pub(super) fn learn_config(&mut self, text: Option<&str>) -> bool {
         let Some(text) = text.filter(|_| self.electorate.is_dynamic()) else { return true };
         let config = EnsembleConfig::parse(text).map(Arc::new);
-        config.map(|config| self.electorate.be_told(config)).is_ok()
+        config.map(|config| self.electorate.on_new_leader(config)).is_ok()
     }
 
     /// Handles the activation of the configuration at `zxid`, under which `designated` leads.

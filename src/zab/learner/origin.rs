@@ -6,8 +6,8 @@
 //! 2. Before NEWLEADER. The learner saves the id with the epoch.
 //! 3. After UPTODATE, to report that the id is decided.
 
-use super::{Learner, Stage};
-use crate::origin::{EnsembleId, Origin};
+use super::{Learner, LearnerStage};
+use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::{Action, CloseReason, Epochs, Outbox};
 use crate::restored::has_old_data;
 
@@ -18,8 +18,8 @@ impl Learner {
     }
 
     /// Handles the leader's ENSEMBLE packet.
-    pub(super) fn on_ensemble(&mut self, origin: Origin, epochs: Epochs, out: &mut Outbox) {
-        if self.stage != Stage::Serving {
+    pub(super) fn on_ensemble(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
+        if self.stage != LearnerStage::Serving {
             self.named = Some(origin);
         }
         self.abstains |= self.is_new && origin.decided().is_some();
@@ -30,7 +30,7 @@ impl Learner {
             return;
         }
         let Some((ours, theirs)) = epochs.origin.decided().zip(origin.id()) else {
-            return self.keep_decided(origin, epochs, out);
+            return self.save_decided_id(origin, epochs, out);
         };
         if ours == theirs {
             return;
@@ -40,7 +40,7 @@ impl Learner {
         }
         // If the leader's id is not decided yet, it may have been elected by mistake, and the next election corrects
         // that.
-        self.break_off(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
+        self.abort(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
     }
 
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
@@ -55,14 +55,14 @@ impl Learner {
             _ => return false,
         };
         out.push(refusal);
-        self.break_off(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
+        self.abort(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
         true
     }
 
     /// Saves the id as decided once a quorum has it. This happens at most once per term.
-    fn keep_decided(&mut self, origin: Origin, epochs: Epochs, out: &mut Outbox) {
+    fn save_decided_id(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
-        if self.stage == Stage::Serving && is_ours && !self.is_deciding {
+        if self.stage == LearnerStage::Serving && is_ours && !self.is_deciding {
             self.is_deciding = true;
             out.push(Action::SaveEpochs { epochs: Epochs { origin, ..epochs }, adopt: false });
         }
@@ -70,8 +70,8 @@ impl Learner {
 
     /// Returns the origin to save with the leader's epoch. If the leader sent no id, ours becomes tentative, because
     /// its quorum may not store ids and could lose ours.
-    pub(super) fn origin_taken(&self, ours: Origin) -> Origin {
+    pub(super) fn origin_to_save(&self, ours: DataOrigin) -> DataOrigin {
         let named = self.named.filter(|origin| origin.id().is_some());
-        named.unwrap_or(ours.doubted())
+        named.unwrap_or(ours.to_tentative())
     }
 }

@@ -12,17 +12,17 @@ use alloc::collections::BTreeSet;
 
 use ids::{Millis, Sid};
 
-use super::{Part, Peer};
+use super::{Peer, PeerMode};
 use crate::election::Candidacy;
-use crate::origin::{EnsembleId, Holds, Origin};
-use crate::outbox::{Action, News, Outbox};
+use crate::origin::{DataOrigin, EnsembleId, HeldData};
+use crate::outbox::{Action, Outbox, ZabEvent};
 use crate::restored;
 use crate::vote::Notification;
 
 /// How long an abstaining member looks for a leader before it logs a warning. It usually finds one sooner.
-const PATIENCE_MS: i64 = 5_000;
+const WARN_AFTER_MS: i64 = 5_000;
 /// The interval between such warnings.
-const COMPLAINT_EVERY_MS: i64 = 60_000;
+const WARN_INTERVAL_MS: i64 = 60_000;
 
 /// The state that decides whether a member without data may vote.
 #[derive(Debug)]
@@ -31,8 +31,8 @@ pub(super) struct Newcomer {
     pub new_id: EnsembleId,
     may_begin: bool,
     /// The first member known to have data. It is kept if that member disconnects, because its data still exists.
-    owner: Option<Sid>,
-    complain_at: Option<Millis>,
+    data_holder: Option<Sid>,
+    warn_at: Option<Millis>,
     /// Members with the data of another ensemble.
     foreign: BTreeSet<Sid>,
     /// If this member was just restored: the members whose last notification showed other data.
@@ -46,8 +46,8 @@ impl Newcomer {
         Newcomer {
             new_id,
             may_begin,
-            owner: None,
-            complain_at: None,
+            data_holder: None,
+            warn_at: None,
             foreign: BTreeSet::new(),
             unrelated: BTreeSet::new(),
             late: None,
@@ -57,18 +57,18 @@ impl Newcomer {
 
 impl Peer {
     /// Returns what this member reports about its data.
-    pub(super) fn holds(&self) -> Holds {
+    pub(super) fn holds(&self) -> HeldData {
         self.epochs.holds(self.history.last())
     }
 
     /// Returns whether this member has no saved state and is not a founder.
     pub(super) fn is_new(&self) -> bool {
-        self.epochs.are_blank() && self.epochs.origin != Origin::Founder
+        self.epochs.are_blank() && self.epochs.origin != DataOrigin::Founder
     }
 
     /// Returns whether this member abstains from elections.
     pub(super) fn abstains(&self) -> bool {
-        self.is_new() && (!self.newcomer.may_begin || self.newcomer.owner.is_some())
+        self.is_new() && (!self.newcomer.may_begin || self.newcomer.data_holder.is_some())
     }
 
     /// Returns what this member votes with.
@@ -86,42 +86,42 @@ impl Peer {
     }
 
     /// Records whether a notification shows other data than this member was just restored to.
-    pub(super) fn hear_whether_unrelated(&mut self, from: Sid, notification: &Notification, out: &mut Outbox) {
+    pub(super) fn note_unrelated(&mut self, from: Sid, notification: &Notification, out: &mut Outbox) {
         self.newcomer.unrelated.remove(&from);
         if from == self.me || self.config().member(from).is_none() || !self.epochs.is_unrelated_to(notification) {
             return;
         }
         self.newcomer.unrelated.insert(from);
         if self.newcomer.foreign.insert(from) {
-            out.push(Action::Tell(News::Foreign { member: from }));
+            out.push(Action::Tell(ZabEvent::Foreign { member: from }));
         }
     }
 
     /// Handles another member's report about its data.
-    pub(super) fn hear_what_it_holds(&mut self, from: Sid, holds: Holds, now: Millis, out: &mut Outbox) {
-        if holds == Holds::Nothing || from == self.me || self.config().member(from).is_none() {
+    pub(super) fn note_held_data(&mut self, from: Sid, holds: HeldData, now: Millis, out: &mut Outbox) {
+        if holds == HeldData::Nothing || from == self.me || self.config().member(from).is_none() {
             return;
         }
         if let Some(late) = self.restored_late(from, holds) {
             if self.electorate.is_voter(from) && self.electorate.is_voter(self.me) {
-                self.newcomer.late.get_or_insert((late, now.plus(PATIENCE_MS)));
+                self.newcomer.late.get_or_insert((late, now.plus(WARN_AFTER_MS)));
             }
         } else if holds.is_foreign_to(self.holds()) && self.newcomer.foreign.insert(from) {
-            out.push(Action::Tell(News::Foreign { member: from }));
+            out.push(Action::Tell(ZabEvent::Foreign { member: from }));
         }
         let abstained = self.abstains();
-        self.newcomer.owner.get_or_insert(from);
+        self.newcomer.data_holder.get_or_insert(from);
         if abstained || !self.abstains() {
             return;
         }
-        match &mut self.part {
-            Part::Looking => self.look(now, out),
-            Part::Leading(leader) if !leader.is_active() => {
-                out.push(Action::Tell(News::Resigns { reason: "another member has data, and this one has none" }));
-                self.end_part(None, out);
+        match &mut self.mode {
+            PeerMode::Looking => self.start_election(now, out),
+            PeerMode::Leading(leader) if !leader.is_active() => {
+                out.push(Action::Tell(ZabEvent::Resigns { reason: "another member has data, and this one has none" }));
+                self.end_term(None, out);
             }
-            Part::Learning(learner) => learner.abstain(),
-            Part::Leading(_) | Part::Settling => {}
+            PeerMode::Learning(learner) => learner.abstain(),
+            PeerMode::Leading(_) | PeerMode::Settling => {}
         }
     }
 
@@ -129,23 +129,23 @@ impl Peer {
     ///
     /// That member cannot vote with those restored earlier. It may have been restored a second time, and so have lost
     /// its promises and acknowledgements like a wiped member.
-    fn restored_late(&self, other: Sid, holds: Holds) -> Option<Sid> {
-        let (Holds::DataOf(theirs), Holds::DataOf(ours)) = (holds, self.holds()) else { return None };
+    fn restored_late(&self, other: Sid, holds: HeldData) -> Option<Sid> {
+        let (HeldData::DataOf(theirs), HeldData::DataOf(ours)) = (holds, self.holds()) else { return None };
         let is_late = |late: EnsembleId, earlier: EnsembleId| late != earlier && earlier.seed() == Some(late);
         is_late(theirs, ours).then_some(other).or(is_late(ours, theirs).then_some(self.me))
     }
 
     /// Reports why there is no leader, if the cause may be a member that has no data or was restored late.
-    pub(super) fn complain(&mut self, now: Millis, out: &mut Outbox) {
-        self.newcomer.late.take_if(|_| !matches!(self.part, Part::Looking));
+    pub(super) fn warn_if_leaderless(&mut self, now: Millis, out: &mut Outbox) {
+        self.newcomer.late.take_if(|_| !matches!(self.mode, PeerMode::Looking));
         if let Some((late, at)) = self.newcomer.late.as_mut().filter(|(_, at)| now >= *at) {
-            *at = now.plus(COMPLAINT_EVERY_MS);
-            out.push(Action::Tell(News::WaitsForEarlierMembers { late: *late }));
+            *at = now.plus(WARN_INTERVAL_MS);
+            out.push(Action::Tell(ZabEvent::WaitsForEarlierMembers { late: *late }));
         }
-        let at = *self.newcomer.complain_at.get_or_insert(now.plus(PATIENCE_MS));
-        if now >= at && matches!(self.part, Part::Looking) && self.abstains() {
-            self.newcomer.complain_at = Some(now.plus(COMPLAINT_EVERY_MS));
-            out.push(Action::Tell(News::Abstains { because: self.newcomer.owner }));
+        let at = *self.newcomer.warn_at.get_or_insert(now.plus(WARN_AFTER_MS));
+        if now >= at && matches!(self.mode, PeerMode::Looking) && self.abstains() {
+            self.newcomer.warn_at = Some(now.plus(WARN_INTERVAL_MS));
+            out.push(Action::Tell(ZabEvent::Abstains { because: self.newcomer.data_holder }));
         }
     }
 }

@@ -12,18 +12,18 @@ use crate::origin::EnsembleId;
 
 /// The current delay, and the generator for later ones.
 #[derive(Debug)]
-pub(super) struct Rest {
+pub(super) struct ObserverDelay {
     seed: u64,
     until: Option<Millis>,
 }
 
-impl Rest {
-    pub fn new(me: Sid, by_chance: EnsembleId) -> Rest {
-        Rest { seed: by_chance.to_u64() ^ me.to_u64().rotate_left(32), until: None }
+impl ObserverDelay {
+    pub fn new(me: Sid, by_chance: EnsembleId) -> ObserverDelay {
+        ObserverDelay { seed: by_chance.to_u64() ^ me.to_u64().rotate_left(32), until: None }
     }
 
     /// Returns whether the delay before the election is still running.
-    pub fn lasts(&mut self, now: Millis) -> bool {
+    pub fn is_running(&mut self, now: Millis) -> bool {
         self.until = self.until.filter(|until| now < *until);
         self.until.is_some()
     }
@@ -41,14 +41,14 @@ impl Rest {
 
 impl Peer {
     /// Starts an observer's delay before the election, after it lost its leader.
-    pub(super) fn rest_before_asking(&mut self, now: Millis) {
+    pub(super) fn delay_election(&mut self, now: Millis) {
         if self.is_observer() && self.successor.is_none() {
-            self.rest.until = Some(now.plus(self.rest.draw(self.limits.observer_election_ms)));
+            self.delay.until = Some(now.plus(self.delay.draw(self.limits.observer_election_ms)));
         }
     }
 
     /// Returns how long to wait before connecting to an elected leader, in ms.
-    pub(super) fn rest_before_connecting(&mut self) -> i64 {
-        if self.is_observer() { self.rest.draw(self.limits.observer_reconnect_ms) } else { 0 }
+    pub(super) fn connect_delay_ms(&mut self) -> i64 {
+        if self.is_observer() { self.delay.draw(self.limits.observer_reconnect_ms) } else { 0 }
     }
 }

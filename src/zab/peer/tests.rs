@@ -6,7 +6,7 @@ use std::string::{String, ToString};
 use std::{format, vec};
 
 use super::*;
-use crate::origin::Origin;
+use crate::origin::DataOrigin;
 
 mod defects;
 mod handover;
@@ -22,18 +22,18 @@ type Ends = ((u64, LinkId), (u64, LinkId));
 struct Node {
     peer: Peer,
     delivered: Zxid,
-    standing: Standing,
+    serving: ServingState,
     /// How often it stopped serving its clients.
     idled: u32,
     /// Whether its disk completes operations automatically.
-    disk_speaks: bool,
-    unsaid: VecDeque<Action>,
-    news: Vec<News>,
+    is_disk_running: bool,
+    disk_queue: VecDeque<Action>,
+    events: Vec<ZabEvent>,
     log: Vec<Zxid>,
     /// Whether log truncation succeeds.
-    can_cut: bool,
+    can_truncate: bool,
     /// The log that belongs to a received snapshot, until that is adopted.
-    beside: Option<Vec<Zxid>>,
+    snapshot_log: Option<Vec<Zxid>>,
 }
 
 struct World {
@@ -46,14 +46,14 @@ struct World {
     now: i64,
     down: BTreeSet<u64>,
     /// A member that does not get HANDOVER.
-    misses_name: Option<u64>,
+    misses_handover: Option<u64>,
     /// Set if reconfiguration is enabled.
     reader: Option<ConfigReader>,
     /// Members that stopped because their data belongs to another ensemble.
     refused: BTreeSet<u64>,
     /// Members whose quorum port is unreachable.
-    walled: BTreeSet<u64>,
-    limits: Limits,
+    blocked: BTreeSet<u64>,
+    limits: ZabLimits,
 }
 
 fn config(count: u64) -> Arc<EnsembleConfig> {
@@ -75,11 +75,11 @@ impl World {
             said: BTreeMap::new(),
             now: 0,
             down: BTreeSet::new(),
-            misses_name: None,
+            misses_handover: None,
             reader,
             refused: BTreeSet::new(),
-            walled: BTreeSet::new(),
-            limits: Limits::default(),
+            blocked: BTreeSet::new(),
+            limits: ZabLimits::default(),
         };
         for sid in 1..=count {
             world.add(sid, config(count), None, Epochs::default(), Vec::new());
@@ -96,7 +96,7 @@ impl World {
         log: Vec<Zxid>,
     ) {
         let last = log.last().copied().unwrap_or_default();
-        let start = Start {
+        let start = PeerInit {
             me: Sid::new(sid),
             config,
             seen,
@@ -113,14 +113,14 @@ impl World {
         let node = Node {
             peer,
             delivered: last,
-            standing: Standing::Idle,
+            serving: ServingState::Idle,
             idled: 0,
-            disk_speaks: true,
-            unsaid: VecDeque::new(),
-            news: Vec::new(),
+            is_disk_running: true,
+            disk_queue: VecDeque::new(),
+            events: Vec::new(),
             log,
-            can_cut: true,
-            beside: None,
+            can_truncate: true,
+            snapshot_log: None,
         };
         self.nodes.insert(sid, node);
     }
@@ -150,7 +150,7 @@ impl World {
             }
             Action::Connect { to, link } => {
                 let to = to.to_u64();
-                if self.down.contains(&to) || self.walled.contains(&to) {
+                if self.down.contains(&to) || self.blocked.contains(&to) {
                     return self.act(sid, |peer, now, out| peer.on_closed(link, now, out));
                 }
                 let accepted = self.nodes.get_mut(&to).unwrap().peer.new_link();
@@ -159,7 +159,7 @@ impl World {
             }
             Action::Send { link, packet } => {
                 let Some(end) = self.other_end((sid, link)) else { return };
-                if matches!(packet, Packet::HandOver { .. }) && self.misses_name == Some(end.0) {
+                if matches!(packet, Packet::HandOver { .. }) && self.misses_handover == Some(end.0) {
                     return self.close((sid, link));
                 }
                 self.packets.push_back((end, packet));
@@ -172,10 +172,10 @@ impl World {
             | Action::Truncate { .. }
             | Action::SendSnapshot { .. }
             | Action::ReceiveSnapshot { .. }
-            | Action::Reload => self.nodes.get_mut(&sid).unwrap().unsaid.push_back(action),
+            | Action::Reload => self.nodes.get_mut(&sid).unwrap().disk_queue.push_back(action),
             // Lookups in the log on disk never find anything in these tests.
             Action::LookUp { link, .. } => {
-                let located = Located { floor: None, next: None, is_long: false };
+                let located = LogLookup { floor: None, next: None, is_long: false };
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
             }
             Action::Deliver { upto } => {
@@ -185,10 +185,10 @@ impl World {
             }
             Action::Stand(standing) => {
                 let node = self.nodes.get_mut(&sid).unwrap();
-                node.idled += u32::from(standing == Standing::Idle && node.standing != Standing::Idle);
-                node.standing = standing;
+                node.idled += u32::from(standing == ServingState::Idle && node.serving != ServingState::Idle);
+                node.serving = standing;
             }
-            Action::Tell(news) => self.nodes.get_mut(&sid).unwrap().news.push(news),
+            Action::Tell(news) => self.nodes.get_mut(&sid).unwrap().events.push(news),
             Action::Refuse { .. } | Action::KeepRestoredData { .. } | Action::KeepOldData { .. } => {
                 self.refused.insert(sid);
                 self.down.insert(sid);
@@ -207,22 +207,22 @@ impl World {
         }
     }
 
-    fn speak(&mut self, sid: u64) -> bool {
-        let Some(action) = self.nodes.get_mut(&sid).unwrap().unsaid.pop_front() else { return false };
+    fn step_disk(&mut self, sid: u64) -> bool {
+        let Some(action) = self.nodes.get_mut(&sid).unwrap().disk_queue.pop_front() else { return false };
         let node = self.nodes.get_mut(&sid).unwrap();
         match action {
             Action::Append { zxid, .. } => {
-                node.beside.as_mut().unwrap_or(&mut node.log).push(zxid);
+                node.snapshot_log.as_mut().unwrap_or(&mut node.log).push(zxid);
                 self.act(sid, |peer, now, out| peer.on_durable(zxid, now, out));
             }
             Action::SaveEpochs { adopt, .. } => {
                 if adopt {
-                    node.log = node.beside.take().unwrap();
+                    node.log = node.snapshot_log.take().unwrap();
                 }
                 self.act(sid, |peer, now, out| peer.on_saved(now, out));
             }
             Action::Truncate { last } => {
-                let kept = node.can_cut.then(|| {
+                let kept = node.can_truncate.then(|| {
                     node.log.retain(|zxid| *zxid <= last);
                     node.log.last().copied().unwrap_or_default()
                 });
@@ -234,12 +234,12 @@ impl World {
                 self.act(sid, |peer, _, out| peer.on_snapshot_sent(link, last, out));
             }
             Action::ReceiveSnapshot { last, .. } => {
-                (node.delivered, node.beside) = (last, Some(vec![last]));
+                (node.delivered, node.snapshot_log) = (last, Some(vec![last]));
                 self.act(sid, |peer, now, out| peer.on_snapshot(Some(last), now, out));
             }
             Action::Reload => {
                 let last = node.log.last().copied().unwrap_or_default();
-                (node.delivered, node.beside) = (last, None);
+                (node.delivered, node.snapshot_log) = (last, None);
                 self.act(sid, |peer, now, out| peer.on_reloaded(last, now, out));
             }
             _ => unreachable!(),
@@ -265,7 +265,7 @@ impl World {
                 continue;
             }
             let sids: Vec<u64> = self.nodes.keys().copied().filter(|sid| !self.down.contains(sid)).collect();
-            let spoke = sids.iter().any(|sid| self.nodes[sid].disk_speaks && self.speak(*sid));
+            let spoke = sids.iter().any(|sid| self.nodes[sid].is_disk_running && self.step_disk(*sid));
             if !spoke {
                 return;
             }
@@ -309,7 +309,7 @@ impl World {
         let leaders: Vec<u64> = self
             .nodes
             .iter()
-            .filter(|(sid, node)| !self.down.contains(sid) && matches!(node.standing, Standing::Leading { .. }))
+            .filter(|(sid, node)| !self.down.contains(sid) && matches!(node.serving, ServingState::Leading { .. }))
             .map(|(sid, _)| *sid)
             .collect();
         assert_eq!(leaders.len(), 1, "{leaders:?}");
@@ -318,7 +318,7 @@ impl World {
 
     fn propose(&mut self, counter: u32) -> Zxid {
         let leader = self.leader();
-        let Standing::Leading { epoch } = self.nodes[&leader].standing else { unreachable!() };
+        let ServingState::Leading { epoch } = self.nodes[&leader].serving else { unreachable!() };
         let zxid = Zxid::new(epoch, counter);
         self.act(leader, |peer, now, out| {
             peer.propose(zxid, Bytes::from(counter.to_string()), now, out);
@@ -329,7 +329,7 @@ impl World {
 
     fn all_have(&self, zxid: Zxid) {
         for (sid, node) in self.nodes.iter().filter(|(sid, _)| !self.down.contains(sid)) {
-            assert_eq!(node.delivered, zxid, "member {sid}: {:?}", node.news);
+            assert_eq!(node.delivered, zxid, "member {sid}: {:?}", node.events);
             assert_eq!(node.log.last().copied().unwrap_or_default(), zxid, "member {sid}");
         }
     }
@@ -342,18 +342,18 @@ fn started(count: u64) -> World {
 }
 
 #[test]
-fn the_highest_of_equals_leads_and_everybody_serves() {
+fn the_highest_sid_wins_a_tie_and_all_members_serve() {
     let world = started(3);
     assert_eq!(world.leader(), 3);
     for sid in [1, 2] {
-        assert!(matches!(world.nodes[&sid].standing, Standing::Learning { leader, .. } if leader == Sid::new(3)));
-        let (epoch, origin) = (Epoch::new(1), Origin::Decided(EnsembleId::new(3)));
+        assert!(matches!(world.nodes[&sid].serving, ServingState::Learning { leader, .. } if leader == Sid::new(3)));
+        let (epoch, origin) = (Epoch::new(1), DataOrigin::Decided(EnsembleId::new(3)));
         assert_eq!(world.nodes[&sid].peer.epochs(), Epochs { accepted: epoch, current: epoch, origin });
     }
 }
 
 #[test]
-fn proposals_reach_everybody_in_order() {
+fn proposals_reach_all_members_in_order() {
     let mut world = started(5);
     (1..=20).for_each(|counter| {
         world.propose(counter);
@@ -366,12 +366,12 @@ fn proposals_reach_everybody_in_order() {
 fn nothing_is_committed_that_only_a_minority_has_on_disk() {
     let mut world = started(3);
     for sid in [1, 2] {
-        world.nodes.get_mut(&sid).unwrap().disk_speaks = false;
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
     }
     let zxid = world.propose(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, Zxid::ZERO);
-    world.speak(1);
+    world.step_disk(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, zxid, "a follower's disk and its own are a quorum");
     assert_eq!(world.nodes[&2].delivered, zxid, "delivering a commit does not wait for the local disk");
@@ -380,7 +380,7 @@ fn nothing_is_committed_that_only_a_minority_has_on_disk() {
 #[test]
 fn two_disks_of_followers_commit_without_the_leaders_own() {
     let mut world = started(3);
-    world.nodes.get_mut(&3).unwrap().disk_speaks = false;
+    world.nodes.get_mut(&3).unwrap().is_disk_running = false;
     let zxid = world.propose(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, zxid);
@@ -404,7 +404,7 @@ fn a_dead_leader_is_replaced_and_comes_back_as_a_follower() {
 }
 
 #[test]
-fn what_only_the_dead_leader_had_is_cut_when_it_comes_back() {
+fn a_returning_leader_truncates_its_uncommitted_proposals() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
@@ -429,20 +429,20 @@ fn what_only_the_dead_leader_had_is_cut_when_it_comes_back() {
 }
 
 #[test]
-fn what_a_quorum_has_logged_survives_though_nobody_was_told() {
+fn a_proposal_logged_by_a_quorum_survives_without_a_commit() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
     // The leader dies before the acknowledgements reach it.
-    world.nodes.get_mut(&3).unwrap().disk_speaks = false;
+    world.nodes.get_mut(&3).unwrap().is_disk_running = false;
     for sid in [1, 2] {
-        world.nodes.get_mut(&sid).unwrap().disk_speaks = false;
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
     }
     let zxid = world.propose(2);
     world.settle();
     world.kill(3);
     for sid in [1, 2] {
-        world.nodes.get_mut(&sid).unwrap().disk_speaks = true;
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = true;
     }
     world.settle();
     world.run(1000);
@@ -460,42 +460,42 @@ fn catching_up() -> World {
     });
     world.settle();
     world.restart(1);
-    world.nodes.get_mut(&1).unwrap().disk_speaks = false;
+    world.nodes.get_mut(&1).unwrap().is_disk_running = false;
     world.run(600);
     world
 }
 
 #[test]
-fn the_epoch_is_written_down_only_behind_the_log() {
+fn the_epoch_is_saved_only_after_the_log() {
     let mut world = catching_up();
     // It has already promised this epoch, so only the appends are pending.
     let waiting: Vec<bool> =
-        world.nodes[&1].unsaid.iter().map(|action| matches!(action, Action::SaveEpochs { .. })).collect();
+        world.nodes[&1].disk_queue.iter().map(|action| matches!(action, Action::SaveEpochs { .. })).collect();
     assert_eq!(waiting, [false; 4]);
     (0..4).for_each(|_| {
-        world.speak(1);
+        world.step_disk(1);
     });
     world.settle();
-    assert!(matches!(world.nodes[&1].unsaid.front(), Some(Action::SaveEpochs { .. })));
-    assert_eq!(world.nodes[&1].standing, Standing::Idle, "NEWLEADER is not acknowledged before the epoch is saved");
-    world.speak(1);
+    assert!(matches!(world.nodes[&1].disk_queue.front(), Some(Action::SaveEpochs { .. })));
+    assert_eq!(world.nodes[&1].serving, ServingState::Idle, "NEWLEADER is not acknowledged before the epoch is saved");
+    world.step_disk(1);
     world.settle();
-    assert!(matches!(world.nodes[&1].standing, Standing::Learning { .. }));
+    assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
 }
 
 #[test]
-fn a_silent_leader_is_given_up() {
+fn a_silent_leader_is_replaced() {
     let mut world = started(3);
     world.down.insert(3); // Its connections stay open.
     world.run(500);
-    assert!(matches!(world.nodes[&1].standing, Standing::Learning { .. }));
+    assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
     world.run(1500);
     assert_eq!(world.leader(), 2);
 }
 
 /// Each member ticks only as often as `pause_ms` requires.
 #[test]
-fn members_in_step_sleep_from_ping_to_ping() {
+fn synced_members_sleep_between_pings() {
     let mut world = started(3);
     let mut due = BTreeMap::from([(1, world.now), (2, world.now), (3, world.now)]);
     let (begin, mut ticks) = (world.now, 0);
@@ -510,11 +510,11 @@ fn members_in_step_sleep_from_ping_to_ping() {
         world.settle();
     }
     assert_eq!((world.leader(), world.nodes[&1].idled, world.nodes[&2].idled), (3, 0, 0));
-    assert!(ticks <= 3 * 3000 / Limits::default().heartbeat_ms + 3, "{ticks} ticks");
+    assert!(ticks <= 3 * 3000 / ZabLimits::default().heartbeat_ms + 3, "{ticks} ticks");
 }
 
 #[test]
-fn who_looks_for_a_leader_hardly_sleeps() {
+fn a_looking_member_ticks_at_the_minimum_interval() {
     let mut world = started(3);
     world.kill(1);
     world.kill(2);
@@ -529,7 +529,7 @@ fn a_leader_whose_followers_are_gone_gives_up_at_once() {
     world.kill(1);
     assert_eq!(world.leader(), 3);
     world.kill(2);
-    assert_eq!(world.nodes[&3].standing, Standing::Idle);
+    assert_eq!(world.nodes[&3].serving, ServingState::Idle);
 }
 
 /// The previous leader may have been its only follower until it stopped, while the others are still connecting.
@@ -540,7 +540,7 @@ fn a_new_leader_waits_for_followers() {
     world.kill(2);
     assert_eq!(world.leader(), 3);
     world.run(5000);
-    assert_eq!(world.nodes[&3].standing, Standing::Idle);
+    assert_eq!(world.nodes[&3].serving, ServingState::Idle);
 }
 
 #[test]
@@ -548,11 +548,11 @@ fn a_leader_whose_followers_are_silent_gives_up() {
     let mut world = started(3);
     world.down.extend([1, 2]); // Their connections stay open.
     world.run(5000);
-    assert_eq!(world.nodes[&3].standing, Standing::Idle);
+    assert_eq!(world.nodes[&3].serving, ServingState::Idle);
 }
 
 #[test]
-fn a_follower_that_was_brought_up_to_date_owes_nothing() {
+fn a_synced_follower_owes_no_acknowledgements() {
     let mut world = started(3);
     let zxid = world.propose(1);
     world.settle();
@@ -566,7 +566,7 @@ fn a_follower_that_was_brought_up_to_date_owes_nothing() {
 
 /// Regression: a Java follower waited forever when a later commit overtook the answer to a sync.
 #[test]
-fn the_answer_to_a_sync_has_its_place_among_the_commits() {
+fn a_sync_answer_keeps_its_position_among_the_commits() {
     let mut world = started(3);
     let first = world.propose(1);
     let link = world.nodes[&3].peer.handlers().find(|(_, handler)| handler.sid == Sid::new(1)).unwrap().0;

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use ids::Millis;
 
-use super::{Part, Peer};
+use super::{Peer, PeerMode};
 use crate::outbox::Outbox;
 
 /// The minimum and maximum interval between ticks.
@@ -15,10 +15,10 @@ impl Peer {
     /// Returns how long the next [`on_tick`](Peer::on_tick) can wait, in ms: until the next ping if all members are in
     /// sync, and only briefly during an election or a sync.
     pub fn pause_ms(&self, now: Millis) -> i64 {
-        let pause = match &self.part {
-            Part::Leading(leader) => leader.pause_ms(now),
-            Part::Learning(learner) if learner.is_serving() => self.limits.heartbeat_ms,
-            Part::Settling | Part::Looking | Part::Learning(_) => 0,
+        let pause = match &self.mode {
+            PeerMode::Leading(leader) => leader.pause_ms(now),
+            PeerMode::Learning(learner) if learner.is_serving() => self.limits.heartbeat_ms,
+            PeerMode::Settling | PeerMode::Looking | PeerMode::Learning(_) => 0,
         };
         pause.clamp(PAUSE_MIN_MS, PAUSE_MAX_MS)
     }
@@ -28,14 +28,14 @@ impl Peer {
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
         let mut votes = Vec::new();
         self.election.on_tick(now, &mut votes);
-        self.carry_out(votes, now, out);
-        match &mut self.part {
-            Part::Leading(leader) => leader.on_tick(&self.history, now, out),
-            Part::Learning(learner) => learner.on_tick(now, out),
-            Part::Settling | Part::Looking => {}
+        self.run_election_actions(votes, now, out);
+        match &mut self.mode {
+            PeerMode::Leading(leader) => leader.on_tick(&self.history, now, out),
+            PeerMode::Learning(learner) => learner.on_tick(now, out),
+            PeerMode::Settling | PeerMode::Looking => {}
         }
-        self.close_late(now, out);
-        self.complain(now, out);
-        self.look_after(now, out);
+        self.close_expired_early(now, out);
+        self.warn_if_leaderless(now, out);
+        self.after_input(now, out);
     }
 }

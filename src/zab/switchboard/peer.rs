@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
 
-use super::{DialAddress, ElectionConnId, SwitchboardAction};
+use super::{DialAddress, ElectionConnAction, ElectionConnId};
 use crate::vote::Notification;
 
 /// A connection that carries notifications.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct ElectionConn {
     pub(super) conn: ElectionConnId,
     pub(super) since: Millis,
     /// A write is in progress.
@@ -24,14 +24,14 @@ pub(super) struct Link {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Peer {
+pub(super) struct RemoteServer {
     /// The configured addresses, committed ones first. Empty for unknown peers.
     pub(super) configured: Vec<DialAddress>,
     /// The addresses that the server advertised.
     pub(super) advertised: Vec<DialAddress>,
     /// The index of the next address to dial, in round-robin order.
     pub(super) next_address: usize,
-    pub(super) link: Option<Link>,
+    pub(super) link: Option<ElectionConn>,
     pub(super) is_dialling: bool,
     /// It knocked during our dial, which may be going to an outdated address.
     pub(super) has_knocked: bool,
@@ -50,8 +50,8 @@ pub(super) struct Peer {
     pub(super) is_unreachable: bool,
 }
 
-impl Peer {
-    pub(super) fn is_stranger(&self) -> bool {
+impl RemoteServer {
+    pub(super) fn is_unknown(&self) -> bool {
         self.configured.is_empty()
     }
 
@@ -69,9 +69,10 @@ impl Peer {
 
     /// Makes `conn` the peer's connection, closing any older one. It sends the queued notification, or else resends the
     /// last one in case it was lost.
-    pub(super) fn attach(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<SwitchboardAction>) {
-        out.extend(self.link.take().map(|link| SwitchboardAction::Close { conn: link.conn }));
-        self.link = Some(Link { conn, since: now, is_writing: false, is_unanswered: false, silent_since: None });
+    pub(super) fn attach(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<ElectionConnAction>) {
+        out.extend(self.link.take().map(|link| ElectionConnAction::Close { conn: link.conn }));
+        self.link =
+            Some(ElectionConn { conn, since: now, is_writing: false, is_unanswered: false, silent_since: None });
         self.retries = false;
         self.not_before = now;
         if self.queued.is_none() {
@@ -80,20 +81,20 @@ impl Peer {
         self.write_next(out);
     }
 
-    pub(super) fn write_next(&mut self, out: &mut Vec<SwitchboardAction>) {
+    pub(super) fn write_next(&mut self, out: &mut Vec<ElectionConnAction>) {
         let Some(link) = self.link.as_mut().filter(|link| !link.is_writing) else { return };
         if let Some(notification) = self.queued.take() {
             link.is_writing = true;
             link.is_unanswered = true;
-            out.push(SwitchboardAction::Write { conn: link.conn, notification: notification.clone() });
+            out.push(ElectionConnAction::Write { conn: link.conn, notification: notification.clone() });
             self.last_sent = Some(notification);
         }
     }
 
-    pub(super) fn tell_reachable(&mut self, sid: Sid, is_reachable: bool, out: &mut Vec<SwitchboardAction>) {
+    pub(super) fn report_reachable(&mut self, sid: Sid, is_reachable: bool, out: &mut Vec<ElectionConnAction>) {
         if self.is_unreachable == is_reachable {
             self.is_unreachable = !is_reachable;
-            out.push(SwitchboardAction::Reachability { sid, is_reachable });
+            out.push(ElectionConnAction::Reachability { sid, is_reachable });
         }
     }
 }

@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec;
 
 use super::*;
-use crate::origin::Holds;
+use crate::origin::HeldData;
 use crate::vote::{PeerState, Vote};
 
 fn sid(raw: u64) -> Sid {
@@ -33,20 +33,20 @@ fn message(round: i64) -> Notification {
         version: 2,
         config: None,
         is_ringkeeper: true,
-        holds: Holds::Nothing,
+        holds: HeldData::Nothing,
     }
 }
 
 /// Server 2 of three, under test.
 struct Probe {
-    board: Switchboard,
+    board: ElectionConnManager,
     now: Millis,
-    out: Vec<SwitchboardAction>,
+    out: Vec<ElectionConnAction>,
 }
 
 impl Probe {
     fn new() -> Probe {
-        let board = Switchboard::new(sid(2), DialTiming::default());
+        let board = ElectionConnManager::new(sid(2), DialTiming::default());
         let mut probe = Probe { board, now: Millis::new(5000), out: Vec::new() };
         probe.does(|board, now, out| board.on_config(&config(3), None, now, out));
         probe
@@ -55,41 +55,41 @@ impl Probe {
     /// Runs one input and returns the resulting actions.
     fn does(
         &mut self,
-        input: impl FnOnce(&mut Switchboard, Millis, &mut Vec<SwitchboardAction>),
-    ) -> Vec<SwitchboardAction> {
+        input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>),
+    ) -> Vec<ElectionConnAction> {
         input(&mut self.board, self.now, &mut self.out);
         core::mem::take(&mut self.out)
     }
 
-    fn sends(&mut self, to: u64, round: i64) -> Vec<SwitchboardAction> {
+    fn sends(&mut self, to: u64, round: i64) -> Vec<ElectionConnAction> {
         self.does(|board, now, out| board.on_send(sid(to), message(round), now, out))
     }
 
-    fn dialled(&mut self, to: u64, conn: u64) -> Vec<SwitchboardAction> {
+    fn dialled(&mut self, to: u64, conn: u64) -> Vec<ElectionConnAction> {
         self.does(|board, now, out| board.on_dialled(sid(to), ElectionConnId(conn), now, out))
     }
 
-    fn fails(&mut self, to: u64) -> Vec<SwitchboardAction> {
+    fn fails(&mut self, to: u64) -> Vec<ElectionConnAction> {
         self.does(|board, now, out| board.on_dial_failed(sid(to), now, out))
     }
 
-    fn accepts(&mut self, from: u64, conn: u64, advertised: &[DialAddress]) -> Vec<SwitchboardAction> {
+    fn accepts(&mut self, from: u64, conn: u64, advertised: &[DialAddress]) -> Vec<ElectionConnAction> {
         self.does(|board, now, out| board.on_accepted(ElectionConnId(conn), sid(from), advertised.to_vec(), now, out))
     }
 
-    fn loses(&mut self, conn: u64) -> Vec<SwitchboardAction> {
+    fn loses(&mut self, conn: u64) -> Vec<ElectionConnAction> {
         self.does(|board, now, out| board.on_closed(ElectionConnId(conn), now, out))
     }
 
-    fn wrote(&mut self, conn: u64) -> Vec<SwitchboardAction> {
+    fn wrote(&mut self, conn: u64) -> Vec<ElectionConnAction> {
         self.does(|board, _, out| board.on_written(ElectionConnId(conn), out))
     }
 
-    fn looks(&mut self, is_looking: bool) -> Vec<SwitchboardAction> {
+    fn looks(&mut self, is_looking: bool) -> Vec<ElectionConnAction> {
         self.does(|board, now, out| board.on_looking(is_looking, now, out))
     }
 
-    fn after(&mut self, ms: i64) -> Vec<SwitchboardAction> {
+    fn after(&mut self, ms: i64) -> Vec<ElectionConnAction> {
         self.now = self.now.plus(ms);
         self.does(|board, now, out| board.on_tick(now, out))
     }
@@ -100,24 +100,24 @@ impl Probe {
     }
 }
 
-fn dial(to: u64) -> SwitchboardAction {
-    SwitchboardAction::Dial { sid: sid(to), address: address(&format!("h{to}"), 3000 + to as u16) }
+fn dial(to: u64) -> ElectionConnAction {
+    ElectionConnAction::Dial { sid: sid(to), address: address(&format!("h{to}"), 3000 + to as u16) }
 }
 
-fn introduce(conn: u64) -> SwitchboardAction {
-    SwitchboardAction::Introduce { conn: ElectionConnId(conn) }
+fn introduce(conn: u64) -> ElectionConnAction {
+    ElectionConnAction::Introduce { conn: ElectionConnId(conn) }
 }
 
-fn write(conn: u64, round: i64) -> SwitchboardAction {
-    SwitchboardAction::Write { conn: ElectionConnId(conn), notification: message(round) }
+fn write(conn: u64, round: i64) -> ElectionConnAction {
+    ElectionConnAction::Write { conn: ElectionConnId(conn), notification: message(round) }
 }
 
-fn close(conn: u64) -> SwitchboardAction {
-    SwitchboardAction::Close { conn: ElectionConnId(conn) }
+fn close(conn: u64) -> ElectionConnAction {
+    ElectionConnAction::Close { conn: ElectionConnId(conn) }
 }
 
-fn reachability(of: u64, is_reachable: bool) -> SwitchboardAction {
-    SwitchboardAction::Reachability { sid: sid(of), is_reachable }
+fn reachability(of: u64, is_reachable: bool) -> ElectionConnAction {
+    ElectionConnAction::Reachability { sid: sid(of), is_reachable }
 }
 
 #[test]
@@ -140,10 +140,10 @@ fn a_larger_sid_is_knocked_at_and_dials_back() {
 }
 
 #[test]
-fn a_knock_of_a_smaller_sid_is_hung_up_on_and_dialled_back_where_it_says_it_is() {
+fn a_knock_is_closed_and_dialled_back_at_the_advertised_address() {
     let mut probe = Probe::new();
     let wildcard = address("0.0.0.0", 9);
-    let moved = SwitchboardAction::Dial { sid: sid(1), address: address("new", 9) };
+    let moved = ElectionConnAction::Dial { sid: sid(1), address: address("new", 9) };
     assert_eq!(probe.accepts(1, 7, &[wildcard.clone(), address("new", 9)]), [close(7), moved]);
     assert_eq!(probe.dialled(1, 8), [introduce(8)]);
     assert_eq!(
@@ -158,7 +158,7 @@ fn a_knock_while_dialling_is_remembered() {
     let mut probe = Probe::new();
     probe.sends(1, 1);
     assert_eq!(probe.accepts(1, 7, &[address("new", 9)]), [close(7)]);
-    let moved = SwitchboardAction::Dial { sid: sid(1), address: address("new", 9) };
+    let moved = ElectionConnAction::Dial { sid: sid(1), address: address("new", 9) };
     assert_eq!(probe.fails(1), [moved], "the failed dial went to the old address");
     assert_eq!(probe.dialled(1, 8), [introduce(8), write(8, 1)]);
 }
@@ -174,7 +174,7 @@ fn a_new_connection_replaces_the_old_one() {
 }
 
 #[test]
-fn nobody_is_knocked_at_who_has_come_meanwhile() {
+fn no_knock_is_sent_if_the_peer_connected_meanwhile() {
     let mut probe = Probe::new();
     probe.sends(3, 1);
     assert_eq!(probe.accepts(3, 8, &[]), [write(8, 1)]);
@@ -191,7 +191,7 @@ fn the_newest_unsent_message_waits_for_the_one_under_way() {
 }
 
 #[test]
-fn a_new_connection_begins_with_what_was_said_last() {
+fn a_new_connection_resends_the_last_notification() {
     let mut probe = Probe::new();
     probe.accepts(3, 7, &[]);
     probe.sends(3, 1);
@@ -203,7 +203,7 @@ fn a_new_connection_begins_with_what_was_said_last() {
 }
 
 #[test]
-fn failures_are_repeated_ever_more_rarely_while_we_look() {
+fn failed_dials_are_retried_with_backoff_during_an_election() {
     let mut probe = Probe::new();
     assert_eq!(probe.looks(true), [dial(1), dial(3)]);
     assert_eq!(probe.fails(1), [reachability(1, false)]);
@@ -225,7 +225,7 @@ fn failures_are_repeated_ever_more_rarely_while_we_look() {
 }
 
 #[test]
-fn who_can_be_reached_is_told_when_it_changes() {
+fn reachability_is_reported_when_it_changes() {
     let mut probe = Probe::new();
     probe.looks(true);
     assert_eq!((probe.fails(1), probe.fails(3)), (vec![reachability(1, false)], vec![reachability(3, false)]));
@@ -237,7 +237,7 @@ fn who_can_be_reached_is_told_when_it_changes() {
 }
 
 #[test]
-fn a_lost_connection_is_made_again_only_while_we_look() {
+fn a_lost_connection_is_redialled_only_during_an_election() {
     let mut probe = Probe::new();
     probe.accepts(3, 7, &[]);
     assert_eq!((probe.loses(7), probe.waits()), (vec![reachability(3, false)], None));
@@ -256,7 +256,7 @@ fn a_lost_connection_is_made_again_only_while_we_look() {
 }
 
 #[test]
-fn whoever_was_knocked_at_has_a_second_to_dial_back() {
+fn a_knocked_peer_has_one_second_to_dial_back() {
     let mut probe = Probe::new();
     probe.looks(true);
     probe.dialled(3, 7);
@@ -270,7 +270,7 @@ fn all_addresses_are_tried_in_turn() {
     let mut probe = Probe::new();
     let moved = EnsembleConfig::parse("server.1=h1:2:3999\nserver.2=h2:2:3002\nversion=1").unwrap();
     probe.does(|board, now, out| board.on_config(&config(3), Some(&moved), now, out));
-    let second = SwitchboardAction::Dial { sid: sid(1), address: address("h1", 3999) };
+    let second = ElectionConnAction::Dial { sid: sid(1), address: address("h1", 3999) };
     for round in 0..2 {
         assert_eq!(probe.sends(1, round), [dial(1)]);
         probe.fails(1);
@@ -282,7 +282,7 @@ fn all_addresses_are_tried_in_turn() {
 }
 
 #[test]
-fn members_of_a_proposed_configuration_are_dialled_and_removed_ones_hung_up_on() {
+fn proposed_members_are_dialled_and_removed_members_disconnected() {
     let mut probe = Probe::new();
     probe.accepts(3, 7, &[]);
     assert_eq!(probe.does(|board, now, out| board.on_config(&config(3), Some(&config(4)), now, out)), [dial(4)]);
@@ -293,10 +293,10 @@ fn members_of_a_proposed_configuration_are_dialled_and_removed_ones_hung_up_on()
 }
 
 #[test]
-fn strangers_are_served_and_forgotten() {
+fn unknown_peers_are_served_and_then_forgotten() {
     let mut probe = Probe::new();
     let its = address("s", 1);
-    let dial = SwitchboardAction::Dial { sid: sid(0), address: its.clone() };
+    let dial = ElectionConnAction::Dial { sid: sid(0), address: its.clone() };
     assert_eq!(probe.accepts(0, 7, &[its]), [close(7), dial]);
     assert_eq!(probe.dialled(0, 8), [introduce(8)]);
     assert_eq!(probe.sends(0, 1), [write(8, 1)]);
@@ -310,9 +310,9 @@ fn strangers_are_served_and_forgotten() {
 }
 
 #[test]
-fn strangers_are_bounded() {
+fn unknown_peers_are_bounded() {
     let mut probe = Probe::new();
-    for raw in 0..STRANGERS_MAX as u64 {
+    for raw in 0..UNKNOWN_PEERS_MAX as u64 {
         assert_eq!(probe.accepts(100 + raw, raw, &[]), []);
     }
     assert_eq!(probe.accepts(5000, 5000, &[]), [close(5000)]);
@@ -321,12 +321,12 @@ fn strangers_are_bounded() {
 }
 
 #[test]
-fn our_own_number_is_hung_up_on() {
+fn a_peer_with_our_own_id_is_disconnected() {
     assert_eq!(Probe::new().accepts(2, 7, &[address("h", 1)]), [close(7)]);
 }
 
 #[test]
-fn results_of_dials_that_nobody_waits_for_are_dropped() {
+fn unexpected_dial_results_are_dropped() {
     let mut probe = Probe::new();
     assert_eq!(probe.dialled(1, 7), [close(7)]);
     assert_eq!(probe.fails(1), []);
@@ -336,7 +336,7 @@ fn results_of_dials_that_nobody_waits_for_are_dropped() {
 /// Regression: a middlebox dropped the connection's state, so a looking member's notifications were lost until TCP
 /// timed out. Found by the simulator (zab, chaos, seed 2310).
 #[test]
-fn a_connection_on_which_nobody_answers_is_made_anew() {
+fn a_silent_connection_is_replaced() {
     let mut probe = Probe::new();
     probe.looks(true);
     probe.dialled(1, 10);

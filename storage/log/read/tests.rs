@@ -77,7 +77,7 @@ fn neighbours_of_any_seq_are_found() {
 }
 
 #[test]
-fn cursor_at_the_end_goes_on_when_there_is_more() {
+fn cursor_at_the_end_continues_after_new_records() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     let mut cursor = log.read_after(0).unwrap();
@@ -96,7 +96,7 @@ fn cursor_at_the_end_goes_on_when_there_is_more() {
 }
 
 #[test]
-fn what_rolled_in_memory_only_is_not_read() {
+fn unsynced_rollover_is_not_read() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=120);
@@ -113,7 +113,7 @@ fn what_rolled_in_memory_only_is_not_read() {
 }
 
 #[test]
-fn purged_is_an_error_and_what_is_mapped_can_be_read_to_its_end() {
+fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
     let (disk, log) = written(400);
     let mut early = log.read_after(0).unwrap();
     let mut late = log.read_after(3900).unwrap();
@@ -139,7 +139,7 @@ fn purged_is_an_error_and_what_is_mapped_can_be_read_to_its_end() {
 }
 
 #[test]
-fn nobody_begins_to_read_a_segment_while_it_is_purged() {
+fn segment_being_purged_is_hidden_from_new_cursors() {
     let (disk, log) = written(400);
     disk.hold_syncs();
     let meanwhile = {
@@ -156,7 +156,7 @@ fn nobody_begins_to_read_a_segment_while_it_is_purged() {
 }
 
 #[test]
-fn a_purge_that_came_further_than_it_knew_does_not_stop_the_next() {
+fn purge_tolerates_a_segment_that_is_already_removed() {
     let (disk, log) = written(400);
     // Simulates an earlier purge that removed the file but then failed.
     block_on(disk.remove(&log.segment_path(1))).unwrap();
@@ -164,7 +164,7 @@ fn a_purge_that_came_further_than_it_knew_does_not_stop_the_next() {
 }
 
 #[test]
-fn cursor_that_has_read_all_goes_on_though_its_segment_was_purged_since() {
+fn cursor_continues_after_its_fully_read_segment_is_purged() {
     // On rollover an empty batch closes the segment. The cursor has not read that batch.
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -184,7 +184,7 @@ fn cursor_that_has_read_all_goes_on_though_its_segment_was_purged_since() {
 }
 
 #[test]
-fn cursor_from_beyond_the_durable_end_does_not_need_what_was_purged_below_it() {
+fn cursor_beyond_the_durable_end_ignores_purges_below_it() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=5);
@@ -212,7 +212,7 @@ fn purged_segment_without_records_is_not_missed() {
 }
 
 #[test]
-fn segment_that_is_read_is_not_used_again() {
+fn segment_being_read_is_not_reused() {
     let (disk, log) = written(300);
     let cursor = log.read_after(0).unwrap();
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
@@ -258,7 +258,7 @@ fn segments_below_a_gap_are_not_offered() {
     let (disk, log) = written(500);
     let (path, second) = (log.segment_path(2), log.state.borrow().segments[2].prev_seq);
     drop(log);
-    disk.vanish(&path);
+    disk.remove_unrecorded(&path);
     let (log, ..) = open_from(&disk, 5000).unwrap();
     assert_eq!(log.oldest(), second);
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Purged { .. }));
@@ -268,7 +268,7 @@ fn segments_below_a_gap_are_not_offered() {
 }
 
 #[test]
-fn damage_is_never_handed_out() {
+fn damaged_records_are_never_returned() {
     let (disk, log) = written(300);
     let paths = [1, 2, 3].map(|index| log.segment_path(index));
     let whole = tens(1, 300);
@@ -322,7 +322,7 @@ fn segment_of_another_history_is_damage() {
 }
 
 #[test]
-fn refused_map_can_be_tried_again() {
+fn failed_map_can_be_retried() {
     let (disk, log) = written(300);
     disk.fail(Call::Map, 0, 1, std::io::ErrorKind::OutOfMemory);
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Io { doing: "map", .. }));
@@ -471,7 +471,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn cursors_show_the_log_whatever_happens_to_it(steps in proptest::collection::vec(step(), 1..150)) {
+    fn cursors_match_the_model_under_random_operations(steps in proptest::collection::vec(step(), 1..150)) {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
         let (model, cursors) = (Vec::new(), Vec::new());

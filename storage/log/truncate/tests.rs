@@ -33,7 +33,7 @@ fn written(last: u64) -> MemDisk {
         }
     }
     if let Some(next) = log.state.borrow_mut().next.take() {
-        disk.vanish(&log.segment_path(next.index));
+        disk.remove_unrecorded(&log.segment_path(next.index));
     }
     disk.copy()
 }
@@ -51,7 +51,7 @@ fn write_newer(log: &Log<MemDisk>, seqs: impl IntoIterator<Item = u64>) {
 }
 
 #[test]
-fn what_is_above_is_gone_and_the_log_goes_on() {
+fn later_records_are_removed_and_the_log_continues() {
     let before = written(400);
     for seq in [0, 1, 2, 3, 4, 100, 125, 126, 127, 200, 250, 398, 399] {
         let disk = before.copy();
@@ -67,7 +67,7 @@ fn what_is_above_is_gone_and_the_log_goes_on() {
 }
 
 #[test]
-fn same_records_again_do_not_revive_what_stood_behind_them() {
+fn appending_the_same_records_does_not_revive_their_successors() {
     // If the same records are appended again, the truncated records after them would continue their CRC chain.
     for (last, seq) in [(40, 10), (400, 250), (400, 20)] {
         for added in 0..9 {
@@ -83,7 +83,7 @@ fn same_records_again_do_not_revive_what_stood_behind_them() {
 }
 
 #[test]
-fn truncated_again_and_again() {
+fn log_can_be_truncated_repeatedly() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     for seq in [390, 389, 250, 240, 3, 2] {
@@ -113,7 +113,7 @@ fn seq_between_two_records_keeps_the_lower_one() {
 }
 
 #[test]
-fn nothing_above_changes_nothing() {
+fn truncation_at_or_beyond_the_end_changes_nothing() {
     let disk = written(40);
     let (log, ..) = open(&disk);
     let before = disk.recorded();
@@ -124,7 +124,7 @@ fn nothing_above_changes_nothing() {
 }
 
 #[test]
-fn what_waits_is_removed_too() {
+fn pending_records_are_removed_too() {
     for (seq, rolls) in [(43, false), (40, false), (39, false), (125, true), (150, true)] {
         let disk = written(if rolls { 120 } else { 40 });
         let (log, ..) = open(&disk);
@@ -171,7 +171,7 @@ fn damaged_log_is_not_truncated() {
 }
 
 #[test]
-fn what_was_cut_off_takes_no_room_and_its_damage_does_not_matter() {
+fn truncated_segments_are_removed_and_damage_after_the_end_is_ignored() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
@@ -184,7 +184,7 @@ fn what_was_cut_off_takes_no_room_and_its_damage_does_not_matter() {
 }
 
 #[test]
-fn loss_of_the_header_behind_the_cut_is_noticed() {
+fn loss_of_the_truncation_header_is_detected() {
     // Otherwise the old log would silently come back.
     let disk = written(400);
     let (log, ..) = open(&disk);
@@ -196,7 +196,7 @@ fn loss_of_the_header_behind_the_cut_is_noticed() {
 }
 
 #[test]
-fn other_records_before_the_cut_are_noticed() {
+fn foreign_records_before_the_truncation_point_are_detected() {
     // The foreign segment has the same index, salt, seqs and lengths, as in an older copy.
     let disk = written(400);
     let (log, ..) = open(&disk);
@@ -218,7 +218,7 @@ fn other_records_before_the_cut_are_noticed() {
 }
 
 #[test]
-fn damage_before_the_cut_is_noticed() {
+fn damage_before_the_truncation_point_is_detected() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
@@ -310,7 +310,7 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
 }
 
 #[test]
-fn snapshots_above_go_first_and_every_crash_finds_a_state_with_its_log() {
+fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state() {
     let disk = written(300);
     // Use a separate directory, so that the log's directory syncs do not make the removal of snapshots durable.
     let dir = Path::new("/snapshots");
@@ -358,7 +358,7 @@ fn every_failing_call_leaves_one_log_or_the_other() {
                 let (log, ..) = open(&disk);
                 disk.fail(call, skip, 1, kind);
                 let result = block_on(log.truncate_after(100));
-                disk.heal();
+                disk.clear_faults();
                 let what = format!("{call:?} {skip}: {result:?}");
                 match &result {
                     Ok(truncated) => assert_eq!(truncated.last_seq, 100, "{what}"),
@@ -384,7 +384,7 @@ fn every_failing_call_leaves_one_log_or_the_other() {
 }
 
 #[test]
-fn what_could_not_be_removed_is_removed_later() {
+fn failed_removal_of_truncated_segments_is_retried() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     disk.fail(Call::Remove, 0, 1, ErrorKind::PermissionDenied);
@@ -399,7 +399,7 @@ fn what_could_not_be_removed_is_removed_later() {
 
 #[test]
 #[should_panic(expected = "one segment is made at a time")]
-fn truncation_while_a_segment_is_being_made_is_a_mistake() {
+fn truncation_during_segment_preparation_panics() {
     let disk = written(40);
     let (log, ..) = open(&disk);
     disk.hold_syncs();
@@ -410,7 +410,7 @@ fn truncation_while_a_segment_is_being_made_is_a_mistake() {
 
 #[test]
 #[should_panic(expected = "nothing is purged while the log is truncated")]
-fn purge_during_a_truncation_is_a_mistake() {
+fn purge_during_a_truncation_panics() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     disk.hold_syncs();
@@ -441,7 +441,7 @@ fn dropped_truncation_leaves_one_log_or_the_other() {
 
 #[test]
 #[should_panic(expected = "nothing is appended while the log is truncated")]
-fn append_during_a_truncation_is_a_mistake() {
+fn append_during_a_truncation_panics() {
     let disk = written(40);
     let (log, ..) = open(&disk);
     disk.hold_syncs();

@@ -9,8 +9,8 @@ fuzz_target!(|bytes: &[u8]| budget::run(budget::STORED, bytes, storage::snapshot
 
 fuzz_mutator!(|bytes: &mut [u8], len: usize, len_max: usize, seed: u32| {
     let len = fuzzer_mutate(bytes, len, len_max);
-    if mend::wanted(seed) {
-        mend::snapshot_file(&mut bytes[..len]);
+    if mend::should_fix(seed) {
+        mend::fix_snapshot_file(&mut bytes[..len]);
     }
     len
 });

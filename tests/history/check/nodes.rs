@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Case, data_of, written};
+use super::{HistoryIndex, data_of, written};
 use crate::history::{Answer, Call, Request};
 use crate::wire::Stat;
 
 /// One observation of a znode, in a reply or in the final state.
-struct Look<'a> {
+struct Observation<'a> {
     path: &'a str,
     stat: &'a Stat,
     data: Option<&'a str>,
@@ -18,17 +18,17 @@ struct Look<'a> {
 }
 
 /// Returns every observation of a znode that holds data written by the load.
-fn looks<'a>(case: &'a Case<'_>) -> Vec<Look<'a>> {
+fn observations<'a>(case: &'a HistoryIndex<'_>) -> Vec<Observation<'a>> {
     let mut looks = Vec::new();
     for call in &case.history.calls {
         let Answer::Done { nodes, data, .. } = &call.answer else { continue };
         let by = call.request.is_write().then_some(call);
         let data = data_of(&call.request).or(data.as_deref());
-        looks.extend(nodes.iter().map(|(path, stat)| Look { path, stat, data, by, returned: call.returned }));
+        looks.extend(nodes.iter().map(|(path, stat)| Observation { path, stat, data, by, returned: call.returned }));
     }
     for (path, node) in &case.end.nodes {
         let data = node.data.as_deref().and_then(|data| std::str::from_utf8(data).ok());
-        looks.push(Look { path, stat: &node.stat, data, by: None, returned: Duration::MAX });
+        looks.push(Observation { path, stat: &node.stat, data, by: None, returned: Duration::MAX });
     }
     // The load's parent znodes have no data, and znodes outside its root belong to other loads.
     looks.retain(|look| look.data.is_some_and(|data| !data.is_empty()) && look.path.starts_with(&case.history.root));
@@ -37,11 +37,11 @@ fn looks<'a>(case: &'a Case<'_>) -> Vec<Look<'a>> {
 
 /// Checks that within one incarnation of a znode, each version has one zxid and zxids increase with versions. Also
 /// checks that an incarnation begins after the previous one ends.
-pub fn versions_count(case: &Case<'_>) -> Vec<String> {
+pub fn versions_match_writes(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     // For each incarnation (path and czxid), the observations by version.
-    let mut lives = BTreeMap::<(&str, i64), BTreeMap<i32, Look<'_>>>::new();
-    for look in looks(case) {
+    let mut lives = BTreeMap::<(&str, i64), BTreeMap<i32, Observation<'_>>>::new();
+    for look in observations(case) {
         let Stat { czxid, mzxid, version, .. } = *look.stat;
         if (version == 0) != (czxid == mzxid) {
             broken.push(format!(
@@ -62,7 +62,7 @@ pub fn versions_count(case: &Case<'_>) -> Vec<String> {
                 broken
                     .push(format!("version {version} of {} has two zxids: {:#x} and {:#x}", look.path, pair.0, pair.1));
             }
-            Some(Look { by: Some(_), .. }) => {}
+            Some(Observation { by: Some(_), .. }) => {}
             _ => drop(life.insert(version, look)),
         }
     }
@@ -108,12 +108,12 @@ fn without_number(path: &str) -> &str {
 }
 
 /// Checks that all data comes from exactly one write that was sent and not rejected, and has that write's zxid.
-pub fn data_has_one_origin(case: &Case<'_>) -> Vec<String> {
+pub fn data_has_one_origin(case: &HistoryIndex<'_>) -> Vec<String> {
     let origins: BTreeMap<&str, &Call> =
         case.history.calls.iter().filter_map(|call| data_of(&call.request).map(|data| (data, call))).collect();
     let mut broken = Vec::new();
     let mut places = BTreeMap::<&str, i64>::new();
-    for look in looks(case) {
+    for look in observations(case) {
         let data = look.data.unwrap_or_default();
         let mzxid = look.stat.mzxid;
         match origins.get(data) {
@@ -140,7 +140,7 @@ pub fn data_has_one_origin(case: &Case<'_>) -> Vec<String> {
 
 /// Checks that the final state reflects the last write to each path: no acknowledged write is lost, and no acknowledged
 /// delete is undone.
-pub fn end_is_explained(case: &Case<'_>) -> Vec<String> {
+pub fn end_is_explained(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     for (path, puts) in &case.puts {
         let Some((last, call)) = puts.last() else { continue };

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Case, Seen};
+use super::{HistoryIndex, SeenZxids};
 use crate::history::{Answer, Request};
 
 /// Checks that a write gets a higher zxid than any that any client had seen before the write was sent.
-pub fn real_time(case: &Case<'_>) -> Vec<String> {
-    let seen = Seen::new(case.history);
+pub fn real_time(case: &HistoryIndex<'_>) -> Vec<String> {
+    let seen = SeenZxids::new(case.history);
     let late = case.history.calls.iter().filter_map(|call| {
         let (txn, before) = (call.txn()?, seen.before(call.invoked));
         (txn <= before).then(|| {
@@ -18,7 +18,7 @@ pub fn real_time(case: &Case<'_>) -> Vec<String> {
 }
 
 /// Checks that no two writes share a zxid.
-pub fn one_txn_one_zxid(case: &Case<'_>) -> Vec<String> {
+pub fn one_txn_one_zxid(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut taken = BTreeMap::new();
     let mut broken = Vec::new();
     for call in &case.history.calls {
@@ -32,7 +32,7 @@ pub fn one_txn_one_zxid(case: &Case<'_>) -> Vec<String> {
 }
 
 /// Checks that sequence numbers are unique and increase with the zxid.
-pub fn numbers_rise(case: &Case<'_>) -> Vec<String> {
+pub fn sequence_numbers_increase(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut numbered: Vec<(i64, &str, i64)> = Vec::new();
     let mut broken = Vec::new();
     for call in &case.history.calls {

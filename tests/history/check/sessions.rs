@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Case, Seen};
+use super::{HistoryIndex, SeenZxids};
 use crate::history::{Answer, Call, Request};
 use crate::wire::code;
 
 /// Groups the calls by session, preserving their order.
-fn by_session<'a>(case: &Case<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
+fn by_session<'a>(case: &HistoryIndex<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
     let mut sessions = BTreeMap::<i64, Vec<&Call>>::new();
     for call in &case.history.calls {
         sessions.entry(call.session).or_default().push(call);
@@ -18,7 +18,7 @@ fn by_session<'a>(case: &Case<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
 
 /// Checks that reply zxids never decrease within a session, and that no reply contains a zxid above the one in its
 /// header.
-pub fn replies_rise(case: &Case<'_>) -> Vec<String> {
+pub fn reply_zxids_are_monotonic(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     for (session, calls) in by_session(case) {
         let mut highest = 0;
@@ -40,7 +40,7 @@ pub fn replies_rise(case: &Case<'_>) -> Vec<String> {
 }
 
 /// Checks that a read sees every acknowledged write and delete up to the highest zxid that its session had seen.
-pub fn reads_keep_up(case: &Case<'_>) -> Vec<String> {
+pub fn reads_are_not_stale(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut broken = Vec::new();
     for calls in by_session(case).into_values() {
         let mut seen = 0;
@@ -56,8 +56,8 @@ pub fn reads_keep_up(case: &Case<'_>) -> Vec<String> {
 }
 
 /// Checks that a read after a sync sees every write that was acknowledged to any client before the sync.
-pub fn syncs_catch_up(case: &Case<'_>) -> Vec<String> {
-    let seen = Seen::new(case.history);
+pub fn syncs_catch_up(case: &HistoryIndex<'_>) -> Vec<String> {
+    let seen = SeenZxids::new(case.history);
     let synced = case.history.calls.iter().filter(|call| matches!(call.request, Request::Get { is_synced: true, .. }));
     let broken = synced.filter_map(|call| {
         let before = seen.before(call.invoked);
@@ -68,7 +68,7 @@ pub fn syncs_catch_up(case: &Case<'_>) -> Vec<String> {
 }
 
 /// If `call` is a read that returned state older than `seen`, returns the evidence.
-fn stale(case: &Case<'_>, call: &Call, seen: i64) -> Option<String> {
+fn stale(case: &HistoryIndex<'_>, call: &Call, seen: i64) -> Option<String> {
     let Request::Get { path, .. } = &call.request else { return None };
     let written = case.last_put(path, seen);
     match (&call.answer, written) {
@@ -92,7 +92,7 @@ fn stale(case: &Case<'_>, call: &Call, seen: i64) -> Option<String> {
 
 /// Checks that the ephemerals of open sessions exist, that those of ended sessions do not, and that no session ended
 /// unless its client closed it.
-pub fn ephemerals_live_as_sessions(case: &Case<'_>) -> Vec<String> {
+pub fn ephemerals_match_sessions(case: &HistoryIndex<'_>) -> Vec<String> {
     let closes = |call: &&Call| call.request == Request::Close;
     let closed: BTreeSet<i64> = case
         .history

@@ -24,13 +24,13 @@ fn stat(czxid: i64, mzxid: i64, version: i32) -> Stat {
 
 /// Builds a history. By default, calls start one second apart and do not overlap.
 #[derive(Default)]
-struct Story {
+struct HistoryBuilder {
     history: History,
     end: Dump,
     clock: u64,
 }
 
-impl Story {
+impl HistoryBuilder {
     fn call(&mut self, session: i64, request: Request, answer: Answer) -> &mut Call {
         let invoked = Duration::from_secs(self.clock);
         let returned = invoked + Duration::from_millis(500);
@@ -74,26 +74,26 @@ impl Story {
         self.call(session, Request::Get { path: path.to_owned(), is_synced }, answer);
     }
 
-    fn ends(&mut self, path: &str, data: &str, stat: Stat) {
+    fn set_final(&mut self, path: &str, data: &str, stat: Stat) {
         let node = Node { data: Some(data.as_bytes().to_vec()), acl: Vec::new(), stat };
         self.end.nodes.insert(path.to_owned(), node);
     }
 
     /// Asserts that there is exactly one violation, and that its message contains `word`.
-    fn breaks(&self, word: &str) {
-        let broken = judge(&self.history, &self.end, Promises { sync_is_strict: true });
+    fn assert_violation(&self, word: &str) {
+        let broken = violations(&self.history, &self.end, Guarantees { sync_is_strict: true });
         assert_eq!(broken.len(), 1, "{broken:#?}");
         assert!(broken[0].contains(word), "{broken:#?}");
     }
 
-    fn holds(&self) {
-        assert_eq!(judge(&self.history, &self.end, Promises { sync_is_strict: true }), Vec::<String>::new());
+    fn assert_valid(&self) {
+        assert_eq!(violations(&self.history, &self.end, Guarantees { sync_is_strict: true }), Vec::<String>::new());
     }
 }
 
 /// Returns a valid history in which two sessions create, set, read, delete and recreate a znode.
-fn good() -> Story {
-    let mut story = Story::default();
+fn good() -> HistoryBuilder {
+    let mut story = HistoryBuilder::default();
     story.create(1, "/key/0", "a", 10);
     story.set(2, "/key/0", "b", stat(10, 11, 1));
     story.get(1, "/key/0", true, 11, Some(("b", stat(10, 11, 1))));
@@ -103,38 +103,38 @@ fn good() -> Story {
     story.create(1, "/sequential/n-0000000003", "d", 14);
     story.create(2, "/sequential/n-0000000004", "e", 15);
     story.create(1, "/ephemeral/x", "f", 16);
-    story.ends("/key/0", "c", stat(13, 13, 0));
-    story.ends("/sequential/n-0000000003", "d", stat(14, 14, 0));
-    story.ends("/sequential/n-0000000004", "e", stat(15, 15, 0));
+    story.set_final("/key/0", "c", stat(13, 13, 0));
+    story.set_final("/sequential/n-0000000003", "d", stat(14, 14, 0));
+    story.set_final("/sequential/n-0000000004", "e", stat(15, 15, 0));
     let mut owned = stat(16, 16, 0);
     owned.ephemeral_owner = 1;
-    story.ends("/ephemeral/x", "f", owned);
+    story.set_final("/ephemeral/x", "f", owned);
     story.history.alive = vec![1, 2];
     story.clock = 100;
     story
 }
 
 #[test]
-fn a_good_history_holds() {
-    good().holds();
+fn a_valid_history_passes() {
+    good().assert_valid();
 }
 
 #[test]
-fn a_lost_write_may_be_there_or_not() {
+fn an_unanswered_write_may_or_may_not_take_effect() {
     let mut story = good();
     story.lost_set(1, "/key/0", "g");
-    story.holds();
-    story.ends("/key/0", "g", stat(13, 17, 1));
-    story.holds();
+    story.assert_valid();
+    story.set_final("/key/0", "g", stat(13, 17, 1));
+    story.assert_valid();
 }
 
 #[test]
-fn a_lost_removal_may_be_there_or_not() {
+fn an_unanswered_delete_may_or_may_not_take_effect() {
     let mut story = good();
     story.call(1, Request::Delete { path: "/key/0".to_owned() }, Answer::Lost);
-    story.holds();
+    story.assert_valid();
     story.end.nodes.remove("/key/0");
-    story.holds();
+    story.assert_valid();
 }
 
 #[test]
@@ -144,19 +144,19 @@ fn writes_that_overlap_may_swap() {
     story.create(2, "/key/2", "h", 30);
     let calls = story.history.calls.len();
     story.history.calls[calls - 1].invoked = story.history.calls[calls - 2].invoked;
-    story.ends("/key/1", "g", stat(31, 31, 0));
-    story.ends("/key/2", "h", stat(30, 30, 0));
-    story.holds();
+    story.set_final("/key/1", "g", stat(31, 31, 0));
+    story.set_final("/key/2", "h", stat(30, 30, 0));
+    story.assert_valid();
 }
 
 #[test]
-fn an_order_against_real_time_is_found() {
+fn a_real_time_order_violation_is_found() {
     let mut story = good();
     story.create(1, "/key/1", "g", 31);
     story.create(2, "/key/2", "h", 30);
-    story.ends("/key/1", "g", stat(31, 31, 0));
-    story.ends("/key/2", "h", stat(30, 30, 0));
-    story.breaks("real time");
+    story.set_final("/key/1", "g", stat(31, 31, 0));
+    story.set_final("/key/2", "h", stat(30, 30, 0));
+    story.assert_violation("real time");
 }
 
 #[test]
@@ -166,17 +166,17 @@ fn one_zxid_for_two_writes_is_found() {
     story.create(2, "/key/2", "h", 30);
     let calls = story.history.calls.len();
     story.history.calls[calls - 1].invoked = story.history.calls[calls - 2].invoked;
-    story.ends("/key/1", "g", stat(30, 30, 0));
-    story.ends("/key/2", "h", stat(30, 30, 0));
-    story.breaks("zxid 0x1e was assigned twice");
+    story.set_final("/key/1", "g", stat(30, 30, 0));
+    story.set_final("/key/2", "h", stat(30, 30, 0));
+    story.assert_violation("zxid 0x1e was assigned twice");
 }
 
 #[test]
-fn a_number_given_twice_is_found() {
+fn a_duplicate_sequence_number_is_found() {
     let mut story = good();
     story.create(1, "/sequential/n-0000000004", "g", 30);
-    story.ends("/sequential/n-0000000004", "g", stat(30, 30, 0));
-    let broken = judge(&story.history, &story.end, Promises::default());
+    story.set_final("/sequential/n-0000000004", "g", stat(30, 30, 0));
+    let broken = violations(&story.history, &story.end, Guarantees::default());
     assert!(broken.iter().any(|line| line.starts_with("sequence numbers do not increase: ")), "{broken:#?}");
 }
 
@@ -186,8 +186,8 @@ fn a_version_given_twice_is_found() {
     // The server lost the first write, and the second reused its version.
     story.set(1, "/key/0", "g", stat(13, 30, 1));
     story.set(2, "/key/0", "h", stat(13, 31, 1));
-    story.ends("/key/0", "h", stat(13, 31, 1));
-    story.breaks("version 1 of /key/0 has two zxids");
+    story.set_final("/key/0", "h", stat(13, 31, 1));
+    story.assert_violation("version 1 of /key/0 has two zxids");
 }
 
 #[test]
@@ -195,40 +195,40 @@ fn a_conditional_write_at_another_version_is_found() {
     let mut story = good();
     let call = story.set(1, "/key/0", "g", stat(13, 30, 1));
     call.request = Request::Set { path: "/key/0".to_owned(), data: "g".to_owned(), version: 5 };
-    story.ends("/key/0", "g", stat(13, 30, 1));
-    story.breaks("that expected version 5");
+    story.set_final("/key/0", "g", stat(13, 30, 1));
+    story.assert_violation("that expected version 5");
 }
 
 #[test]
-fn a_version_that_nobody_made_is_found() {
+fn a_version_without_a_write_is_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 30, 2));
-    story.ends("/key/0", "g", stat(13, 30, 2));
-    story.breaks("1 writes without an acknowledgement");
+    story.set_final("/key/0", "g", stat(13, 30, 2));
+    story.assert_violation("1 writes without an acknowledgement");
 }
 
 #[test]
-fn versions_against_the_zxids_are_found() {
+fn versions_out_of_zxid_order_are_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 31, 1));
     let second = story.set(2, "/key/0", "h", stat(13, 30, 2));
     // Make the calls overlap, so that only the version rule applies.
     second.invoked = Duration::from_secs(100);
-    story.ends("/key/0", "g", stat(13, 31, 1));
-    story.breaks("an earlier version has 0x1f");
+    story.set_final("/key/0", "g", stat(13, 31, 1));
+    story.assert_violation("an earlier version has 0x1f");
 }
 
 #[test]
-fn two_lives_at_once_are_found() {
+fn overlapping_incarnations_are_found() {
     let mut story = good();
     story.get(2, "/key/0", false, 16, Some(("b", stat(10, 11, 1))));
-    let broken = judge(&story.history, &story.end, Promises::default());
+    let broken = violations(&story.history, &story.end, Guarantees::default());
     assert!(broken.iter().any(|line| line.contains("session had seen")), "{broken:#?}");
     let mut story = good();
     story.history.alive.push(3);
     story.lost_set(3, "/key/0", "g");
     story.get(3, "/key/0", false, 50, Some(("g", stat(10, 40, 2))));
-    let broken = judge(&story.history, &story.end, Promises::default());
+    let broken = violations(&story.history, &story.end, Guarantees::default());
     assert!(broken.iter().any(|line| line.contains("an earlier incarnation")), "{broken:#?}");
 }
 
@@ -237,7 +237,7 @@ fn data_from_nowhere_is_found() {
     let mut story = good();
     story.lost_set(1, "/key/0", "g");
     story.get(2, "/key/0", false, 30, Some(("z", stat(13, 30, 1))));
-    story.breaks("no client wrote");
+    story.assert_violation("no client wrote");
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn data_of_a_refused_write_is_found() {
     story.call(1, request, Answer::Refused { zxid: 17, code: code::BAD_VERSION });
     story.lost_set(1, "/key/0", "h");
     story.get(2, "/key/0", false, 30, Some(("g", stat(13, 30, 1))));
-    story.breaks("its write cannot explain: Call");
+    story.assert_violation("its write cannot explain: Call");
 }
 
 #[test]
@@ -256,36 +256,36 @@ fn a_write_carried_out_twice_is_found() {
     story.lost_set(1, "/key/0", "g");
     story.lost_set(1, "/key/0", "h");
     story.get(2, "/key/0", false, 30, Some(("g", stat(13, 30, 1))));
-    story.ends("/key/0", "g", stat(13, 31, 2));
-    story.breaks("was written at 0x1e and at 0x1f");
+    story.set_final("/key/0", "g", stat(13, 31, 2));
+    story.assert_violation("was written at 0x1e and at 0x1f");
 }
 
 #[test]
 fn a_forgotten_write_is_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 30, 1));
-    story.breaks("has final mzxid 0xd");
+    story.assert_violation("has final mzxid 0xd");
 }
 
 #[test]
 fn a_forgotten_create_is_found() {
     let mut story = good();
     story.create(1, "/key/1", "g", 30);
-    story.breaks("is missing from the final state");
+    story.assert_violation("is missing from the final state");
 }
 
 #[test]
 fn a_removal_undone_is_found() {
     let mut story = good();
     story.delete(1, "/key/0", 30);
-    story.breaks("reappeared, although it was deleted");
+    story.assert_violation("reappeared, although it was deleted");
 }
 
 #[test]
-fn a_session_that_goes_back_is_found() {
+fn a_decreasing_reply_zxid_is_found() {
     let mut story = good();
     story.get(1, "/key/1", false, 9, None);
-    story.breaks("had seen 0x10");
+    story.assert_violation("had seen 0x10");
 }
 
 #[test]
@@ -293,21 +293,21 @@ fn a_reply_older_than_its_content_is_found() {
     let mut story = good();
     story.lost_set(2, "/key/0", "g");
     story.get(1, "/key/0", false, 29, Some(("g", stat(13, 30, 1))));
-    story.breaks("older than its contents");
+    story.assert_violation("older than its contents");
 }
 
 #[test]
 fn a_stale_read_is_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 30, 1));
-    story.ends("/key/0", "g", stat(13, 30, 1));
+    story.set_final("/key/0", "g", stat(13, 30, 1));
     story.get(1, "/key/0", false, 30, Some(("c", stat(13, 13, 0))));
-    story.breaks("was written at 0x1e");
+    story.assert_violation("was written at 0x1e");
     let mut story = good();
     story.create(1, "/key/1", "g", 30);
-    story.ends("/key/1", "g", stat(30, 30, 0));
+    story.set_final("/key/1", "g", stat(30, 30, 0));
     story.get(1, "/key/1", false, 30, None);
-    story.breaks("existed at 0x1e");
+    story.assert_violation("existed at 0x1e");
 }
 
 #[test]
@@ -315,41 +315,41 @@ fn a_read_of_what_was_removed_is_found() {
     let mut story = good();
     story.delete(1, "/key/0", 30);
     story.end.nodes.remove("/key/0");
-    story.holds();
+    story.assert_valid();
     story.get(1, "/key/0", false, 30, Some(("c", stat(13, 13, 0))));
-    story.breaks("was deleted after");
+    story.assert_violation("was deleted after");
 }
 
 #[test]
 fn a_sync_that_does_not_catch_up_is_found() {
     let mut story = good();
     story.set(1, "/key/0", "g", stat(13, 30, 1));
-    story.ends("/key/0", "g", stat(13, 30, 1));
+    story.set_final("/key/0", "g", stat(13, 30, 1));
     // Another session may see older state, unless it syncs first.
     story.get(2, "/key/0", false, 29, Some(("c", stat(13, 13, 0))));
-    story.holds();
+    story.assert_valid();
     story.get(2, "/key/0", true, 29, Some(("c", stat(13, 13, 0))));
-    story.breaks("before this sync");
-    assert_eq!(judge(&story.history, &story.end, Promises::default()), Vec::<String>::new());
+    story.assert_violation("before this sync");
+    assert_eq!(violations(&story.history, &story.end, Guarantees::default()), Vec::<String>::new());
 }
 
 #[test]
-fn ephemerals_that_do_not_live_as_their_session_are_found() {
+fn ephemerals_that_do_not_match_their_session_are_found() {
     let mut story = good();
     story.end.nodes.remove("/ephemeral/x");
-    story.breaks("the session is still open");
+    story.assert_violation("the session is still open");
     let mut story = good();
     story.call(1, Request::Close, Answer::Done { zxid: 30, nodes: Vec::new(), data: None });
     story.history.alive = vec![2];
-    story.breaks("has ended, but its ephemerals remain");
+    story.assert_violation("has ended, but its ephemerals remain");
     let mut story = good();
     story.call(1, Request::Close, Answer::Lost);
-    story.holds();
+    story.assert_valid();
     story.end.nodes.remove("/ephemeral/x");
-    story.holds();
+    story.assert_valid();
     let mut story = good();
     story.end.nodes.remove("/ephemeral/x");
     story.history.alive = vec![2];
     story.history.expired = vec![1];
-    story.breaks("expired unexpectedly");
+    story.assert_violation("expired unexpectedly");
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Session, Txn, Write, Xid, Zxid};
+use super::{Session, Txn, WriteId, Xid, Zxid};
 use crate::network::NodeId;
 
 /// The committed transactions, and how far each member has applied them.
@@ -76,7 +76,7 @@ impl History {
     }
 
     fn check_order(&mut self, txn: &Txn) -> Result<(), String> {
-        let Some(Write { session, xid }) = txn.write else { return Ok(()) };
+        let Some(WriteId { session, xid }) = txn.write else { return Ok(()) };
         if let Some((last, at)) = self.writes.insert(session, (xid, txn.zxid))
             && xid <= last
         {
@@ -117,7 +117,7 @@ impl History {
     ///
     /// # Errors
     /// If an acknowledged write is not at its zxid, or if any write was applied twice.
-    pub fn finish(&self, acknowledged: impl Iterator<Item = (Write, Zxid)>) -> Result<(), String> {
+    pub fn finish(&self, acknowledged: impl Iterator<Item = (WriteId, Zxid)>) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         if let Some(twice) = self.txns.values().find(|txn| txn.write.is_some_and(|write| !seen.insert(write))) {
             return Err(format!("a write was applied twice, again as {twice:x?}"));

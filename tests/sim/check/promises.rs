@@ -20,7 +20,7 @@ use crate::network::NodeId;
 
 /// The state that a member recovers from disk at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Memory {
+pub struct DurableState {
     /// The last epoch that the member promised to a leader.
     pub accepted: u32,
     /// The last epoch whose initial history the member adopted.
@@ -34,13 +34,13 @@ pub struct Memory {
 /// The promises of all members.
 #[derive(Debug, Default)]
 pub struct Promises {
-    members: BTreeMap<NodeId, Word>,
+    members: BTreeMap<NodeId, MemberPromises>,
     /// The last zxid of each epoch's initial history.
     beginnings: BTreeMap<u32, Zxid>,
 }
 
 #[derive(Debug, Default)]
-struct Word {
+struct MemberPromises {
     promised: u32,
     taken: u32,
     /// The member has acknowledged everything up to this zxid.
@@ -93,7 +93,7 @@ impl Promises {
 
     /// Records that a member has an epoch's initial history, up to `zxid`, and is persisting that. The leader does so
     /// first.
-    pub fn takes(&mut self, member: NodeId, epoch: u32, zxid: Zxid, is_state_new: bool) {
+    pub fn adopts_epoch(&mut self, member: NodeId, epoch: u32, zxid: Zxid, is_state_new: bool) {
         self.beginnings.entry(epoch).or_insert(zxid);
         self.members.entry(member).or_default().states += u64::from(is_state_new);
     }
@@ -102,7 +102,7 @@ impl Promises {
     ///
     /// # Errors
     /// If that removes a transaction that was committed when the member connected.
-    pub fn cuts(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
+    pub fn truncates(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
         let word = self.members.entry(member).or_default();
         if zxid < word.kept {
             return Err(format!("promises: n{member} was told to truncate {:#x}, which was committed", word.kept));
@@ -121,8 +121,8 @@ impl Promises {
     ///
     /// # Errors
     /// If the member has lost something that it promised or acknowledged.
-    pub fn remembers(&mut self, member: NodeId, memory: Memory, history: &History) -> Result<(), String> {
-        let Memory { accepted, current, zxid, states } = memory;
+    pub fn recovered(&mut self, member: NodeId, memory: DurableState, history: &History) -> Result<(), String> {
+        let DurableState { accepted, current, zxid, states } = memory;
         let word = self.members.entry(member).or_default();
         let fail = |what: String| Err(format!("promises: n{member} restarted {what}"));
         if accepted < word.promised {

@@ -9,20 +9,20 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::state::State;
-use super::{Answer, Call, Path, Session, Write, Xid, Zxid};
+use super::{Answer, Call, Path, Session, WriteId, Xid, Zxid};
 
 /// All sessions.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    sessions: BTreeMap<Session, Log>,
-    acknowledged: Vec<(Write, Zxid)>,
+    sessions: BTreeMap<Session, SessionLog>,
+    acknowledged: Vec<(WriteId, Zxid)>,
     /// The highest zxid of any write that has been acknowledged to a client.
     newest_acknowledged: Zxid,
 }
 
 /// The recorded activity of one session.
 #[derive(Debug, Default)]
-struct Log {
+struct SessionLog {
     outstanding: VecDeque<Outstanding>,
     last_xid: Option<Xid>,
     last_zxid: Zxid,
@@ -85,12 +85,12 @@ impl Sessions {
                          {floor:#x} was acknowledged"
                     ));
                 }
-                self.acknowledged.push((Write { session, xid }, zxid));
+                self.acknowledged.push((WriteId { session, xid }, zxid));
                 self.newest_acknowledged = self.newest_acknowledged.max(zxid);
                 log.events.push(Event::Reply { zxid });
             }
             (_, Answer::Refused) => log.events.push(Event::Reply { zxid }),
-            (Call::Read { path, watches }, Answer::Value(_) | Answer::Since(_)) => {
+            (Call::Read { path, watches }, Answer::Value(_) | Answer::ModifiedAt(_)) => {
                 let watches = watches && answer != Answer::Value(None);
                 log.events.push(Event::Read { path, zxid, answer, watches });
             }
@@ -116,7 +116,7 @@ impl Sessions {
     }
 
     /// Returns every acknowledged write with its zxid.
-    pub fn acknowledged(&self) -> impl Iterator<Item = (Write, Zxid)> {
+    pub fn acknowledged(&self) -> impl Iterator<Item = (WriteId, Zxid)> {
         self.acknowledged.iter().copied()
     }
 
@@ -130,7 +130,7 @@ impl Sessions {
     }
 }
 
-fn finish(session: Session, log: &Log, state: &State) -> Result<(), String> {
+fn finish(session: Session, log: &SessionLog, state: &State) -> Result<(), String> {
     // The watched znodes, each with its first change after the read that set the watch.
     let mut watched: BTreeMap<Path, Option<Zxid>> = BTreeMap::new();
     for event in &log.events {
@@ -161,7 +161,7 @@ fn finish(session: Session, log: &Log, state: &State) -> Result<(), String> {
         let Some((path, answer, watches)) = read else { continue };
         let (value, since) = (state.value(path, zxid), state.since(path, zxid));
         let is_right = match answer {
-            Answer::Since(read) => since == read,
+            Answer::ModifiedAt(read) => since == read,
             Answer::Value(None) => value.flatten().is_none(),
             answer => value.map(Answer::Value) == Some(answer),
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::History;
-use super::{Change, Path, Session, Write, Zxid};
+use super::{Change, Path, Session, WriteId, Zxid};
 use crate::network::NodeId;
 
 /// The value of every znode and the lifetime of every session, at every zxid.
@@ -17,7 +17,7 @@ pub struct State {
 
 #[derive(Clone, Copy, Debug)]
 struct Node {
-    write: Option<Write>,
+    write: Option<WriteId>,
     owner: Option<Session>,
 }
 
@@ -87,7 +87,7 @@ impl State {
 
     /// Returns `None` if the znode does not exist at `zxid`. Otherwise returns the client write that set its value, if
     /// any.
-    pub fn value(&self, path: Path, zxid: Zxid) -> Option<Option<Write>> {
+    pub fn value(&self, path: Path, zxid: Zxid) -> Option<Option<WriteId>> {
         self.node(path, zxid).map(|node| node.write)
     }
 

@@ -7,64 +7,64 @@ const ALICE: Session = 0xA;
 const BOB: Session = 0xB;
 
 /// Builds a transaction whose digests are derived from its zxid.
-fn txn(zxid: Zxid, write: Option<Write>, change: Change) -> Txn {
+fn txn(zxid: Zxid, write: Option<WriteId>, change: Change) -> Txn {
     Txn { zxid, payload: zxid * 31, tree: zxid * 7, write, change }
 }
 
 fn set(zxid: Zxid, session: Session, xid: Xid) -> Txn {
-    txn(zxid, Some(Write { session, xid }), Change::Set { path: PATH, owner: None })
+    txn(zxid, Some(WriteId { session, xid }), Change::Set { path: PATH, owner: None })
 }
 
-fn applied(member: NodeId, txn: Txn) -> Seen {
-    Seen::Applied { member, txn }
+fn applied(member: NodeId, txn: Txn) -> CheckEvent {
+    CheckEvent::Applied { member, txn }
 }
 
-fn write(session: Session, xid: Xid) -> Seen {
-    Seen::Invoked { session, xid, call: Call::Write }
+fn write(session: Session, xid: Xid) -> CheckEvent {
+    CheckEvent::Invoked { session, xid, call: Call::Write }
 }
 
-fn written(session: Session, xid: Xid, zxid: Zxid) -> Seen {
-    Seen::Replied { session, xid, zxid, answer: Answer::Written }
+fn written(session: Session, xid: Xid, zxid: Zxid) -> CheckEvent {
+    CheckEvent::Replied { session, xid, zxid, answer: Answer::Written }
 }
 
-fn read(session: Session, xid: Xid, watches: bool) -> Seen {
-    Seen::Invoked { session, xid, call: Call::Read { path: PATH, watches } }
+fn read(session: Session, xid: Xid, watches: bool) -> CheckEvent {
+    CheckEvent::Invoked { session, xid, call: Call::Read { path: PATH, watches } }
 }
 
-fn value(session: Session, xid: Xid, zxid: Zxid, value: Option<(Session, Xid)>) -> Seen {
-    let value = value.map(|(session, xid)| Write { session, xid });
-    Seen::Replied { session, xid, zxid, answer: Answer::Value(value) }
+fn value(session: Session, xid: Xid, zxid: Zxid, value: Option<(Session, Xid)>) -> CheckEvent {
+    let value = value.map(|(session, xid)| WriteId { session, xid });
+    CheckEvent::Replied { session, xid, zxid, answer: Answer::Value(value) }
 }
 
 /// Runs all checks on a history and returns the first violation.
-fn verdict(history: impl IntoIterator<Item = Seen>) -> Result<(), String> {
+fn run_checks(history: impl IntoIterator<Item = CheckEvent>) -> Result<(), String> {
     let mut checks = Checks::default();
     for (at, seen) in history.into_iter().enumerate() {
-        checks.see(at as Micros, seen)?;
+        checks.observe(at as Micros, seen)?;
     }
     checks.finish()
 }
 
 #[track_caller]
-fn good(history: impl IntoIterator<Item = Seen>) {
-    assert_eq!(verdict(history), Ok(()));
+fn good(history: impl IntoIterator<Item = CheckEvent>) {
+    assert_eq!(run_checks(history), Ok(()));
 }
 
 #[track_caller]
-fn bad(what: &str, history: impl IntoIterator<Item = Seen>) {
-    let error = verdict(history).expect_err("the violation is detected");
+fn bad(what: &str, history: impl IntoIterator<Item = CheckEvent>) {
+    let error = run_checks(history).expect_err("the violation is detected");
     assert!(error.starts_with(what), "{error}");
 }
 
 #[test]
 fn an_epoch_has_one_leader() {
-    let leads = |member, epoch| Seen::Leads { member, epoch };
+    let leads = |member, epoch| CheckEvent::BecameLeader { member, epoch };
     good([leads(1, 1), leads(2, 2), leads(2, 2)]);
     bad("one leader per epoch", [leads(1, 1), leads(2, 1)]);
 }
 
 #[test]
-fn a_quorum_that_can_talk_has_a_leader_in_time() {
+fn a_connected_quorum_has_a_leader_in_time() {
     let mut leadership = Leadership::default();
     leadership.expect_within(100);
     assert_eq!(leadership.quorum_can_talk(10, true), Ok(()));
@@ -89,18 +89,18 @@ fn members_have_one_history() {
 }
 
 #[test]
-fn nobody_leaves_out_a_transaction() {
+fn no_member_skips_a_transaction() {
     let txns = [1, 2, 3].map(|zxid| set(zxid, ALICE, zxid as Xid));
     let all = txns.map(|txn| applied(0, txn));
     bad("identical history", all.clone().into_iter().chain([applied(1, txns[0]), applied(1, txns[2])]));
     bad("identical history", [applied(0, txns[0]), applied(0, txns[2]), applied(1, txns[0]), applied(1, txns[1])]);
     bad("identical history", all.clone().into_iter().chain([applied(0, txns[1])]));
     good(all.clone().into_iter().chain([
-        Seen::Restarted { member: 0, is_wiped: false },
+        CheckEvent::Restarted { member: 0, is_wiped: false },
         applied(0, txns[1]),
         applied(0, txns[2]),
     ]));
-    let installed = |tree| Seen::Installed { member: 1, zxid: 2, tree };
+    let installed = |tree| CheckEvent::Installed { member: 1, zxid: 2, tree };
     good(all.clone().into_iter().chain([installed(txns[1].tree), applied(1, txns[2])]));
     bad("identical history", all.into_iter().chain([installed(9)]));
 }
@@ -116,7 +116,7 @@ fn an_acknowledged_write_is_there_once() {
 
 #[test]
 fn a_write_without_a_reply_may_be_done_or_not() {
-    let lost = [write(ALICE, 1), Seen::Disconnected { session: ALICE }, write(ALICE, 2)];
+    let lost = [write(ALICE, 1), CheckEvent::Disconnected { session: ALICE }, write(ALICE, 2)];
     let done = |xid, zxid| [applied(0, set(zxid, ALICE, xid)), written(ALICE, xid, zxid)];
     good(lost.clone().into_iter().chain(done(2, 1)));
     good(lost.into_iter().chain([applied(0, set(1, ALICE, 1))]).chain(done(2, 2)));
@@ -165,8 +165,8 @@ fn reads_fit_the_history() {
 }
 
 #[test]
-fn news_of_a_change_comes_before_what_reflects_it() {
-    let news = Seen::Notified { session: ALICE, path: PATH };
+fn a_notification_precedes_replies_that_reflect_the_change() {
+    let news = CheckEvent::Notified { session: ALICE, path: PATH };
     let watch = [applied(0, set(1, BOB, 1)), read(ALICE, 1, true), value(ALICE, 1, 1, Some((BOB, 1)))];
     let change = [applied(0, set(2, BOB, 2)), read(ALICE, 2, false)];
     let begin = watch.into_iter().chain(change);
@@ -178,26 +178,26 @@ fn news_of_a_change_comes_before_what_reflects_it() {
 }
 
 #[test]
-fn who_asks_whether_a_missing_node_exists_hears_of_it() {
-    let reply = |xid, zxid, answer| Seen::Replied { session: ALICE, xid, zxid, answer };
-    let news = Seen::Notified { session: ALICE, path: PATH };
+fn exists_sets_a_watch_on_a_missing_znode() {
+    let reply = |xid, zxid, answer| CheckEvent::Replied { session: ALICE, xid, zxid, answer };
+    let news = CheckEvent::Notified { session: ALICE, path: PATH };
     let then = [applied(0, set(2, BOB, 1)), news, read(ALICE, 2, false)];
     let exists = |answer| [read(ALICE, 1, true), reply(1, 1, answer)].into_iter().chain(then.clone());
-    good(exists(Answer::Since(None)).chain([reply(2, 2, Answer::Since(Some(2)))]));
-    bad("reads", exists(Answer::Since(None)).chain([reply(2, 2, Answer::Since(Some(1)))]));
+    good(exists(Answer::ModifiedAt(None)).chain([reply(2, 2, Answer::ModifiedAt(Some(2)))]));
+    bad("reads", exists(Answer::ModifiedAt(None)).chain([reply(2, 2, Answer::ModifiedAt(Some(1)))]));
     bad("watches", exists(Answer::Value(None)).chain([value(ALICE, 2, 2, Some((BOB, 1)))]));
 }
 
 #[test]
 fn ephemerals_live_as_long_as_their_session() {
     let begins = txn(1, None, Change::SessionBegins(ALICE));
-    let made = txn(2, Some(Write { session: ALICE, xid: 1 }), Change::Set { path: PATH, owner: Some(ALICE) });
+    let made = txn(2, Some(WriteId { session: ALICE, xid: 1 }), Change::Set { path: PATH, owner: Some(ALICE) });
     let changed = set(3, BOB, 1);
     let ends = txn(4, None, Change::SessionEnds(ALICE));
     let history = [begins, made, changed, ends].map(|txn| applied(0, txn)).into_iter();
     let inventory = |zxid, sessions: &[Session], ephemerals: &[(Path, Session)]| {
         let (sessions, ephemerals) = (sessions.to_vec(), ephemerals.to_vec());
-        [Seen::Inventory { member: 0, zxid, sessions, ephemerals }]
+        [CheckEvent::Inventory { member: 0, zxid, sessions, ephemerals }]
     };
     good(history.clone().chain(inventory(2, &[ALICE], &[(PATH, ALICE)])));
     good(history.clone().chain(inventory(3, &[ALICE], &[(PATH, ALICE)])));
@@ -211,27 +211,29 @@ fn ephemerals_live_as_long_as_their_session() {
 }
 
 #[test]
-fn a_member_knows_after_a_crash_what_it_has_said() {
+fn promises_survive_a_crash() {
     let at = |epoch: Zxid, counter: Zxid| epoch << 32 | counter;
-    let promised = |epoch| Seen::Promised { member: 0, epoch };
-    let acknowledged = |zxid| Seen::Acknowledged { member: 0, zxid };
-    let starts =
-        |accepted, current, zxid| Seen::Remembers { member: 0, memory: Memory { accepted, current, zxid, states: 0 } };
+    let promised = |epoch| CheckEvent::Promised { member: 0, epoch };
+    let acknowledged = |zxid| CheckEvent::Acknowledged { member: 0, zxid };
+    let starts = |accepted, current, zxid| CheckEvent::Recovered {
+        member: 0,
+        memory: DurableState { accepted, current, zxid, states: 0 },
+    };
     // Another member leads epoch 2, whose initial history ends at 1:5.
-    let begins = Seen::Takes { member: 1, epoch: 2, zxid: at(1, 5), is_state_new: false };
+    let begins = CheckEvent::AdoptsEpoch { member: 1, epoch: 2, zxid: at(1, 5), is_state_new: false };
     good([promised(2), begins.clone(), acknowledged(at(2, 0)), starts(2, 2, at(1, 5))]);
     bad("promises", [promised(2), starts(1, 1, at(1, 5))]);
     bad("promises", [promised(3), promised(2)]);
     bad("promises", [promised(2), begins.clone(), acknowledged(at(2, 0)), starts(2, 1, at(1, 5))]);
     bad("promises", [promised(2), begins.clone(), starts(2, 2, at(1, 4))]);
-    good([promised(3), begins, Seen::Cut { member: 0, zxid: at(1, 4) }, starts(3, 2, at(1, 4))]);
+    good([promised(3), begins, CheckEvent::Truncates { member: 0, zxid: at(1, 4) }, starts(3, 2, at(1, 4))]);
     let committed = [at(1, 4), at(1, 5)].map(|zxid| applied(1, txn(zxid, None, Change::Nothing)));
     let held = |zxid| committed.clone().into_iter().chain([acknowledged(at(1, 5)), starts(1, 1, zxid)]);
     good(held(at(1, 5)));
     bad("promises", held(at(1, 4)));
-    let cut = |zxid| held(at(1, 5)).chain([promised(2), Seen::Cut { member: 0, zxid }]);
+    let cut = |zxid| held(at(1, 5)).chain([promised(2), CheckEvent::Truncates { member: 0, zxid }]);
     good(cut(at(1, 5)));
     bad("promises", cut(at(1, 4)));
-    let memory = Memory { accepted: 2, current: 1, zxid: at(2, 1), states: 1 };
-    bad("promises", [promised(2), Seen::Remembers { member: 0, memory }]);
+    let memory = DurableState { accepted: 2, current: 1, zxid: at(2, 1), states: 1 };
+    bad("promises", [promised(2), CheckEvent::Recovered { member: 0, memory }]);
 }

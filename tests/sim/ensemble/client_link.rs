@@ -24,10 +24,10 @@ use crate::world::Context;
 const SLICES: usize = 4;
 
 /// The queue of pending operations on the client streams, in order.
-pub type Words = Rc<RefCell<Vec<Word>>>;
+pub type StreamOps = Rc<RefCell<Vec<StreamOp>>>;
 
 /// A pending operation on a client stream.
-pub enum Word {
+pub enum StreamOp {
     /// Sends bytes.
     Send(StreamId, Vec<u8>),
     /// Closes the stream.
@@ -39,9 +39,9 @@ pub struct StreamLink {
     stream: StreamId,
     peer: SocketAddr,
     outbox: RefCell<ReplyBuffer>,
-    words: Words,
+    ops: StreamOps,
     /// The number of bytes sent that the client has not received yet.
-    under_way: Cell<usize>,
+    in_flight: Cell<usize>,
     /// Notified when the outbox is empty. `None` if no flush is pending.
     resume: RefCell<Option<Rc<Notify>>>,
     /// The peer or the network has closed the stream.
@@ -51,13 +51,13 @@ pub struct StreamLink {
 
 impl StreamLink {
     /// Creates the link for a newly accepted connection.
-    pub fn new(stream: StreamId, peer: SocketAddr, pool: &Rc<Pool>, words: &Words) -> StreamLink {
+    pub fn new(stream: StreamId, peer: SocketAddr, pool: &Rc<Pool>, words: &StreamOps) -> StreamLink {
         StreamLink {
             stream,
             peer,
             outbox: RefCell::new(ReplyBuffer::new(pool)),
-            words: Rc::clone(words),
-            under_way: Cell::new(0),
+            ops: Rc::clone(words),
+            in_flight: Cell::new(0),
             resume: RefCell::default(),
             is_broken: Cell::new(false),
             is_closed: Cell::new(false),
@@ -65,25 +65,25 @@ impl StreamLink {
     }
 
     /// Updates the number of bytes in flight at the start of a turn, and continues a pending flush if all have arrived.
-    pub fn look(&self, context: &Context<'_, Process>) {
-        self.under_way.set(context.unsent_len(self.stream));
+    pub fn begin_turn(&self, context: &Context<'_, Process>) {
+        self.in_flight.set(context.unsent_len(self.stream));
         if self.resume.borrow().is_none() {
             return;
         }
         if self.is_over() {
             self.close();
-        } else if self.under_way.get() == 0 {
+        } else if self.in_flight.get() == 0 {
             self.send();
         }
         if (self.is_over() || self.pending_bytes() == 0)
             && let Some(resume) = self.resume.take()
         {
-            resume.ring();
+            resume.notify();
         }
     }
 
     /// Records that the stream was closed by the peer or the network.
-    pub fn breaks(&self) {
+    pub fn mark_broken(&self) {
         self.is_broken.set(true);
     }
 
@@ -96,8 +96,8 @@ impl StreamLink {
     fn send(&self) {
         let outbox = &mut *self.outbox.borrow_mut();
         let mut bytes = Vec::new();
-        while !outbox.is_empty() && self.under_way.get() + bytes.len() < WINDOW {
-            let room = WINDOW - self.under_way.get() - bytes.len();
+        while !outbox.is_empty() && self.in_flight.get() + bytes.len() < WINDOW {
+            let room = WINDOW - self.in_flight.get() - bytes.len();
             let mut slices = [IoSlice::new(&[]); SLICES];
             let used = outbox.slices(&mut slices, room);
             let before = bytes.len();
@@ -105,8 +105,8 @@ impl StreamLink {
             outbox.advance(bytes.len() - before);
         }
         if !bytes.is_empty() {
-            self.under_way.set(self.under_way.get() + bytes.len());
-            self.words.borrow_mut().push(Word::Send(self.stream, bytes));
+            self.in_flight.set(self.in_flight.get() + bytes.len());
+            self.ops.borrow_mut().push(StreamOp::Send(self.stream, bytes));
         }
     }
 }
@@ -148,7 +148,7 @@ impl ClientLink for StreamLink {
 
     fn close(&self) {
         if !self.is_closed.replace(true) {
-            self.words.borrow_mut().push(Word::Close(self.stream));
+            self.ops.borrow_mut().push(StreamOp::Close(self.stream));
         }
     }
 

@@ -19,12 +19,12 @@ use net::buffer::{Pool, ReceiveBuffer};
 use server::executor::shared::Shared;
 use server::mailbox::messages::ConnId;
 use server::serve::connection::client_link::ClientLink as _;
-use server::serve::{Frontend, Next};
+use server::serve::{Frontend, ReaderAction};
 use server::task::clock::Now;
 use server::task::notify::Notify;
 
 use super::Process;
-use super::client_link::{StreamLink, Word, Words};
+use super::client_link::{StreamLink, StreamOp, StreamOps};
 use crate::network::NodeId;
 use crate::stream::StreamId;
 use crate::world::Context;
@@ -32,7 +32,7 @@ use crate::world::Context;
 /// The time that a client has to send its ConnectRequest.
 const HANDSHAKE_MAX_MS: i64 = 1000;
 /// The time that a client has to read its last reply before the connection is closed.
-const FAREWELL_MS: i64 = 2000;
+const LINGER_MS: i64 = 2000;
 
 struct Connection {
     id: ConnId,
@@ -43,14 +43,14 @@ struct Connection {
     arrived: Vec<u8>,
     accepted: Millis,
     /// The serving core's last instruction for this connection, and when it was given.
-    next: (Next, Millis),
+    next: (ReaderAction, Millis),
 }
 
 /// All client connections of one server.
 pub struct Connections {
     shared: Arc<Shared>,
     pool: Rc<Pool>,
-    words: Words,
+    ops: StreamOps,
     by_stream: BTreeMap<StreamId, Connection>,
     /// The connection that was served last.
     last: StreamId,
@@ -59,21 +59,21 @@ pub struct Connections {
 impl Connections {
     /// Creates an empty set of connections.
     pub fn new(shared: Arc<Shared>) -> Connections {
-        let (pool, words) = (Pool::new(), Words::default());
-        Connections { shared, pool, words, by_stream: BTreeMap::new(), last: StreamId(0) }
+        let (pool, words) = (Pool::new(), StreamOps::default());
+        Connections { shared, pool, ops: words, by_stream: BTreeMap::new(), last: StreamId(0) }
     }
 
     /// Registers a newly accepted connection.
     pub fn accepted(&mut self, stream: StreamId, from: NodeId, frontend: &mut Frontend, now: Now) {
         let peer = SocketAddr::from((Ipv4Addr::new(10, 0, 0, from as u8), stream.0 as u16));
-        let link = Rc::new(StreamLink::new(stream, peer, &self.pool, &self.words));
+        let link = Rc::new(StreamLink::new(stream, peer, &self.pool, &self.ops));
         let core = self.shared.assign();
         let Some((id, resume)) = frontend.connect(link.clone(), now) else {
             link.close();
             return self.shared.unassign(core);
         };
         let inbox = ReceiveBuffer::new(&self.pool);
-        let (accepted, next) = (now.monotonic, (Next::Receive, now.monotonic));
+        let (accepted, next) = (now.monotonic, (ReaderAction::Receive, now.monotonic));
         self.by_stream.insert(stream, Connection { id, link, resume, inbox, arrived: Vec::new(), accepted, next });
     }
 
@@ -87,13 +87,13 @@ impl Connections {
     /// Records that a client's connection has closed.
     pub fn closed(&mut self, stream: StreamId) {
         if let Some(connection) = self.by_stream.get(&stream) {
-            connection.link.breaks();
+            connection.link.mark_broken();
         }
     }
 
     /// Updates every link at the start of a turn.
-    pub fn look(&self, context: &Context<'_, Process>) {
-        self.by_stream.values().for_each(|connection| connection.link.look(context));
+    pub fn begin_turn(&self, context: &Context<'_, Process>) {
+        self.by_stream.values().for_each(|connection| connection.link.begin_turn(context));
     }
 
     /// Returns whether the connection `id` is open.
@@ -111,12 +111,12 @@ impl Connections {
     pub fn step(&mut self, frontend: &mut Frontend, now: Now) -> bool {
         let behind = self.by_stream.range((Excluded(self.last), Unbounded));
         let mut in_turn = behind.chain(self.by_stream.range(..=self.last));
-        let Some(stream) = in_turn.find(|(_, connection)| connection.can_go_on(now)).map(|(stream, _)| *stream) else {
+        let Some(stream) = in_turn.find(|(_, connection)| connection.is_ready(now)).map(|(stream, _)| *stream) else {
             return false;
         };
         self.last = stream;
         let connection = self.by_stream.get_mut(&stream).expect("just found");
-        if !connection.go_on(frontend, now) {
+        if !connection.advance(frontend, now) {
             frontend.disconnect(connection.id);
             self.by_stream.remove(&stream);
         }
@@ -124,13 +124,13 @@ impl Connections {
     }
 
     /// Passes the links' pending output to the network. Returns false if there was none.
-    pub fn speak(&self, context: &mut Context<'_, Process>) -> bool {
-        let words = self.words.take();
+    pub fn flush(&self, context: &mut Context<'_, Process>) -> bool {
+        let words = self.ops.take();
         let has_spoken = !words.is_empty();
         for word in words {
             match word {
-                Word::Send(stream, bytes) => context.send(stream, bytes),
-                Word::Close(stream) => context.close(stream),
+                StreamOp::Send(stream, bytes) => context.send(stream, bytes),
+                StreamOp::Close(stream) => context.close(stream),
             }
         }
         has_spoken
@@ -138,22 +138,22 @@ impl Connections {
 }
 
 impl Connection {
-    fn can_go_on(&self, now: Now) -> bool {
+    fn is_ready(&self, now: Now) -> bool {
         match self.next {
-            (Next::Receive, _) => !self.arrived.is_empty() || self.link.is_over(),
-            (Next::Wait, _) => self.resume.take(),
-            (Next::Finish, since) => {
-                self.link.is_over() || self.link.pending_bytes() == 0 || since.plus(FAREWELL_MS) <= now.monotonic
+            (ReaderAction::Receive, _) => !self.arrived.is_empty() || self.link.is_over(),
+            (ReaderAction::Wait, _) => self.resume.take(),
+            (ReaderAction::Finish, since) => {
+                self.link.is_over() || self.link.pending_bytes() == 0 || since.plus(LINGER_MS) <= now.monotonic
             }
-            (Next::Close, _) => true,
+            (ReaderAction::Close, _) => true,
         }
     }
 
     /// Advances the connection. Returns false if it has ended.
-    fn go_on(&mut self, frontend: &mut Frontend, now: Now) -> bool {
+    fn advance(&mut self, frontend: &mut Frontend, now: Now) -> bool {
         match self.next.0 {
-            Next::Receive if self.link.is_closed() || self.arrived.is_empty() => return false,
-            Next::Receive => {
+            ReaderAction::Receive if self.link.is_closed() || self.arrived.is_empty() => return false,
+            ReaderAction::Receive => {
                 let space = self.inbox.space();
                 let len = space.len().min(self.arrived.len());
                 space[..len].copy_from_slice(&self.arrived[..len]);
@@ -161,10 +161,10 @@ impl Connection {
                 self.arrived.drain(..len);
                 frontend.prefetch_received(&self.inbox);
             }
-            Next::Wait => {}
-            Next::Finish | Next::Close => return false,
+            ReaderAction::Wait => {}
+            ReaderAction::Finish | ReaderAction::Close => return false,
         }
         self.next = (frontend.on_bytes(self.id, &mut self.inbox, now), now.monotonic);
-        self.next.0 != Next::Close
+        self.next.0 != ReaderAction::Close
     }
 }

@@ -8,23 +8,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Process, Report};
-use crate::check::{Change, Checks, Seen, Session, Txn, Zxid};
+use crate::check::{Change, CheckEvent, Checks, Session, Txn, Zxid};
 use crate::faults::Crash;
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
-use crate::world::Judge;
+use crate::world::Checker;
 
 /// How early a session may expire: a percentage of its timeout, because the leader's clock may run fast, plus a fixed
 /// time, because a crashed member loses the client activity that it has not yet reported to the leader.
-const EARLY: (u64, Micros) = (15, SECOND);
+const EXPIRY_TOLERANCE: (u64, Micros) = (15, SECOND);
 
 /// The checker for one run of an ensemble with random clients.
-pub struct Chronicle {
+pub struct EnsembleChecker {
     checks: Checks,
     servers: usize,
     ordered: BTreeMap<Zxid, (Txn, Zxid)>,
     /// The position of each server, or `None` while it is down.
-    places: Vec<Option<Place>>,
+    positions: Vec<Option<ServerPosition>>,
     /// When each session last received a reply, and its timeout.
     answered: BTreeMap<Session, (Micros, Micros)>,
     /// Whether each client has finished its work after the last fault.
@@ -41,20 +41,20 @@ pub struct Chronicle {
 
 /// A server's last transaction and tree digest, and whether it serves clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Place {
+struct ServerPosition {
     zxid: Zxid,
     tree: u64,
-    is_standing: bool,
+    is_serving: bool,
 }
 
-impl Chronicle {
+impl EnsembleChecker {
     /// Creates a checker for `nodes` nodes, of which the first `servers` are servers. All faults end by `quiet_from`.
-    pub fn new(servers: usize, nodes: usize, quiet_from: Micros) -> Chronicle {
-        Chronicle {
+    pub fn new(servers: usize, nodes: usize, quiet_from: Micros) -> EnsembleChecker {
+        EnsembleChecker {
             checks: Checks::default(),
             servers,
             ordered: BTreeMap::new(),
-            places: vec![None; servers],
+            positions: vec![None; servers],
             answered: BTreeMap::new(),
             finished: vec![false; nodes - servers],
             leaders: BTreeSet::new(),
@@ -81,7 +81,7 @@ impl Chronicle {
         }
     }
 
-    fn has_leader(&mut self, at: Micros, node: NodeId) {
+    fn add_leader(&mut self, at: Micros, node: NodeId) {
         let had_one = !self.leaders.is_empty();
         self.leaders.insert(node);
         if !had_one {
@@ -90,7 +90,7 @@ impl Chronicle {
         }
     }
 
-    fn loses(&mut self, at: Micros, node: NodeId) {
+    fn remove_leader(&mut self, at: Micros, node: NodeId) {
         if self.leaders.remove(&node) && self.leaders.is_empty() {
             self.leaderless_since = at;
         }
@@ -101,8 +101,8 @@ impl Chronicle {
         &mut self.checks
     }
 
-    fn see(&mut self, at: Micros, seen: Seen) -> Result<(), String> {
-        self.checks.see(at, seen)
+    fn observe(&mut self, at: Micros, seen: CheckEvent) -> Result<(), String> {
+        self.checks.observe(at, seen)
     }
 
     fn ordered(&mut self, node: NodeId, txn: Txn, prev: Zxid) -> Result<(), String> {
@@ -130,7 +130,7 @@ impl Chronicle {
                 self.committed += 1;
                 self.check_expiry(at, &txn)?;
             }
-            self.see(at, Seen::Applied { member: node, txn })?;
+            self.observe(at, CheckEvent::Applied { member: node, txn })?;
         }
         Ok(())
     }
@@ -139,7 +139,7 @@ impl Chronicle {
     fn check_expiry(&self, at: Micros, txn: &Txn) -> Result<(), String> {
         let (Change::SessionEnds(session), None) = (txn.change, txn.write) else { return Ok(()) };
         let Some((answered, timeout)) = self.answered.get(&session) else { return Ok(()) };
-        let (percent, lost) = EARLY;
+        let (percent, lost) = EXPIRY_TOLERANCE;
         if at + timeout * percent / 100 + lost >= answered + timeout {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl Chronicle {
     }
 
     /// Records that a member serves clients, which means that its whole history is committed.
-    fn stands(&mut self, at: Micros, node: NodeId, zxid: Zxid, tree: u64) -> Result<(), String> {
+    fn on_serving(&mut self, at: Micros, node: NodeId, zxid: Zxid, tree: u64) -> Result<(), String> {
         let mut behind = Vec::new();
         let mut next = zxid;
         while next != 0 && !self.checks.history.has(next) {
@@ -170,50 +170,50 @@ impl Chronicle {
             self.committed += 1;
             self.checks.history.committed(node, txn)?;
         }
-        if zxid == 0 { Ok(()) } else { self.see(at, Seen::Installed { member: node, zxid, tree }) }
+        if zxid == 0 { Ok(()) } else { self.observe(at, CheckEvent::Installed { member: node, zxid, tree }) }
     }
 }
 
-impl Judge<Process> for Chronicle {
+impl Checker<Process> for EnsembleChecker {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         match report {
-            Report::Ordered { txn, prev } => self.ordered(node, txn, prev),
+            Report::Proposed { txn, prev } => self.ordered(node, txn, prev),
             Report::Applied { txn, is_standing } => {
-                self.places[node] = Some(Place { zxid: txn.zxid, tree: txn.tree, is_standing });
+                self.positions[node] = Some(ServerPosition { zxid: txn.zxid, tree: txn.tree, is_serving: is_standing });
                 self.applied(at, node, txn, is_standing)
             }
-            Report::Holds { zxid, tree } => {
-                self.places[node] = Some(Place { zxid, tree, is_standing: false });
+            Report::StateLoaded { zxid, tree } => {
+                self.positions[node] = Some(ServerPosition { zxid, tree, is_serving: false });
                 Ok(())
             }
-            Report::Stands { zxid, tree, leads } => {
-                self.places[node] = Some(Place { zxid, tree, is_standing: true });
-                self.stands(at, node, zxid, tree)?;
+            Report::Serving { zxid, tree, leads } => {
+                self.positions[node] = Some(ServerPosition { zxid, tree, is_serving: true });
+                self.on_serving(at, node, zxid, tree)?;
                 let Some(epoch) = leads else { return Ok(()) };
-                self.has_leader(at, node);
-                self.see(at, Seen::Leads { member: node, epoch: epoch.into() })
+                self.add_leader(at, node);
+                self.observe(at, CheckEvent::BecameLeader { member: node, epoch: epoch.into() })
             }
             Report::Idle => {
-                if let Some(place) = &mut self.places[node] {
-                    place.is_standing = false;
+                if let Some(place) = &mut self.positions[node] {
+                    place.is_serving = false;
                 }
-                self.loses(at, node);
+                self.remove_leader(at, node);
                 Ok(())
             }
-            Report::Seen(seen) => {
-                if let Seen::Replied { session, .. } = seen
+            Report::Check(seen) => {
+                if let CheckEvent::Replied { session, .. } = seen
                     && let Some((answered, _)) = self.answered.get_mut(&session)
                 {
                     *answered = at;
                 }
-                self.see(at, seen)
+                self.observe(at, seen)
             }
             Report::Served { session, timeout } => {
                 self.answered.insert(session, (at, timeout));
                 Ok(())
             }
             // Recipe clients have their own checker.
-            Report::Used(_) => Ok(()),
+            Report::Recipe(_) => Ok(()),
             Report::Finished => {
                 self.finished[node - self.servers] = true;
                 Ok(())
@@ -223,24 +223,24 @@ impl Judge<Process> for Chronicle {
 
     fn on_crash(&mut self, at: Micros, node: NodeId, how: Crash) {
         if node < self.servers {
-            self.places[node] = None;
-            let restarted = Seen::Restarted { member: node, is_wiped: how == Crash::Wiped };
-            self.see(at, restarted).expect("a restart is never a violation");
-            self.loses(at, node);
+            self.positions[node] = None;
+            let restarted = CheckEvent::Restarted { member: node, is_wiped: how == Crash::Wiped };
+            self.observe(at, restarted).expect("a restart is never a violation");
+            self.remove_leader(at, node);
         } else {
             self.finished[node - self.servers] = false;
         }
     }
 
     fn is_done(&self) -> bool {
-        let first = self.places[0];
-        first.is_some_and(|place| place.is_standing)
+        let first = self.positions[0];
+        first.is_some_and(|place| place.is_serving)
             && self.finished.iter().all(|finished| *finished)
-            && self.places.iter().all(|place| *place == first)
+            && self.positions.iter().all(|place| *place == first)
     }
 
     fn missing(&self) -> String {
         let unfinished = self.finished.iter().filter(|finished| !**finished).count();
-        format!("liveness: {unfinished} clients did not finish in time; servers: {:x?}", self.places)
+        format!("liveness: {unfinished} clients did not finish in time; servers: {:x?}", self.positions)
     }
 }

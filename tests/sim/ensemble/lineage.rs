@@ -10,32 +10,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Process, Report};
-use crate::check::{Answer, Seen, Txn, Write, Zxid};
+use crate::check::{Answer, CheckEvent, Txn, WriteId, Zxid};
 use crate::faults::Crash;
 use crate::network::NodeId;
 use crate::schedule::Micros;
-use crate::world::Judge;
+use crate::world::Checker;
 
 /// A position in the tree of histories, as an index into `txns`. `None` is the empty history.
-type Place = Option<usize>;
+type HistoryPosition = Option<usize>;
 
 /// Checks that no member loses an acknowledged write by joining an ensemble with a different history.
-pub struct Lineage {
+pub struct LineageChecker {
     /// Every proposed transaction with its predecessor.
-    txns: Vec<(Txn, Place)>,
+    txns: Vec<(Txn, HistoryPosition)>,
     by_zxid: BTreeMap<Zxid, Vec<usize>>,
     /// For each server, the last transaction that it proposed, or else the one at which it started to serve.
-    tails: Vec<Place>,
+    tails: Vec<HistoryPosition>,
     /// Each server's position when it last started or joined an ensemble.
-    had: Vec<Place>,
+    had: Vec<HistoryPosition>,
     starts: Vec<bool>,
     acknowledged: BTreeSet<usize>,
 }
 
-impl Lineage {
+impl LineageChecker {
     /// Creates a checker for `servers` servers.
-    pub fn new(servers: usize) -> Lineage {
-        Lineage {
+    pub fn new(servers: usize) -> LineageChecker {
+        LineageChecker {
             txns: Vec::new(),
             by_zxid: BTreeMap::new(),
             tails: vec![None; servers],
@@ -53,13 +53,13 @@ impl Lineage {
     }
 
     /// Returns a position and all its predecessors, latest first.
-    fn history(&self, place: Place) -> impl Iterator<Item = usize> {
+    fn history(&self, place: HistoryPosition) -> impl Iterator<Item = usize> {
         std::iter::successors(place, |at| self.txns[*at].1)
     }
 
     /// Finds the position with this zxid and tree digest. A rejected request has no digest and leaves the tree
     /// unchanged.
-    fn find(&self, node: NodeId, zxid: Zxid, tree: u64) -> Result<Place, String> {
+    fn find(&self, node: NodeId, zxid: Zxid, tree: u64) -> Result<HistoryPosition, String> {
         if zxid == 0 {
             return Ok(None);
         }
@@ -69,7 +69,7 @@ impl Lineage {
         found.map(Some).ok_or(format!("lineage: n{node} has a tree at {zxid:#x} that matches no proposed history"))
     }
 
-    fn takes_part(&mut self, node: NodeId, place: Place) -> Result<(), String> {
+    fn on_joined(&mut self, node: NodeId, place: HistoryPosition) -> Result<(), String> {
         let kept: BTreeSet<usize> = self.history(place).collect();
         let lost = self.history(self.had[node]).find(|at| self.acknowledged.contains(at) && !kept.contains(at));
         if let Some(lost) = lost {
@@ -82,25 +82,25 @@ impl Lineage {
         Ok(())
     }
 
-    fn acknowledge(&mut self, zxid: Zxid, write: Write) {
+    fn acknowledge(&mut self, zxid: Zxid, write: WriteId) {
         let places = self.by_zxid.get(&zxid).into_iter().flatten().copied();
         self.acknowledged.extend(places.filter(|place| self.txns[*place].0.write == Some(write)));
     }
 }
 
-impl Judge<Process> for Lineage {
+impl Checker<Process> for LineageChecker {
     fn on_report(&mut self, _at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         match report {
-            Report::Ordered { txn, .. } => self.ordered(node, txn),
-            Report::Holds { zxid, tree } if std::mem::take(&mut self.starts[node]) => {
+            Report::Proposed { txn, .. } => self.ordered(node, txn),
+            Report::StateLoaded { zxid, tree } if std::mem::take(&mut self.starts[node]) => {
                 self.had[node] = self.find(node, zxid, tree)?;
             }
-            Report::Stands { zxid, tree, .. } => {
+            Report::Serving { zxid, tree, .. } => {
                 let place = self.find(node, zxid, tree)?;
-                self.takes_part(node, place)?;
+                self.on_joined(node, place)?;
             }
-            Report::Seen(Seen::Replied { session, xid, zxid, answer: Answer::Written }) => {
-                self.acknowledge(zxid, Write { session, xid });
+            Report::Check(CheckEvent::Replied { session, xid, zxid, answer: Answer::Written }) => {
+                self.acknowledge(zxid, WriteId { session, xid });
             }
             _ => {}
         }

@@ -11,15 +11,15 @@ use std::sync::Once;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Substrings of the errors that `server::replica::member` logs for a protocol violation. Keep them in sync.
-const ACCUSATIONS: [&str; 2] = ["which nobody may", "cutting off a member that sent"];
+const PROTOCOL_VIOLATIONS: [&str; 2] = ["which nobody may", "cutting off a member that sent"];
 
 thread_local! {
     static CAUGHT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-struct Catch;
+struct CaptureWriter;
 
-impl io::Write for Catch {
+impl io::Write for CaptureWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         CAUGHT.with_borrow_mut(|caught| caught.extend_from_slice(bytes));
         Ok(bytes.len())
@@ -30,17 +30,17 @@ impl io::Write for Catch {
     }
 }
 
-impl<'a> MakeWriter<'a> for Catch {
-    type Writer = Catch;
+impl<'a> MakeWriter<'a> for CaptureWriter {
+    type Writer = CaptureWriter;
 
-    fn make_writer(&'a self) -> Catch {
-        Catch
+    fn make_writer(&'a self) -> CaptureWriter {
+        CaptureWriter
     }
 }
 
-struct Alarm;
+struct ViolationDetector;
 
-impl io::Write for Alarm {
+impl io::Write for ViolationDetector {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         check(&String::from_utf8_lossy(bytes));
         Ok(bytes.len())
@@ -53,18 +53,18 @@ impl io::Write for Alarm {
 
 fn check(line: &str) {
     assert!(
-        !ACCUSATIONS.iter().any(|words| line.contains(words)),
+        !PROTOCOL_VIOLATIONS.iter().any(|words| line.contains(words)),
         "a member reported a protocol violation: {}",
         line.trim()
     );
 }
 
 /// Installs a global subscriber that fails the run when a protocol violation is logged, even if no trace is recorded.
-pub fn watch() {
+pub fn fail_on_protocol_violation() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let subscriber = tracing_subscriber::fmt()
-            .with_writer(|| Alarm)
+            .with_writer(|| ViolationDetector)
             .without_time()
             .with_target(false)
             .with_ansi(false)
@@ -76,9 +76,9 @@ pub fn watch() {
 }
 
 /// Runs `act` and returns the lines that it logged.
-pub fn catch(act: impl FnOnce()) -> Vec<String> {
+pub fn capture(act: impl FnOnce()) -> Vec<String> {
     let subscriber = tracing_subscriber::fmt()
-        .with_writer(|| Catch)
+        .with_writer(|| CaptureWriter)
         .without_time()
         .with_target(false)
         .with_ansi(false)

@@ -9,17 +9,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use server::mailbox::Inlet;
-use server::mailbox::messages::{Asked, Committed, ConnId, Mode, ToReplica, ToServe};
+use server::mailbox::messages::{Committed, ConnId, Mode, ReplyTo, ToReplica, ToServe};
 use server::replica::Replica;
 use tree::tree::Tree;
-use zab::outbox::Standing;
+use zab::outbox::ServingState;
 
 use super::connections::Connections;
 use super::{Process, Report, naming};
 use crate::world::Context;
 
 /// Tracks a server's state from the messages between its replica and its serving core.
-pub struct Lookout {
+pub struct ServeMonitor {
     /// The mode in which the server serves clients.
     pub mode: Mode,
     /// The last epoch that this process led, and the last zxid that it proposed.
@@ -28,14 +28,14 @@ pub struct Lookout {
     asked: BTreeSet<(u32, u32, u32)>,
 }
 
-impl Default for Lookout {
-    fn default() -> Lookout {
-        Lookout { mode: Mode::Idle, led: None, asked: BTreeSet::new() }
+impl Default for ServeMonitor {
+    fn default() -> ServeMonitor {
+        ServeMonitor { mode: Mode::Idle, led: None, asked: BTreeSet::new() }
     }
 }
 
 /// The parts of a server that the monitor inspects.
-pub struct View<'a, 'w> {
+pub struct ServerView<'a, 'w> {
     /// The tree to which the serving core applies transactions.
     pub tree: &'a RefCell<Tree>,
     /// The replica that sends the messages.
@@ -47,16 +47,16 @@ pub struct View<'a, 'w> {
 }
 
 /// The message most recently delivered to the core, reduced to what the monitor needs.
-enum Heard {
+enum LastMessage {
     Committed(Arc<Committed>),
-    Stands,
+    ModeChanged,
     Replaced,
     Other,
 }
 
-impl Lookout {
+impl ServeMonitor {
     /// Records a request from the serving core to the replica.
-    pub fn on_question(&mut self, message: &ToReplica) {
+    pub fn on_request(&mut self, message: &ToReplica) {
         let asked = match message {
             ToReplica::Write(write) => write.asked,
             ToReplica::Open { asked, .. } | ToReplica::Close { asked, .. } | ToReplica::Sync { asked, .. } => *asked,
@@ -66,23 +66,27 @@ impl Lookout {
     }
 
     /// Returns an iterator over the mailbox, for the core to consume. It inspects the effect of each message.
-    pub fn pass<'a>(&'a mut self, inlet: &'a Inlet<ToServe>, mut view: View<'a, '_>) -> impl Iterator<Item = ToServe> {
-        let mut last = Heard::Other;
+    pub fn intercept<'a>(
+        &'a mut self,
+        inlet: &'a Inlet<ToServe>,
+        mut view: ServerView<'a, '_>,
+    ) -> impl Iterator<Item = ToServe> {
+        let mut last = LastMessage::Other;
         std::iter::from_fn(move || {
-            self.look(&last, &mut view);
+            self.report_effect(&last, &mut view);
             let message = inlet.pop()?;
-            last = self.hear(&message, view.connections);
+            last = self.classify(&message, view.connections);
             Some(message)
         })
     }
 
-    fn hear(&mut self, message: &ToServe, connections: &Connections) -> Heard {
+    fn classify(&mut self, message: &ToServe, connections: &Connections) -> LastMessage {
         match message {
             ToServe::Committed(committed) => {
-                if let Some(Asked { origin, ticket }) = committed.asked {
+                if let Some(ReplyTo { origin, ticket }) = committed.asked {
                     self.asked.remove(&key(origin.conn, ticket));
                 }
-                return Heard::Committed(Arc::clone(committed));
+                return LastMessage::Committed(Arc::clone(committed));
             }
             ToServe::Refused { conn, ticket, .. }
             | ToServe::Dropped { conn, ticket }
@@ -96,39 +100,39 @@ impl Lookout {
             }
             ToServe::Stands { mode, .. } => {
                 self.mode = *mode;
-                return Heard::Stands;
+                return LastMessage::ModeChanged;
             }
-            ToServe::Replaced => return Heard::Replaced,
+            ToServe::Replaced => return LastMessage::Replaced,
             _ => {}
         }
-        Heard::Other
+        LastMessage::Other
     }
 
     /// Reports the effect of the message that the core has just handled.
-    fn look(&mut self, last: &Heard, view: &mut View<'_, '_>) {
+    fn report_effect(&mut self, last: &LastMessage, view: &mut ServerView<'_, '_>) {
         let (zxid, tree) = (view.tree.borrow().last_zxid().to_u64(), view.tree.borrow().digest());
         match last {
-            Heard::Committed(committed) => {
+            LastMessage::Committed(committed) => {
                 let txn = &committed.txn;
                 let foreseen = txn.digest.unwrap_or(tree);
                 assert!(
                     foreseen == tree,
                     "identical history: {zxid:#x} produced tree digest {tree:x}, but the leader predicted {foreseen:x}"
                 );
-                let txn = naming::name(txn, tree).unwrap_or_else(|problem| panic!("{problem}"));
+                let txn = naming::summarize(txn, tree).unwrap_or_else(|problem| panic!("{problem}"));
                 view.context.report(Report::Applied { txn, is_standing: self.mode != Mode::Idle });
             }
-            Heard::Stands if self.mode == Mode::Idle => view.context.report(Report::Idle),
-            Heard::Stands => {
+            LastMessage::ModeChanged if self.mode == Mode::Idle => view.context.report(Report::Idle),
+            LastMessage::ModeChanged => {
                 let leads = match view.replica.borrow().member().map(|member| member.standing()) {
-                    Some(Standing::Leading { epoch }) => Some(epoch.to_u32()),
+                    Some(ServingState::Leading { epoch }) => Some(epoch.to_u32()),
                     _ => None,
                 };
                 self.led = leads.map(|epoch| (epoch, zxid)).or(self.led);
-                view.context.report(Report::Stands { zxid, tree, leads });
+                view.context.report(Report::Serving { zxid, tree, leads });
             }
-            Heard::Replaced => view.context.report(Report::Holds { zxid, tree }),
-            Heard::Other => {}
+            LastMessage::Replaced => view.context.report(Report::StateLoaded { zxid, tree }),
+            LastMessage::Other => {}
         }
     }
 }

@@ -42,9 +42,9 @@ use std::sync::Arc;
 
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
-use zab::settings::Limits;
+use zab::settings::ZabLimits;
 
-use crate::check::{Seen, Session, Txn, Zxid};
+use crate::check::{CheckEvent, Session, Txn, Zxid};
 use crate::network::NodeId;
 use crate::schedule::Micros;
 use crate::world::{Context, Event, Node};
@@ -52,7 +52,7 @@ use client::Client;
 use operator::SharedOperator;
 use server::Server;
 use users::user::User;
-use users::{Usage, Use};
+use users::{RecipeEvent, RecipeSetup};
 
 /// The election port.
 pub const ELECTION_PORT: u16 = 3888;
@@ -71,7 +71,7 @@ pub struct Setup {
     /// The simulated operator that manages membership changes, or `None` if membership is static.
     pub operator: Option<SharedOperator>,
     /// The timeouts and limits for leading and following.
-    pub limits: Limits,
+    pub limits: ZabLimits,
     /// The election timeouts.
     pub election: ElectionSettings,
     /// The size of a log segment in bytes.
@@ -83,20 +83,20 @@ pub struct Setup {
     /// The initial zxid counter of each epoch. A value near the limit causes frequent handovers.
     pub first_counter: u32,
     /// The maximum time between two steps of a client.
-    pub think: Micros,
+    pub think_time_max: Micros,
     /// The percentage of a client's steps in which it moves to another server.
-    pub restless: usize,
+    pub reconnect_percent: usize,
     /// The number of znodes that clients contend for.
     pub paths: u32,
     /// The recipe workload, or `None` if clients send random requests.
-    pub usage: Option<Usage>,
+    pub usage: Option<RecipeSetup>,
 }
 
 /// An event that a node reports to the checker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Report {
     /// A leader proposed a transaction.
-    Ordered {
+    Proposed {
         /// The transaction. Its tree digest is the leader's prediction, or 0 if there is none.
         txn: Txn,
         /// The zxid of the preceding transaction.
@@ -110,14 +110,14 @@ pub enum Report {
         is_standing: bool,
     },
     /// A member loaded a state into memory, either at startup or to replace its previous state.
-    Holds {
+    StateLoaded {
         /// The last transaction in the state.
         zxid: Zxid,
         /// Digest of the tree.
         tree: u64,
     },
     /// A member started to serve clients.
-    Stands {
+    Serving {
         /// The last transaction that it applied.
         zxid: Zxid,
         /// Digest of the tree.
@@ -128,7 +128,7 @@ pub enum Report {
     /// A member stopped serving clients.
     Idle,
     /// An event that is passed to the checks unchanged.
-    Seen(Seen),
+    Check(CheckEvent),
     /// A client's session was accepted. It must not expire while the client is active.
     Served {
         /// The session id.
@@ -139,7 +139,7 @@ pub enum Report {
     /// A client has completed enough requests after the last fault.
     Finished,
     /// An event from a client that uses a recipe.
-    Used(Use),
+    Recipe(RecipeEvent),
 }
 
 /// The process on a node: a server or a client.

@@ -6,14 +6,14 @@ use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 
 use super::speech;
 use super::users::ROOT;
-use crate::check::{self, Change, Path, Write};
+use crate::check::{self, Change, Path, WriteId};
 use crate::story::Fingerprint;
 
 /// Summarises a transaction for the checks. `tree` is the digest of the tree after it.
 ///
 /// # Errors
 /// If no simulated client could have requested the transaction.
-pub fn name(txn: &Txn, tree: u64) -> Result<check::Txn, String> {
+pub fn summarize(txn: &Txn, tree: u64) -> Result<check::Txn, String> {
     let mut bytes = Vec::new();
     codec::txn::encode(txn, &mut bytes);
     let mut payload = Fingerprint::default();
@@ -21,18 +21,18 @@ pub fn name(txn: &Txn, tree: u64) -> Result<check::Txn, String> {
     let session = txn.session.to_i64() as u64;
     let is_begin = matches!(txn.op, TxnOp::CreateSession { .. });
     let cxid = txn.cxid.to_i32();
-    let write = (cxid > 0 && !is_begin).then_some(Write { session, xid: cxid as u32 });
+    let write = (cxid > 0 && !is_begin).then_some(WriteId { session, xid: cxid as u32 });
     let change = change(txn, write)?;
     // A rejected request is exempt from session order, because it may come from a connection that has lost the session.
     let write = write.filter(|_| change != Change::Nothing);
     Ok(check::Txn { zxid: txn.zxid.to_u64(), payload: payload.finish(), tree, write, change })
 }
 
-fn change(txn: &Txn, write: Option<Write>) -> Result<Change, String> {
+fn change(txn: &Txn, write: Option<WriteId>) -> Result<Change, String> {
     let session = txn.session.to_i64() as u64;
     Ok(match &txn.op {
         // The znodes of recipes are not covered by these checks.
-        op if is_of_users(op) => Change::Nothing,
+        op if is_recipe_op(op) => Change::Nothing,
         TxnOp::Error(_) => Change::Nothing,
         TxnOp::Reconfig(_) => Change::Members,
         TxnOp::CreateSession { .. } => Change::SessionBegins(session),
@@ -54,21 +54,21 @@ fn change(txn: &Txn, write: Option<Write>) -> Result<Change, String> {
     })
 }
 
-fn is_of_users(op: &TxnOp) -> bool {
+fn is_recipe_op(op: &TxnOp) -> bool {
     match op {
         TxnOp::Create(CreateTxn { path, .. }) | TxnOp::SetData(SetDataTxn { path, .. }) => path.starts_with(ROOT),
         TxnOp::Delete { path } | TxnOp::DeleteContainer { path } | TxnOp::Check { path, .. } => path.starts_with(ROOT),
-        TxnOp::Multi(ops) => ops.iter().any(is_of_users),
+        TxnOp::Multi(ops) => ops.iter().any(is_recipe_op),
         _ => false,
     }
 }
 
-fn written_by(set: &SetDataTxn, write: Option<Write>) -> Result<Path, String> {
+fn written_by(set: &SetDataTxn, write: Option<WriteId>) -> Result<Path, String> {
     written(&set.path, set.data.as_deref(), write)
 }
 
 /// Checks that the data is what the client sent, and returns the path's number.
-fn written(path: &str, data: Option<&[u8]>, write: Option<Write>) -> Result<Path, String> {
+fn written(path: &str, data: Option<&[u8]>, write: Option<WriteId>) -> Result<Path, String> {
     let found = data.and_then(speech::write_of);
     if found.is_none() || found != write {
         return Err(format!("{path} received the data of {found:x?} from write {write:x?}"));

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use ids::Sid;
 use server::replica::Replica;
 use server::replica::member::Member;
-use storage::disk::{Disk, DiskFile, Open, Strategy, write_padded};
+use storage::disk::{Disk, DiskFile, OpenMode, Strategy, write_padded};
 use support::random::Random;
-use zab::change::Change;
+use zab::change::MembershipChange;
 use zab::config::EnsembleConfig;
 
 use super::line;
@@ -31,7 +31,7 @@ const DIR: &str = "/conf";
 const LIST: &str = "/conf/members";
 const NEW_LIST: &str = "/conf/members.new";
 /// The percentage of starts in which a removed server gets an empty disk, when that is safe.
-const REPLACED: usize = 60;
+const REPLACE_PERCENT: usize = 60;
 
 /// The operator, shared by all servers. It learns of configuration changes as the servers report them.
 pub type SharedOperator = Rc<RefCell<Operator>>;
@@ -39,7 +39,7 @@ pub type SharedOperator = Rc<RefCell<Operator>>;
 /// Tracks the ensemble's configurations, and decides what each server starts with.
 #[derive(Debug)]
 pub struct Operator {
-    in_force: Arc<EnsembleConfig>,
+    current: Arc<EnsembleConfig>,
     /// The configurations proposed since the current one took effect.
     proposed: Vec<EnsembleConfig>,
     /// The version of the configuration that each server has stored.
@@ -63,7 +63,7 @@ pub struct Start {
 impl Operator {
     /// Creates an operator for `servers` servers, with the initial configuration `first`.
     pub fn new(servers: usize, first: Arc<EnsembleConfig>) -> Operator {
-        Operator { in_force: first, proposed: Vec::new(), written: vec![0; servers], replaced: vec![0; servers] }
+        Operator { current: first, proposed: Vec::new(), written: vec![0; servers], replaced: vec![0; servers] }
     }
 
     /// Decides the configuration and data directory of a server that starts on `disk`.
@@ -75,7 +75,7 @@ impl Operator {
             EnsembleConfig::parse(text).expect("the list is replaced atomically")
         });
         let was_removed = list.as_ref().is_some_and(|list| list.member(me).is_none());
-        let is_replaced = was_removed && self.may_replace(node, me) && random.chance(REPLACED);
+        let is_replaced = was_removed && self.may_replace(node, me) && random.chance(REPLACE_PERCENT);
         self.replaced[node] += u32::from(is_replaced);
         let base = PathBuf::from(format!("/data{}", self.replaced[node]));
         match list.filter(|_| !was_removed) {
@@ -85,31 +85,31 @@ impl Operator {
     }
 
     fn may_replace(&self, node: NodeId, me: Sid) -> bool {
-        let version = self.in_force.version();
+        let version = self.current.version();
         let counts = |config: &EnsembleConfig| config.member(me).is_some();
         let knows = |(other, written): (NodeId, &u64)| other == node || *written == version;
-        !counts(&self.in_force) && !self.proposed.iter().any(counts) && self.written.iter().enumerate().all(knows)
+        !counts(&self.current) && !self.proposed.iter().any(counts) && self.written.iter().enumerate().all(knows)
     }
 
     /// Returns the current configuration, with this server added if it is not a member.
     fn list_for(&self, node: NodeId, me: Sid) -> Arc<EnsembleConfig> {
-        if self.in_force.member(me).is_some() {
-            return Arc::new(self.in_force.with_version(0));
+        if self.current.member(me).is_some() {
+            return Arc::new(self.current.with_version(0));
         }
         let joining = line(node, "participant");
-        let change = Change { joining: Some(&joining), ..Change::default() };
-        change.apply(&self.in_force, 0, 1).expect("every server has its own address")
+        let change = MembershipChange { joining: Some(&joining), ..MembershipChange::default() };
+        change.apply(&self.current, 0, 1).expect("every server has its own address")
     }
 
     /// Records that a leader has proposed a configuration.
-    pub fn hear_proposed(&mut self, config: EnsembleConfig) {
+    pub fn on_proposed(&mut self, config: EnsembleConfig) {
         self.proposed.push(config);
     }
 
-    fn hear_in_force(&mut self, config: EnsembleConfig) {
-        if config.version() > self.in_force.version() {
+    fn on_committed(&mut self, config: EnsembleConfig) {
+        if config.version() > self.current.version() {
             self.proposed.retain(|proposed| proposed.version() > config.version());
-            self.in_force = Arc::new(config);
+            self.current = Arc::new(config);
         }
     }
 }
@@ -120,23 +120,23 @@ impl Operator {
 /// If a disk operation fails.
 pub async fn write_list(disk: &SimDisk, text: &str) -> io::Result<()> {
     disk.create_dir(DIR.as_ref()).await?;
-    let file = disk.open(NEW_LIST.as_ref(), Open::Fresh, Strategy::Buffered).await?;
+    let file = disk.open(NEW_LIST.as_ref(), OpenMode::Fresh, Strategy::Buffered).await?;
     write_padded(&file, text.as_bytes(), 0).await?;
     file.sync().await?;
     disk.rename(NEW_LIST.as_ref(), LIST.as_ref()).await?;
     disk.sync_dir(Path::new(DIR)).await
 }
 
-/// Stores the membership list whenever it changes, like `Housekeeping::keep_members`.
-pub async fn keep_list(node: NodeId, disk: SimDisk, replica: Rc<RefCell<Replica>>, operator: SharedOperator) {
+/// Stores the membership list whenever it changes, like `Housekeeping::save_config_changes`.
+pub async fn persist_members(node: NodeId, disk: SimDisk, replica: Rc<RefCell<Replica>>, operator: SharedOperator) {
     let changed = Rc::clone(&replica.borrow().members_changed);
     loop {
         changed.wait().await;
         let (text, _) =
-            replica.borrow().member().map(Member::written_members).expect("the server is an ensemble member");
+            replica.borrow().member().map(Member::config_to_save).expect("the server is an ensemble member");
         let config = EnsembleConfig::parse(&text).expect("the server writes a valid configuration");
         let version = config.version();
-        operator.borrow_mut().hear_in_force(config);
+        operator.borrow_mut().on_committed(config);
         match write_list(&disk, &text).await {
             Ok(()) => operator.borrow_mut().written[node] = version,
             Err(error) => tracing::error!("cannot store the membership list: {error}"),

@@ -3,13 +3,13 @@
 
 use proto::quorum::{Decoder, Limits, RawPacket, kind};
 
-use crate::check::Seen;
+use crate::check::CheckEvent;
 use crate::network::NodeId;
 
 const LIMITS: Limits = Limits { data_len_max: 1 << 20 };
 
 /// Decodes the traffic on one connection between a learner and its leader.
-pub struct Overheard {
+pub struct QuorumTap {
     member: NodeId,
     from_learner: Packets,
     /// Decoded only until the leader has announced its epoch.
@@ -34,14 +34,14 @@ impl Packets {
     }
 }
 
-impl Overheard {
+impl QuorumTap {
     /// Creates a tap for the learner `member`.
-    pub fn new(member: NodeId) -> Overheard {
-        Overheard { member, from_learner: Packets::new(), from_leader: Packets::new(), epoch: None }
+    pub fn new(member: NodeId) -> QuorumTap {
+        QuorumTap { member, from_learner: Packets::new(), from_leader: Packets::new(), epoch: None }
     }
 
     /// Processes bytes from the leader.
-    pub fn hear_leader(&mut self, bytes: &[u8]) {
+    pub fn on_leader_bytes(&mut self, bytes: &[u8]) {
         if self.epoch.is_some() {
             return;
         }
@@ -55,16 +55,16 @@ impl Overheard {
     }
 
     /// Processes bytes from the learner, and returns the promises and acknowledgements in them.
-    pub fn hear_learner(&mut self, bytes: &[u8]) -> Vec<Seen> {
+    pub fn on_learner_bytes(&mut self, bytes: &[u8]) -> Vec<CheckEvent> {
         self.from_learner.received.extend_from_slice(bytes);
         let mut promises = Vec::new();
         while let Some(packet) = self.from_learner.next() {
             match packet.kind {
                 kind::ACK_EPOCH => {
                     let epoch = self.epoch.expect("the leader has announced its epoch");
-                    promises.push(Seen::Promised { member: self.member, epoch });
+                    promises.push(CheckEvent::Promised { member: self.member, epoch });
                 }
-                kind::ACK => promises.push(Seen::Acknowledged { member: self.member, zxid: packet.zxid as u64 }),
+                kind::ACK => promises.push(CheckEvent::Acknowledged { member: self.member, zxid: packet.zxid as u64 }),
                 _ => {}
             }
         }

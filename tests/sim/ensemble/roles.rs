@@ -13,9 +13,9 @@ use std::time::Duration;
 use ids::{Sid, Zxid};
 use server::executor::shared::Shared;
 use server::link::messages::ToLink;
-use server::log::member_store::Keeper;
+use server::log::member_store::MemberStore;
 use server::log::wait::WaitRule;
-use server::log::{Pipeline, Runtime as _};
+use server::log::{LogTasks, Runtime as _};
 use server::mailbox::messages::{FromLog, ToLog, ToReplica, ToServe};
 use server::mailbox::{Inlet, Outlet, near};
 use server::process::signals::Stop;
@@ -30,14 +30,14 @@ use tree::tree::Tree;
 use zab::origin::EnsembleId;
 
 use super::connections::Connections;
-use super::lookout::{Lookout, View};
-use super::operator::{SharedOperator, keep_list};
+use super::lookout::{ServeMonitor, ServerView};
+use super::operator::{SharedOperator, persist_members};
 use super::parts::{member_parts, prep_settings, serve_settings};
-use super::runtime::Wants;
+use super::runtime::SimRuntime;
 use super::snapshots::Snapshotter;
 use super::sockets::Sockets;
 use super::{Process, Report, Setup, naming};
-use crate::check::Seen;
+use crate::check::CheckEvent;
 use crate::disk::SimDisk;
 use crate::world::Context;
 
@@ -55,7 +55,7 @@ pub struct Roles {
     /// The client connections.
     pub connections: Connections,
     /// Reports the serving core's activity to the checker.
-    pub lookout: Lookout,
+    pub monitor: ServeMonitor,
     /// The stop request, which any role can set.
     pub stop: Stop,
     to_replica: Inlet<ToReplica>,
@@ -77,9 +77,9 @@ impl Roles {
     /// Starts the roles and the log's tasks from the recovered state.
     pub fn start(
         setup: &Setup,
-        keeper: Keeper<SimDisk>,
+        keeper: MemberStore<SimDisk>,
         tree: Tree,
-        wants: &Wants,
+        wants: &SimRuntime,
         now: Now,
         context: &mut Context<'_, Process>,
     ) -> Roles {
@@ -116,7 +116,7 @@ impl Roles {
             replica,
             frontend,
             connections: Connections::new(shared),
-            lookout: Lookout::default(),
+            monitor: ServeMonitor::default(),
             stop,
             to_replica,
             to_serve,
@@ -138,7 +138,7 @@ impl Roles {
             let replica = &mut *self.replica.borrow_mut();
             reports.into_iter().for_each(|report| replica.on_log(report, now));
         }
-        let told = sockets.take_told();
+        let told = sockets.take_events();
         if !told.is_empty() {
             acted = true;
             self.replica.borrow_mut().on_link(told.into_iter(), now);
@@ -158,35 +158,35 @@ impl Roles {
     /// Handles all messages between the roles, like `server::turn`. Returns false if there were none.
     fn settle(&mut self, sockets: &mut Sockets, context: &mut Context<'_, Process>, now: Now) -> bool {
         let mut acted = false;
-        while self.hear_serve(now) | self.hear_replica(context, now) {
+        while self.deliver_to_replica(now) | self.deliver_to_serve(context, now) {
             acted = true;
         }
         // Forward log entries first, so that a proposal is reported before anything that follows from it.
-        acted |= self.pass_on(context);
-        acted |= self.tell_links(sockets, context);
+        acted |= self.forward_to_log(context);
+        acted |= self.deliver_to_links(sockets, context);
         self.frontend.end_turn();
-        acted |= self.connections.speak(context);
+        acted |= self.connections.flush(context);
         self.replica.borrow_mut().dispatch(now);
-        acted |= self.pass_on(context);
-        acted | self.tell_links(sockets, context)
+        acted |= self.forward_to_log(context);
+        acted | self.deliver_to_links(sockets, context)
     }
 
     /// Delivers the serving core's messages to the replica.
-    fn hear_serve(&mut self, now: Now) -> bool {
+    fn deliver_to_replica(&mut self, now: Now) -> bool {
         let replica = &mut *self.replica.borrow_mut();
         let mut acted = false;
         while let Some(message) = self.to_replica.pop() {
             acted = true;
-            self.lookout.on_question(&message);
+            self.monitor.on_request(&message);
             replica.handle(message, now);
         }
         acted
     }
 
     /// Delivers the replica's messages to the serving core.
-    fn hear_replica(&mut self, context: &mut Context<'_, Process>, now: Now) -> bool {
-        let view = View { tree: &self.tree, replica: &self.replica, connections: &self.connections, context };
-        let mut messages = self.lookout.pass(&self.to_serve, view).peekable();
+    fn deliver_to_serve(&mut self, context: &mut Context<'_, Process>, now: Now) -> bool {
+        let view = ServerView { tree: &self.tree, replica: &self.replica, connections: &self.connections, context };
+        let mut messages = self.monitor.intercept(&self.to_serve, view).peekable();
         if messages.peek().is_none() {
             return false;
         }
@@ -197,7 +197,7 @@ impl Roles {
         true
     }
 
-    fn tell_links(&mut self, sockets: &mut Sockets, context: &mut Context<'_, Process>) -> bool {
+    fn deliver_to_links(&mut self, sockets: &mut Sockets, context: &mut Context<'_, Process>) -> bool {
         let mut acted = false;
         while let Some(message) = self.to_link.pop() {
             acted = true;
@@ -207,13 +207,13 @@ impl Roles {
     }
 
     /// Forwards the replica's messages to the log, and reports the transactions that this server proposes.
-    fn pass_on(&mut self, context: &mut Context<'_, Process>) -> bool {
+    fn forward_to_log(&mut self, context: &mut Context<'_, Process>) -> bool {
         let mut acted = false;
         while let Some(message) = self.from_replica.pop() {
             acted = true;
             match &message {
-                ToLog::Entry { zxid, bytes } => self.note_ordered(*zxid, bytes, context),
-                order => self.note_order(order, context),
+                ToLog::Entry { zxid, bytes } => self.report_proposal(*zxid, bytes, context),
+                order => self.report_log_command(order, context),
             }
             self.to_log.post(message);
         }
@@ -221,47 +221,49 @@ impl Roles {
     }
 
     /// Reports log commands that change the epochs or the state on disk, and marks them as targets for crashes.
-    fn note_order(&self, order: &ToLog, context: &mut Context<'_, Process>) {
+    fn report_log_command(&self, order: &ToLog, context: &mut Context<'_, Process>) {
         let member = context.id();
         match order {
             ToLog::Save { epochs, adopt } if epochs.current == epochs.accepted => {
                 let replica = self.replica.borrow();
                 let zxid = replica.member().map_or(0, |member| member.peer().history().last().to_u64());
                 let epoch = epochs.current.to_u32();
-                context.report(Report::Seen(Seen::Takes { member, epoch, zxid, is_state_new: *adopt }));
+                context.report(Report::Check(CheckEvent::AdoptsEpoch { member, epoch, zxid, is_state_new: *adopt }));
             }
-            ToLog::Truncate { last, .. } => context.report(Report::Seen(Seen::Cut { member, zxid: last.to_u64() })),
+            ToLog::Truncate { last, .. } => {
+                context.report(Report::Check(CheckEvent::Truncates { member, zxid: last.to_u64() }))
+            }
             ToLog::Save { .. } | ToLog::BeginState { .. } | ToLog::EndState { .. } | ToLog::Reload => {}
             _ => return,
         }
-        context.begins_something_delicate();
+        context.begin_critical_update();
     }
 
-    fn note_ordered(&mut self, zxid: Zxid, entry: &bytes::Bytes, context: &mut Context<'_, Process>) {
-        let led = self.lookout.led.as_mut();
+    fn report_proposal(&mut self, zxid: Zxid, entry: &bytes::Bytes, context: &mut Context<'_, Process>) {
+        let led = self.monitor.led.as_mut();
         let Some((_, prev)) = led.filter(|(epoch, _)| zxid.epoch().to_u32() == *epoch) else { return };
         if let Some(operator) = &self.operator
             && let Some(config) = codec::members::read_config(entry)
         {
-            operator.borrow_mut().hear_proposed(config);
+            operator.borrow_mut().on_proposed(config);
         }
         let txn = codec::txn::decode(entry, Some(entry)).expect("the replica encoded a valid transaction");
-        let named = naming::name(&txn, txn.digest.unwrap_or(0));
+        let named = naming::summarize(&txn, txn.digest.unwrap_or(0));
         let txn = named.unwrap_or_else(|problem| panic!("{problem}"));
-        context.report(Report::Ordered { txn, prev: *prev });
+        context.report(Report::Proposed { txn, prev: *prev });
         *prev = zxid.to_u64();
     }
 }
 
 /// Starts the log's tasks. Returns the mailboxes to and from the log.
 fn start_log(
-    keeper: Keeper<SimDisk>,
+    keeper: MemberStore<SimDisk>,
     shared: &Arc<Shared>,
     stop: &Stop,
-    wants: &Wants,
+    wants: &SimRuntime,
 ) -> (Outlet<ToLog>, Inlet<FromLog>) {
     let ((to_log, entries), (reports, from_log)) = (mailbox(), mailbox());
-    let pipeline = Pipeline {
+    let pipeline = LogTasks {
         log: Rc::clone(keeper.log()),
         keeper: Rc::new(keeper),
         runtime: wants.clone(),
@@ -284,19 +286,19 @@ fn start_tasks(
     tree: &Rc<RefCell<Tree>>,
     replica: &Rc<RefCell<Replica>>,
     log: Rc<LogPort>,
-    wants: &Wants,
+    wants: &SimRuntime,
     context: &mut Context<'_, Process>,
 ) {
     let disk = context.disk().clone();
     if let Some(operator) = &setup.operator {
-        wants.spawn(keep_list(context.id(), disk.clone(), Rc::clone(replica), Rc::clone(operator)));
+        wants.spawn(persist_members(context.id(), disk.clone(), Rc::clone(replica), Rc::clone(operator)));
     }
     let snapshots = Snapshotter {
         disk,
         tree: Rc::clone(tree),
         replica: Rc::clone(replica),
         log,
-        wants: wants.clone(),
+        runtime: wants.clone(),
         random: Random::new(context.random().bits()),
         every: setup.snapshot_every,
     };

@@ -17,7 +17,7 @@ pub type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Collects spawn and timer requests until the server process takes them.
 #[derive(Clone, Default)]
-pub struct Wants(Rc<RefCell<Inner>>);
+pub struct SimRuntime(Rc<RefCell<Inner>>);
 
 #[derive(Default)]
 struct Inner {
@@ -28,7 +28,7 @@ struct Inner {
     sleeping: BTreeMap<u64, Option<Waker>>,
 }
 
-impl Wants {
+impl SimRuntime {
     /// Takes the tasks that are waiting to be started.
     pub fn take_tasks(&self) -> Vec<Task> {
         std::mem::take(&mut self.0.borrow_mut().tasks)
@@ -40,7 +40,7 @@ impl Wants {
     }
 
     /// Wakes the task that sleeps on the timer `token`.
-    pub fn ring(&self, token: u64) {
+    pub fn on_timer(&self, token: u64) {
         let waker = self.0.borrow_mut().sleeping.remove(&token).flatten();
         if let Some(waker) = waker {
             waker.wake();
@@ -49,7 +49,7 @@ impl Wants {
 }
 
 /// A pending sleep. Dropping it cancels the wake-up.
-struct Sleep(Wants, u64);
+struct Sleep(SimRuntime, u64);
 
 impl Drop for Sleep {
     fn drop(&mut self) {
@@ -57,7 +57,7 @@ impl Drop for Sleep {
     }
 }
 
-impl Runtime for Wants {
+impl Runtime for SimRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         self.0.borrow_mut().tasks.push(Box::pin(task));
     }

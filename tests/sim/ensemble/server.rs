@@ -10,13 +10,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use ids::Millis;
-use server::log::member_store::Keeper;
-use server::log::recovery::ahead::Threads;
+use server::log::member_store::MemberStore;
+use server::log::recovery::ahead::LoadThreads;
 use server::log::recovery::data_paths::DataPaths;
-use server::log::recovery::generation::Recipe;
+use server::log::recovery::generation::StoreOptions;
 use server::mailbox::messages::Mode;
-use server::process::signals::Reason;
-use server::serve::limits::budget::LOOK_PAUSE;
+use server::process::signals::StopReason;
+use server::serve::limits::budget::CHECK_INTERVAL;
 use server::task::clock::Now;
 use storage::LogOptions;
 use storage::disk::Disk;
@@ -25,11 +25,11 @@ use zab::outbox::Epochs;
 
 use super::operator::{Start, write_list};
 use super::roles::{RECORD_LEN_MAX, Roles};
-use super::runtime::Wants;
+use super::runtime::SimRuntime;
 use super::sockets::Sockets;
 use super::{CLIENT_PORT, ELECTION_PORT, Process, QUORUM_PORT, Report, Setup, lines};
-use crate::check::Seen;
-use crate::check::promises::Memory;
+use crate::check::CheckEvent;
+use crate::check::promises::DurableState;
 use crate::disk::SimDisk;
 use crate::schedule::{MILLI, Micros};
 use crate::tasks::Tasks;
@@ -39,11 +39,11 @@ use crate::world::{Context, Event};
 /// small tokens.
 const TICK_TOKEN: u64 = 1 << 63;
 /// The token of the timer that periodically checks connections under backpressure and expires handshakes.
-const LOOK_TOKEN: u64 = 1 << 62;
+const CLIENT_CHECK_TOKEN: u64 = 1 << 62;
 /// The origin of `Now::instant`. Only differences between instants matter.
 static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-type Opened = Result<(Keeper<SimDisk>, Tree), String>;
+type Opened = Result<(MemberStore<SimDisk>, Tree), String>;
 
 /// The result of a task.
 enum Done {
@@ -55,7 +55,7 @@ enum Done {
 pub struct Server {
     setup: Setup,
     tasks: Tasks<Done>,
-    wants: Wants,
+    runtime: SimRuntime,
     roles: Option<Roles>,
     sockets: Sockets,
     expired_at: i64,
@@ -69,7 +69,7 @@ impl Server {
         let mut server = Server {
             setup: setup.clone(),
             tasks: Tasks::default(),
-            wants: Wants::default(),
+            runtime: SimRuntime::default(),
             roles: None,
             sockets: Sockets::default(),
             expired_at: 0,
@@ -92,7 +92,7 @@ impl Server {
         };
         let start = operator.borrow_mut().start(member, &disk, context.random());
         if start.is_replaced {
-            context.report(Report::Seen(Seen::Restarted { member, is_wiped: true }));
+            context.report(Report::Check(CheckEvent::Restarted { member, is_wiped: true }));
         }
         context.note(|| format!("starts in {} with {:?}", start.base.display(), start.config.to_text()));
         self.setup.config = Arc::clone(&start.config);
@@ -100,8 +100,8 @@ impl Server {
     }
 
     /// Calls `look` with the server's tree and mode. Returns `None` if recovery has not finished.
-    pub fn look<R>(&self, look: impl FnOnce(&Tree, Mode) -> R) -> Option<R> {
-        self.roles.as_ref().map(|roles| look(&roles.tree.borrow(), roles.lookout.mode))
+    pub fn inspect<R>(&self, look: impl FnOnce(&Tree, Mode) -> R) -> Option<R> {
+        self.roles.as_ref().map(|roles| look(&roles.tree.borrow(), roles.monitor.mode))
     }
 
     /// Handles an event.
@@ -109,27 +109,27 @@ impl Server {
         if !context.wants_notes() {
             return self.handle(event, context);
         }
-        let lines = lines::catch(|| self.handle(event, context));
+        let lines = lines::capture(|| self.handle(event, context));
         lines.into_iter().for_each(|line| context.note(|| line));
     }
 
     fn handle(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Timer { token } if token >= TICK_TOKEN => self.tick(token, context),
-            Event::Timer { token: LOOK_TOKEN } => self.look_after_clients(context),
-            Event::Timer { token } => self.wants.ring(token),
+            Event::Timer { token: CLIENT_CHECK_TOKEN } => self.check_clients(context),
+            Event::Timer { token } => self.runtime.on_timer(token),
             Event::Datagram { .. } => unreachable!("datagrams are not used"),
             Event::Accepted { conn, from, port } if port != CLIENT_PORT => self.sockets.accepted(conn, from, port),
             Event::Opened { conn } => self.sockets.opened(conn, context),
             Event::Bytes { conn, bytes } if self.sockets.has(conn) => self.sockets.bytes(conn, bytes),
             Event::Drained { conn } if self.sockets.has(conn) => self.sockets.drained(conn),
             Event::Closed { conn, why } if self.sockets.has(conn) => self.sockets.closed(conn, &format!("{why:?}")),
-            of_client => self.hear_client(of_client, context),
+            of_client => self.on_client_event(of_client, context),
         }
         self.run(context);
     }
 
-    fn hear_client(&mut self, event: Event<()>, context: &Context<'_, Process>) {
+    fn on_client_event(&mut self, event: Event<()>, context: &Context<'_, Process>) {
         let Some(Roles { connections, frontend, .. }) = &mut self.roles else { return };
         match event {
             Event::Accepted { conn, from, .. } => connections.accepted(conn, from, frontend, now(context)),
@@ -140,11 +140,11 @@ impl Server {
         }
     }
 
-    fn look_after_clients(&mut self, context: &mut Context<'_, Process>) {
+    fn check_clients(&mut self, context: &mut Context<'_, Process>) {
         let Some(Roles { connections, frontend, .. }) = &mut self.roles else { return };
-        frontend.look_after(now(context));
+        frontend.check_connections(now(context));
         connections.expire_handshakes(frontend, now(context));
-        context.timer(LOOK_PAUSE.as_micros() as Micros, LOOK_TOKEN);
+        context.timer(CHECK_INTERVAL.as_micros() as Micros, CLIENT_CHECK_TOKEN);
     }
 
     fn tick(&mut self, token: u64, context: &mut Context<'_, Process>) {
@@ -157,7 +157,7 @@ impl Server {
             self.expired_at = now.monotonic.to_i64() / tick;
             replica.expire(now);
         }
-        let pause = replica.member_pause(now);
+        let pause = replica.time_to_next_tick(now);
         drop(replica);
         self.tick_in(pause.as_micros() as Micros, context);
     }
@@ -170,7 +170,7 @@ impl Server {
 
     /// Runs the tasks and roles until no work is left.
     fn run(&mut self, context: &mut Context<'_, Process>) {
-        self.roles.iter().for_each(|roles| roles.connections.look(context));
+        self.roles.iter().for_each(|roles| roles.connections.begin_turn(context));
         loop {
             let mut is_over = true;
             for done in self.tasks.run() {
@@ -181,20 +181,20 @@ impl Server {
                     }
                 }
             }
-            for task in self.wants.take_tasks() {
+            for task in self.runtime.take_tasks() {
                 is_over = false;
                 self.tasks.spawn(async move {
                     task.await;
                     Done::Ended
                 });
             }
-            for (token, delay) in self.wants.take_timers() {
+            for (token, delay) in self.runtime.take_timers() {
                 context.timer(delay, token);
             }
             if let Some(roles) = &mut self.roles {
                 is_over &= !roles.act(&mut self.sockets, context, now(context));
                 let is_alarmed = roles.replica.borrow().alarm.take();
-                if let Some(Reason::Fatal(reason) | Reason::DataDirectory(reason)) = roles.stop.reason() {
+                if let Some(StopReason::Fatal(reason) | StopReason::DataDirectory(reason)) = roles.stop.reason() {
                     return context.exit(reason);
                 }
                 if is_alarmed {
@@ -208,19 +208,19 @@ impl Server {
     }
 
     /// Starts the roles once recovery has finished.
-    fn start(&mut self, keeper: Keeper<SimDisk>, tree: Tree, context: &mut Context<'_, Process>) {
+    fn start(&mut self, keeper: MemberStore<SimDisk>, tree: Tree, context: &mut Context<'_, Process>) {
         let zxid = tree.last_zxid().to_u64();
-        context.report(Report::Holds { zxid, tree: tree.digest() });
+        context.report(Report::StateLoaded { zxid, tree: tree.digest() });
         let Epochs { accepted, current, .. } = keeper.epochs();
         let (accepted, current, states) = (accepted.to_u32(), current.to_u32(), keeper.paths().generation);
-        let memory = Memory { accepted, current, zxid, states };
-        context.report(Report::Seen(Seen::Remembers { member: context.id(), memory }));
-        self.roles = Some(Roles::start(&self.setup, keeper, tree, &self.wants, now(context), context));
+        let memory = DurableState { accepted, current, zxid, states };
+        context.report(Report::Check(CheckEvent::Recovered { member: context.id(), memory }));
+        self.roles = Some(Roles::start(&self.setup, keeper, tree, &self.runtime, now(context), context));
         for port in [ELECTION_PORT, QUORUM_PORT, CLIENT_PORT] {
             context.listen(port);
         }
         context.timer(1, TICK_TOKEN);
-        context.timer(LOOK_PAUSE.as_micros() as Micros, LOOK_TOKEN);
+        context.timer(CHECK_INTERVAL.as_micros() as Micros, CLIENT_CHECK_TOKEN);
     }
 }
 
@@ -237,9 +237,9 @@ async fn open(disk: SimDisk, start: Start, salt: u64, segment_len: u64) -> Opene
     let log = LogOptions { record_len_max: RECORD_LEN_MAX, ..LogOptions::new("", salt) }.with_segment_len(segment_len);
     // Use a small part size, so that even short logs are read in several parts.
     let part_max_bytes = segment_len as usize / 64;
-    let recipe = Recipe { log, tree: TreeOptions::default(), seed: 7, threads: Threads::One, part_max_bytes };
+    let recipe = StoreOptions { log, tree: TreeOptions::default(), seed: 7, threads: LoadThreads::One, part_max_bytes };
     let places = DataPaths { log_base: base.clone(), base, generation: 0 };
-    let (keeper, tree, _) = Keeper::open(disk, places, recipe).await.map_err(|error| {
+    let (keeper, tree, _) = MemberStore::open(disk, places, recipe).await.map_err(|error| {
         let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
         format!("{error}{cause}")
     })?;

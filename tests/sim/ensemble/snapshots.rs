@@ -10,7 +10,7 @@ use server::replica::{Replica, snapshots};
 use support::random::Random;
 use tree::tree::Tree;
 
-use super::runtime::Wants;
+use super::runtime::SimRuntime;
 use crate::disk::SimDisk;
 
 /// The number of snapshots that are kept.
@@ -29,7 +29,7 @@ pub struct Snapshotter {
     /// The log, which is purged after a snapshot.
     pub log: Rc<LogPort>,
     /// The runtime, used for sleeping.
-    pub wants: Wants,
+    pub runtime: SimRuntime,
     /// Randomises the interval between snapshots.
     pub random: Random,
     /// The maximum number of transactions between two snapshots.
@@ -46,7 +46,7 @@ impl Snapshotter {
             let due = Rc::clone(&self.replica.borrow().snapshot_due);
             due.wait().await;
             while !self.write().await {
-                self.wants.sleep(SNAPSHOT_RETRY).await;
+                self.runtime.sleep(SNAPSHOT_RETRY).await;
             }
             self.purge().await;
         }

@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use bytes::Bytes;
 use server::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 
-use super::overheard::Overheard;
+use super::overheard::QuorumTap;
 use super::{ELECTION_PORT, Process, QUORUM_PORT, Report, node_of};
 use crate::network::NodeId;
 use crate::schedule::MILLI;
@@ -27,11 +27,11 @@ struct Socket {
     /// The number of bytes sent in this turn.
     sent: usize,
     /// The window is full, so `Drained` is reported only when the stream has drained.
-    is_stuffed: bool,
+    is_window_full: bool,
     /// The number of bytes delivered to the replica that it has not confirmed yet.
     untaken: usize,
     /// Present on a learner's connection to its leader.
-    overheard: Option<Overheard>,
+    tap: Option<QuorumTap>,
 }
 
 /// All connections of one member to the other members.
@@ -41,15 +41,15 @@ pub struct Sockets {
     by_stream: BTreeMap<StreamId, SocketId>,
     accepted: u64,
     /// The pending messages for the replica.
-    told: VecDeque<FromLink>,
+    events: VecDeque<FromLink>,
     /// The sockets that sent data in this turn.
     dirty: Vec<SocketId>,
 }
 
 impl Sockets {
     /// Takes the pending messages for the replica.
-    pub fn take_told(&mut self) -> VecDeque<FromLink> {
-        std::mem::take(&mut self.told)
+    pub fn take_events(&mut self) -> VecDeque<FromLink> {
+        std::mem::take(&mut self.events)
     }
 
     /// Returns whether `stream` is a connection to another member.
@@ -66,19 +66,19 @@ impl Sockets {
             ToLink::Hosts(_) => {}
             ToLink::Dial { socket, host, port, timeout_ms, .. } => {
                 let Some(node) = node_of(&host).filter(|&node| node != context.id()) else {
-                    return self.told.push_back(FromLink::Closed { socket, reason: "no such host".into() });
+                    return self.events.push_back(FromLink::Closed { socket, reason: "no such host".into() });
                 };
                 let stream = context.dial(node, port, u64::from(timeout_ms) * MILLI);
                 self.add(socket, stream, false);
                 if port == QUORUM_PORT {
                     let entry = self.by_socket.get_mut(&socket).expect("just added");
-                    entry.overheard = Some(Overheard::new(context.id()));
+                    entry.tap = Some(QuorumTap::new(context.id()));
                 }
             }
             ToLink::Send { socket, bytes } => {
                 let Some(entry) = self.by_socket.get_mut(&socket) else { return };
-                let promises = entry.overheard.as_mut().map(|overheard| overheard.hear_learner(&bytes));
-                promises.into_iter().flatten().for_each(|promise| context.report(Report::Seen(promise)));
+                let promises = entry.tap.as_mut().map(|overheard| overheard.on_learner_bytes(&bytes));
+                promises.into_iter().flatten().for_each(|promise| context.report(Report::Check(promise)));
                 if !entry.is_open {
                     return entry.waiting.extend_from_slice(&bytes);
                 }
@@ -111,17 +111,17 @@ impl Sockets {
                 continue;
             }
             if context.unsent_len(entry.stream) + sent > WINDOW {
-                entry.is_stuffed = true;
-            } else if !entry.is_stuffed {
-                self.told.push_back(FromLink::Drained(socket));
+                entry.is_window_full = true;
+            } else if !entry.is_window_full {
+                self.events.push_back(FromLink::Drained(socket));
             }
         }
-        !self.told.is_empty()
+        !self.events.is_empty()
     }
 
     fn add(&mut self, socket: SocketId, stream: StreamId, is_open: bool) {
         let entry =
-            Socket { stream, is_open, waiting: Vec::new(), sent: 0, is_stuffed: false, untaken: 0, overheard: None };
+            Socket { stream, is_open, waiting: Vec::new(), sent: 0, is_window_full: false, untaken: 0, tap: None };
         self.by_socket.insert(socket, entry);
         self.by_stream.insert(stream, socket);
     }
@@ -137,7 +137,7 @@ impl Sockets {
         let socket = SocketId::accepted(self.accepted);
         self.add(socket, stream, true);
         let from = SocketAddr::from((Ipv4Addr::new(10, 0, 0, from as u8), stream.0 as u16));
-        self.told.push_back(FromLink::Accepted { socket, member_port, from });
+        self.events.push_back(FromLink::Accepted { socket, member_port, from });
     }
 
     /// Handles a completed outgoing connection.
@@ -145,7 +145,7 @@ impl Sockets {
         let Some(socket) = self.by_stream.get(&stream).copied() else { return };
         let entry = self.by_socket.get_mut(&socket).expect("the two maps agree");
         entry.is_open = true;
-        self.told.push_back(FromLink::Opened(socket));
+        self.events.push_back(FromLink::Opened(socket));
         let waiting = std::mem::take(&mut entry.waiting);
         if !waiting.is_empty() {
             entry.sent += waiting.len();
@@ -159,23 +159,23 @@ impl Sockets {
         let Some(socket) = self.by_stream.get(&stream).copied() else { return };
         let entry = self.by_socket.get_mut(&socket).expect("the two maps agree");
         entry.untaken += bytes.len();
-        if let Some(overheard) = &mut entry.overheard {
-            overheard.hear_leader(&bytes);
+        if let Some(overheard) = &mut entry.tap {
+            overheard.on_leader_bytes(&bytes);
         }
-        self.told.push_back(FromLink::Bytes(socket, Bytes::from(bytes)));
+        self.events.push_back(FromLink::Bytes(socket, Bytes::from(bytes)));
     }
 
     /// Handles a stream whose backlog has drained.
     pub fn drained(&mut self, stream: StreamId) {
         let Some(socket) = self.by_stream.get(&stream).copied() else { return };
-        self.by_socket.get_mut(&socket).expect("the two maps agree").is_stuffed = false;
-        self.told.push_back(FromLink::Drained(socket));
+        self.by_socket.get_mut(&socket).expect("the two maps agree").is_window_full = false;
+        self.events.push_back(FromLink::Drained(socket));
     }
 
     /// Handles a closed stream.
     pub fn closed(&mut self, stream: StreamId, why: &str) {
         let Some(socket) = self.by_stream.remove(&stream) else { return };
         self.by_socket.remove(&socket);
-        self.told.push_back(FromLink::Closed { socket, reason: why.into() });
+        self.events.push_back(FromLink::Closed { socket, reason: why.into() });
     }
 }

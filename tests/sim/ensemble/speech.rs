@@ -12,7 +12,7 @@ use proto::record::{
 use tree::code::Code;
 
 use super::line;
-use crate::check::{Answer, Path, Write};
+use crate::check::{Answer, Path, WriteId};
 use crate::network::NodeId;
 
 /// The first path number used for sequential znodes.
@@ -20,7 +20,7 @@ const SEQUENTIAL: Path = 1000;
 
 /// An operation that a simulated client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ClientOp {
     /// Creates a znode, which is ephemeral if the flag is set.
     Create(Path, bool),
     /// Creates a sequential znode.
@@ -76,7 +76,7 @@ const LONG_WRITERS: u64 = 4;
 const TAILS_MAX: (usize, usize) = (200, 5_500);
 
 /// Returns the data for a write: its id, followed by padding whose length varies between writes.
-pub fn data(write: Write) -> Vec<u8> {
+pub fn data(write: WriteId) -> Vec<u8> {
     let mut data = write.session.to_be_bytes().to_vec();
     data.extend(write.xid.to_be_bytes());
     let tail_max = if write.session.is_multiple_of(LONG_WRITERS) { TAILS_MAX.1 } else { TAILS_MAX.0 };
@@ -86,15 +86,15 @@ pub fn data(write: Write) -> Vec<u8> {
 }
 
 /// Returns the write that produced `data`.
-pub fn write_of(data: &[u8]) -> Option<Write> {
+pub fn write_of(data: &[u8]) -> Option<WriteId> {
     let (session, rest) = data.split_first_chunk()?;
     let xid = rest.first_chunk()?;
-    let write = Write { session: u64::from_be_bytes(*session), xid: u32::from_be_bytes(*xid) };
+    let write = WriteId { session: u64::from_be_bytes(*session), xid: u32::from_be_bytes(*xid) };
     (self::data(write) == data).then_some(write)
 }
 
 /// Encodes an operation as a frame.
-pub fn ask(write: Write, wish: Wish) -> Vec<u8> {
+pub fn encode_request(write: WriteId, wish: ClientOp) -> Vec<u8> {
     let data = data(write);
     let create = |path: String, flags| {
         let acl = Some(vec![Acl::open()]);
@@ -108,24 +108,24 @@ pub fn ask(write: Write, wish: Wish) -> Vec<u8> {
         cur_config_id: -1,
     };
     let request = match wish {
-        Wish::Create(path, is_ephemeral) => Request::Create(create(name(path), i32::from(is_ephemeral))),
-        Wish::CreateNext { is_ephemeral } => Request::Create2(create("/s".to_owned(), 2 + i32::from(is_ephemeral))),
-        Wish::Set(path, version) => Request::SetData(set(path, version)),
-        Wish::SetBoth(one, other) => {
+        ClientOp::Create(path, is_ephemeral) => Request::Create(create(name(path), i32::from(is_ephemeral))),
+        ClientOp::CreateNext { is_ephemeral } => Request::Create2(create("/s".to_owned(), 2 + i32::from(is_ephemeral))),
+        ClientOp::Set(path, version) => Request::SetData(set(path, version)),
+        ClientOp::SetBoth(one, other) => {
             let ops = [one, other].map(|path| MultiOp::SetData(set(path, -1)));
             Request::Multi(MultiRequest { ops: ops.into() })
         }
-        Wish::Delete(path) => Request::Delete(DeleteRequest { path: Some(name(path).into()), version: -1 }),
-        Wish::Read(path, watch) => Request::GetData(GetDataRequest { path: Cow::Owned(name(path)), watch }),
-        Wish::Watch(path) => Request::Exists(ExistsRequest { path: Cow::Owned(name(path)), watch: true }),
-        Wish::Join { node, observes } => {
+        ClientOp::Delete(path) => Request::Delete(DeleteRequest { path: Some(name(path).into()), version: -1 }),
+        ClientOp::Read(path, watch) => Request::GetData(GetDataRequest { path: Cow::Owned(name(path)), watch }),
+        ClientOp::Watch(path) => Request::Exists(ExistsRequest { path: Cow::Owned(name(path)), watch: true }),
+        ClientOp::Join { node, observes } => {
             let role = if observes { "observer" } else { "participant" };
             Request::Reconfig(reconfig(Some(line(node, role)), None))
         }
-        Wish::Leave(node) => Request::Reconfig(reconfig(None, Some((node + 1).to_string()))),
-        Wish::Sync => Request::Sync(SyncRequest { path: Some("/".into()) }),
-        Wish::Close => Request::CloseSession,
-        Wish::Ping => Request::Ping,
+        ClientOp::Leave(node) => Request::Reconfig(reconfig(None, Some((node + 1).to_string()))),
+        ClientOp::Sync => Request::Sync(SyncRequest { path: Some("/".into()) }),
+        ClientOp::Close => Request::CloseSession,
+        ClientOp::Ping => Request::Ping,
     };
     let op = request.op();
     let xid = if op == OpCode::Ping { proto::record::xid::PING } else { write.xid as i32 };
@@ -139,33 +139,33 @@ pub fn ask(write: Write, wish: Wish) -> Vec<u8> {
 ///
 /// # Panics
 /// If the reply is not valid for the operation.
-pub fn understand(wish: Wish, err: i32, body: &[u8]) -> Answer {
+pub fn decode_reply(wish: ClientOp, err: i32, body: &[u8]) -> Answer {
     let is_missing = err == Code::NoNode.to_i32();
     match wish {
-        Wish::Read(..) if is_missing => return Answer::Value(None),
-        Wish::Watch(_) if is_missing => return Answer::Since(None),
-        Wish::Read(..) | Wish::Watch(_) | Wish::Sync => assert_eq!(err, 0, "{wish:?} cannot fail"),
+        ClientOp::Read(..) if is_missing => return Answer::Value(None),
+        ClientOp::Watch(_) if is_missing => return Answer::ModifiedAt(None),
+        ClientOp::Read(..) | ClientOp::Watch(_) | ClientOp::Sync => assert_eq!(err, 0, "{wish:?} cannot fail"),
         _ if err != 0 => return Answer::Refused,
         _ => {}
     }
     match wish {
-        Wish::Read(..) => {
+        ClientOp::Read(..) => {
             let found: GetDataResponse<'_> = record(body);
             return Answer::Value(write_of(found.data.expect("clients never write null")));
         }
-        Wish::Watch(_) => return Answer::Since(Some(record::<ExistsResponse>(body).stat.mzxid as u64)),
-        Wish::Sync => return Answer::Refused,
-        Wish::Create(path, _) => assert_eq!(record::<CreateResponse<'_>>(body).path, name(path)),
-        Wish::CreateNext { .. } => assert!(number(&record::<Create2Response<'_>>(body).path) >= Some(SEQUENTIAL)),
-        Wish::Set(..) => _ = record::<SetDataResponse>(body),
-        Wish::SetBoth(..) => {
+        ClientOp::Watch(_) => return Answer::ModifiedAt(Some(record::<ExistsResponse>(body).stat.mzxid as u64)),
+        ClientOp::Sync => return Answer::Refused,
+        ClientOp::Create(path, _) => assert_eq!(record::<CreateResponse<'_>>(body).path, name(path)),
+        ClientOp::CreateNext { .. } => assert!(number(&record::<Create2Response<'_>>(body).path) >= Some(SEQUENTIAL)),
+        ClientOp::Set(..) => _ = record::<SetDataResponse>(body),
+        ClientOp::SetBoth(..) => {
             let MultiResponse { results } = record(body);
             if results.iter().any(|result| matches!(result, MultiResult::Error(_))) {
                 return Answer::Refused;
             }
         }
-        Wish::Join { .. } | Wish::Leave(_) => _ = record::<GetDataResponse<'_>>(body),
-        Wish::Delete(_) | Wish::Close | Wish::Ping => {
+        ClientOp::Join { .. } | ClientOp::Leave(_) => _ = record::<GetDataResponse<'_>>(body),
+        ClientOp::Delete(_) | ClientOp::Close | ClientOp::Ping => {
             assert!(body.is_empty(), "the reply to {wish:?} must have an empty body")
         }
     }
@@ -210,12 +210,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_data_lead_back_to_where_they_came_from() {
+    fn paths_and_data_round_trip() {
         for path in [0, 7, 999, 1000, 1_000_000] {
             assert_eq!(number(&name(path)), Some(path));
         }
         assert_eq!(number("/zookeeper"), None);
-        let write = Write { session: 0x1234_5678_9abc, xid: 77 };
+        let write = WriteId { session: 0x1234_5678_9abc, xid: 77 };
         assert_eq!(write_of(&data(write)), Some(write));
         assert_eq!(write_of(&data(write)[..11]), None);
     }

@@ -2,16 +2,16 @@
 
 use super::trial::EnsembleTrial;
 use crate::faults::Profile;
-use crate::run::{Range, Trial, hunt};
+use crate::run::{Range, Trial, run_seeds};
 use crate::story::Detail;
 
 /// The number of seeds per profile. In a test build, all together take at most a minute on two CPUs.
 const SEEDS: u64 = 50;
 
 #[test]
-fn an_ensemble_keeps_its_promises_whatever_goes_wrong() {
+fn an_ensemble_keeps_its_guarantees_under_every_profile() {
     for profile in Profile::ALL {
-        let summary = hunt(&EnsembleTrial { profile }, &Range { first: 1, seeds: SEEDS, jobs: 2 });
+        let summary = run_seeds(&EnsembleTrial { profile }, &Range { first: 1, seeds: SEEDS, jobs: 2 });
         if let Some(failure) = summary.failure {
             panic!("{} seed {}: {}\n{}", profile.name(), failure.seed, failure.message, failure.plan);
         }
@@ -19,10 +19,10 @@ fn an_ensemble_keeps_its_promises_whatever_goes_wrong() {
 }
 
 #[test]
-fn a_seed_is_a_run() {
+fn a_seed_determines_the_run() {
     let trial = EnsembleTrial { profile: Profile::Chaos };
     for seed in 1..4 {
-        let play = |detail| trial.play(seed, trial.plan(seed), detail).story;
+        let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
         let (one, other) = (play(Detail::Nothing), play(Detail::Messages));
         assert_eq!((one.events(), one.fingerprint()), (other.events(), other.fingerprint()));
     }

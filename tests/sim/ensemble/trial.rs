@@ -10,19 +10,19 @@ use support::random::Random;
 use tree::tree::Tree;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
-use zab::settings::Limits;
+use zab::settings::ZabLimits;
 
-use super::judge::Chronicle;
-use super::lineage::Lineage;
+use super::judge::EnsembleChecker;
+use super::lineage::LineageChecker;
 use super::operator::Operator;
 use super::{Process, Setup, line, lines, speech};
-use crate::check::{Path, Seen, Session};
-use crate::faults::{Crash, Fault, Plan, Planned, Profile, Shape, When};
-use crate::network::{NodeId, Quality};
+use crate::check::{CheckEvent, Path, Session};
+use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
+use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::story::Detail;
-use crate::world::{Frame, World};
+use crate::world::{World, WorldConfig};
 
 /// The duration of the fault phase: the minimum and the random spread.
 const SPAN: (Micros, Micros) = (1500 * MILLI, 4500 * MILLI);
@@ -43,7 +43,7 @@ pub struct EnsembleTrial {
 }
 
 /// The parameters of a run, derived from its seed.
-pub struct Draw {
+pub struct RunParams {
     /// The configuration shared by all nodes.
     pub setup: Setup,
     nodes: usize,
@@ -54,12 +54,12 @@ pub struct Draw {
     /// The duration of the fault phase.
     pub span: Micros,
     /// The quality of the network.
-    pub quality: Quality,
+    pub quality: NetworkQuality,
 }
 
 impl EnsembleTrial {
     /// Draws the parameters of a run.
-    pub fn draw(&self, random: &mut Random) -> Draw {
+    pub fn draw(&self, random: &mut Random) -> RunParams {
         let is_dynamic = self.profile == Profile::Members;
         let wipes = self.profile == Profile::Wipes;
         let voters = random.pick(match self.profile {
@@ -78,7 +78,7 @@ impl EnsembleTrial {
         let servers = members + joiners;
         let clients = 2 + random.below(3);
         let may_have_groups = !is_dynamic && !wipes && voters >= 3;
-        let text = text(random, voters, members, may_have_groups);
+        let text = config_text(random, voters, members, may_have_groups);
         let config = Arc::new(EnsembleConfig::parse(&text).expect("the generated configuration is valid"));
         let operator = is_dynamic.then(|| Rc::new(RefCell::new(Operator::new(servers, Arc::clone(&config)))));
         let mut limits = limits(random);
@@ -100,24 +100,40 @@ impl EnsembleTrial {
             segment_len,
             outstanding_limit: random.pick(&[1000, 1000, 20, 3]),
             snapshot_every: random.pick(&[20, 60, 200, 1000]),
-            think: random.pick(&[20, 60, 60, 150]) * MILLI,
-            restless: random.pick(if self.profile == Profile::Elections { &[1, 4, 8, 15] } else { &[0, 0, 1, 4] }),
+            think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
+            reconnect_percent: random.pick(if self.profile == Profile::Elections {
+                &[1, 4, 8, 15]
+            } else {
+                &[0, 0, 1, 4]
+            }),
             paths: random.pick(&[3, 8, 20]),
             usage: None,
             first_counter: if random.chance(25) { ROLL_OVER_AT - 1 - random.below(300) as u32 } else { 0 },
         };
         let (least, spread) = if wipes { SPAN_OF_WIPES } else { SPAN };
         let span = least + random.bits() % spread;
-        let quality = if self.profile != Profile::Calm && random.chance(25) { Quality::ROUGH } else { Quality::LOCAL };
-        Draw { setup, nodes: servers + clients, observers, joiners, has_groups: text.contains("group"), span, quality }
+        let quality = if self.profile != Profile::Calm && random.chance(25) {
+            NetworkQuality::ROUGH
+        } else {
+            NetworkQuality::LOCAL
+        };
+        RunParams {
+            setup,
+            nodes: servers + clients,
+            observers,
+            joiners,
+            has_groups: text.contains("group"),
+            span,
+            quality,
+        }
     }
 }
 
 /// Returns short timeouts, so that a run has many terms. Some runs let a leader sync only one learner at a time, so
 /// that observers must retry.
-fn limits(random: &mut Random) -> Limits {
+fn limits(random: &mut Random) -> ZabLimits {
     let is_narrow = random.chance(25);
-    Limits {
+    ZabLimits {
         tick_ms: 200,
         init_ms: 2000,
         sync_ms: 1000,
@@ -128,12 +144,12 @@ fn limits(random: &mut Random) -> Limits {
         snap_syncs_max: if is_narrow { 1 } else { 10 },
         diff_syncs_max: if is_narrow { 1 } else { 100 },
         observer_reconnect_ms: random.pick(&[0, 0, 100]),
-        ..Limits::default()
+        ..ZabLimits::default()
     }
 }
 
 /// Returns the text of an ensemble configuration. Most use majority quorums, and some use groups.
-fn text(random: &mut Random, voters: usize, members: usize, may_have_groups: bool) -> String {
+fn config_text(random: &mut Random, voters: usize, members: usize, may_have_groups: bool) -> String {
     let mut text = String::new();
     for node in 0..members {
         text += &line(node, if node < voters { "participant" } else { "observer" });
@@ -154,17 +170,17 @@ fn text(random: &mut Random, voters: usize, members: usize, may_have_groups: boo
 }
 
 /// Delays the servers that are not members yet, so that they start without data while the others are running.
-fn delay_joiners(random: &mut Random, plan: &mut Plan, draw: &Draw) {
+fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     let servers = draw.setup.servers;
     for node in servers - draw.joiners..servers {
         let end = 1 + random.bits() % draw.span;
-        let fault = Fault::Crash { node, how: Crash::Wiped, when: When::Now };
-        plan.faults.push(Planned { begin: 0, end, fault });
+        let fault = Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now };
+        plan.faults.push(PlannedFault { begin: 0, end, fault });
     }
 }
 
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
-fn wipe(random: &mut Random, plan: &mut Plan, draw: &Draw) {
+fn wipe(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     let servers = draw.setup.servers;
     let is_voter = draw.observers == 0 || random.chance(60);
     // With weights, one member alone may be a quorum.
@@ -174,13 +190,17 @@ fn wipe(random: &mut Random, plan: &mut Plan, draw: &Draw) {
     let node = if is_voter { random.below(servers - draw.observers) } else { servers - 1 };
     let begin = plan.quiet_from + 4 * SECOND;
     let end = begin + 1500 * MILLI;
-    plan.faults.push(Planned { begin, end, fault: Fault::Crash { node, how: Crash::Wiped, when: When::Now } });
+    plan.faults.push(PlannedFault {
+        begin,
+        end,
+        fault: Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now },
+    });
     plan.quiet_from = end;
 }
 
 /// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
 /// depends on an observer.
-fn replace_observers(random: &mut Random, plan: &mut Plan, draw: &Draw) {
+fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     let servers = draw.setup.servers;
     for node in servers - draw.observers..servers {
         // Start late enough that the leader must send a snapshot instead of its log.
@@ -188,23 +208,23 @@ fn replace_observers(random: &mut Random, plan: &mut Plan, draw: &Draw) {
         while begin + SECOND < draw.span {
             let mut crash = |after, len, how, when| {
                 let (begin, fault) = (begin + after, Fault::Crash { node, how, when });
-                plan.faults.push(Planned { begin, end: begin + len, fault });
+                plan.faults.push(PlannedFault { begin, end: begin + len, fault });
             };
-            crash(0, 10 * MILLI, Crash::Wiped, When::Now);
-            crash(20 * MILLI, 500 * MILLI, Crash::Power, When::Aimed(random.below(40) as u64));
+            crash(0, 10 * MILLI, Crash::Wiped, CrashPoint::Now);
+            crash(20 * MILLI, 500 * MILLI, Crash::Power, CrashPoint::Aimed(random.below(40) as u64));
             begin += 600 * MILLI + random.bits() % SECOND;
         }
     }
 }
 
 impl Trial for EnsembleTrial {
-    fn plan(&self, seed: u64) -> Plan {
+    fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
         let draw = self.draw(&mut random);
         let servers = draw.setup.servers;
         let wipes_max = if self.profile == Profile::Wipes { servers } else { 0 };
-        let shape = Shape { servers, nodes: draw.nodes, span: draw.span, faults_max: 12, wipes_max };
-        let mut plan = Plan::draw(&mut random, self.profile, &shape);
+        let shape = PlanLimits { servers, nodes: draw.nodes, span: draw.span, faults_max: 12, wipes_max };
+        let mut plan = FaultPlan::draw(&mut random, self.profile, &shape);
         if self.profile == Profile::Elections {
             replace_observers(&mut random, &mut plan, &draw);
         }
@@ -216,35 +236,35 @@ impl Trial for EnsembleTrial {
         plan
     }
 
-    fn play(&self, seed: u64, plan: Plan, detail: Detail) -> Outcome {
-        lines::watch();
-        let Draw { setup, nodes, quality, .. } = self.draw(&mut Random::new(seed));
+    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        lines::fail_on_protocol_violation();
+        let RunParams { setup, nodes, quality, .. } = self.draw(&mut Random::new(seed));
         let servers = setup.servers;
         if self.profile == Profile::Wipes {
-            let mut world = World::<Process>::new(Frame { seed, setup, nodes, quality, plan, detail });
-            let verdict = world.run(&mut Lineage::new(servers), BOUND);
-            return Outcome { verdict, story: world.into_story() };
+            let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
+            let verdict = world.run(&mut LineageChecker::new(servers), BOUND);
+            return Outcome { result: verdict, trace: world.into_trace() };
         }
-        let mut judge = Chronicle::new(servers, nodes, plan.quiet_from);
-        let mut world = World::<Process>::new(Frame { seed, setup, nodes, quality, plan, detail });
+        let mut judge = EnsembleChecker::new(servers, nodes, plan.quiet_from);
+        let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
         let verdict = world.run(&mut judge, BOUND);
         let verdict = verdict.and_then(|()| judge.check_leadership(LEADER_BOUND));
         let verdict = verdict.and_then(|()| check_end(&world, &mut judge, servers));
-        Outcome { verdict, story: world.into_story() }
+        Outcome { result: verdict, trace: world.into_trace() }
     }
 }
 
 /// Checks at the end of a run that all members have the same state, and that it matches the history.
-fn check_end(world: &World<Process>, judge: &mut Chronicle, servers: usize) -> Result<(), String> {
+fn check_end(world: &World<Process>, judge: &mut EnsembleChecker, servers: usize) -> Result<(), String> {
     let mut first = None;
     for node in 0..servers {
         let server = world.node(node).and_then(Process::server).ok_or("a server is not running at the end")?;
-        let held = server.look(|tree, _| {
+        let held = server.inspect(|tree, _| {
             tree.check();
-            hold(node, tree)
+            tree_contents(node, tree)
         });
         let (inventory, znodes) = held.ok_or("a server has no tree at the end")?;
-        judge.checks().see(world.now(), inventory)?;
+        judge.checks().observe(world.now(), inventory)?;
         let znodes_first = first.get_or_insert_with(|| znodes.clone());
         if *znodes_first != znodes {
             return Err(format!("identical trees: n0 has {znodes_first:?}, but n{node} has {znodes:?}"));
@@ -254,7 +274,7 @@ fn check_end(world: &World<Process>, judge: &mut Chronicle, servers: usize) -> R
 }
 
 /// Returns a tree's contents: its sessions and ephemerals for the checks, and every znode as text.
-fn hold(member: NodeId, tree: &Tree) -> (Seen, BTreeMap<String, String>) {
+fn tree_contents(member: NodeId, tree: &Tree) -> (CheckEvent, BTreeMap<String, String>) {
     let mut sessions: Vec<Session> = tree.sessions().map(|(session, _)| session.to_i64() as u64).collect();
     sessions.sort_unstable();
     let mut ephemerals: Vec<(Path, Session)> = Vec::new();
@@ -273,5 +293,5 @@ fn hold(member: NodeId, tree: &Tree) -> (Seen, BTreeMap<String, String>) {
         let stat = (path != "/zookeeper/config").then(|| node.stat());
         znodes.insert(path, format!("{stat:?} {data:x?} {:?}", node.acl()));
     }
-    (Seen::Inventory { member, zxid: tree.last_zxid().to_u64(), sessions, ephemerals }, znodes)
+    (CheckEvent::Inventory { member, zxid: tree.last_zxid().to_u64(), sessions, ephemerals }, znodes)
 }

@@ -13,7 +13,7 @@ mod tests;
 pub mod trial;
 pub mod user;
 
-use client::flaw::Flaw;
+use client::flaw::InjectedClientBug;
 
 /// The root path of the recipes' znodes.
 pub const ROOT: &str = "/r";
@@ -50,36 +50,36 @@ impl Recipe {
     ];
 
     /// Returns how many clients may be in the critical section at the same time.
-    pub fn at_once(self) -> usize {
+    pub fn holders_max(self) -> usize {
         if self == Recipe::Semaphore { 2 } else { 1 }
     }
 }
 
 /// A deliberately injected bug, which the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum ClientBug {
     /// A bug in the client session.
-    Session(Flaw),
+    Session(InjectedClientBug),
     /// The protected resource accepts writes without checking their fencing token.
     NoFencing,
 }
 
 /// The configuration shared by all recipe clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Usage {
+pub struct RecipeSetup {
     /// The recipe to use.
     pub recipe: Recipe,
     /// The number of clients.
     pub users: usize,
     /// The injected bug, if any.
-    pub mistake: Option<Mistake>,
+    pub mistake: Option<ClientBug>,
 }
 
 /// An event that a recipe client reports. `of` is a fencing token, or the id of an item or message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Use {
+pub enum RecipeEvent {
     /// The client is in the critical section.
-    Acts {
+    InCriticalSection {
         /// The fencing token of its lock or lease.
         of: i64,
     },
@@ -91,12 +91,12 @@ pub enum Use {
         is_sure: bool,
     },
     /// The client starts an increment, push or publish.
-    Puts {
+    PutStarted {
         /// The id of the operation.
         of: i64,
     },
     /// The increment, push or publish succeeded, exactly once.
-    Put {
+    PutDone {
         /// The id of the operation.
         of: i64,
         /// For a counter, the resulting value. Otherwise 0.
@@ -110,7 +110,7 @@ pub enum Use {
         by: i64,
     },
     /// The client tried to complete an item, and the outcome is unknown.
-    Perhaps {
+    MaybeDone {
         /// The item.
         of: i64,
     },
@@ -127,11 +127,11 @@ pub enum Use {
         of: i64,
     },
     /// The client arrives at the barrier.
-    Comes,
+    Arrives,
     /// The client passes the barrier.
     Enters,
     /// The client leaves the barrier.
-    Goes,
+    Leaves,
     /// The client has completed enough rounds after the last fault.
     Finished,
 }

@@ -2,13 +2,13 @@
 
 use support::random::Random;
 
-use super::{Crash, Fault, Plan, Planned, Profile, When, relay, wipes};
+use super::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, relay, wipes};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
 /// The limits within which a plan is generated.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct PlanLimits {
     /// The number of servers, which are the first nodes and have data on disk. Most faults target them.
     pub servers: usize,
     /// The total number of nodes.
@@ -66,9 +66,9 @@ fn weights(profile: Profile) -> [u32; 12] {
     }
 }
 
-impl Plan {
+impl FaultPlan {
     /// Generates a random plan for `profile`.
-    pub fn draw(random: &mut Random, profile: Profile, shape: &Shape) -> Self {
+    pub fn draw(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
         if matches!(profile, Profile::Elections | Profile::Wipes) {
             let draw = if profile == Profile::Wipes { wipes::draw } else { relay::draw };
             let mut faults = draw(random, shape);
@@ -96,20 +96,20 @@ impl Plan {
                     _ => {}
                 }
             }
-            faults.push(Planned { begin, end, fault });
+            faults.push(PlannedFault { begin, end, fault });
         }
         faults.sort_by_key(|planned| planned.begin);
         Self { faults, quiet_from: shape.span }
     }
 }
 
-fn draw(random: &mut Random, kind: Kind, shape: &Shape, wipes: &mut usize) -> Fault {
+fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) -> Fault {
     let server = random.below(shape.servers);
     // Clients also crash and pause, but less often, because that only affects their own state.
     let anyone = if random.chance(15) { random.below(shape.nodes) } else { server };
     match kind {
         Kind::Crash if anyone < shape.servers => crash(random, anyone, wipes),
-        Kind::Crash => Fault::Crash { node: anyone, how: Crash::Process, when: When::Now },
+        Kind::Crash => Fault::Crash { node: anyone, how: Crash::Process, when: CrashPoint::Now },
         Kind::Pause => Fault::Pause { node: anyone },
         Kind::OneWay => {
             let (from, to) = sets(random, shape.nodes);
@@ -154,26 +154,26 @@ fn crash(random: &mut Random, node: NodeId, wipes: &mut usize) -> Fault {
         _ => Crash::Process,
     };
     let when = match random.below(4) {
-        0 => When::Now,
-        1 => When::MidTurn(random.below(4)),
-        _ => When::AtOperation(1 + random.below(12) as u64),
+        0 => CrashPoint::Now,
+        1 => CrashPoint::MidTurn(random.below(4)),
+        _ => CrashPoint::AtOperation(1 + random.below(12) as u64),
     };
     Fault::Crash { node, how, when }
 }
 
 /// Plans a simultaneous power failure for a random subset of the servers.
-fn outage(random: &mut Random, shape: &Shape, begin: Micros, end: Micros) -> Vec<Planned> {
+fn outage(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros) -> Vec<PlannedFault> {
     let hit: Vec<NodeId> = (0..shape.servers).filter(|_| random.chance(50)).collect();
-    let fault = |node| Fault::Crash { node, how: Crash::Power, when: When::Now };
-    hit.into_iter().map(|node| Planned { begin, end, fault: fault(node) }).collect()
+    let fault = |node| Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
+    hit.into_iter().map(|node| PlannedFault { begin, end, fault: fault(node) }).collect()
 }
 
 /// Plans a crash loop, in which a process is killed repeatedly, soon after each start.
-fn crash_loop(random: &mut Random, shape: &Shape, node: NodeId, from: Micros) -> Vec<Planned> {
+fn crash_loop(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Vec<PlannedFault> {
     let period = shape.span / 80 + random.bits() % (shape.span / 10);
     let begins = (0..2 + random.below(6) as u64).map(|round| from + period * round);
-    let fault = Fault::Crash { node, how: Crash::Process, when: When::Now };
-    let planned = |begin| Planned { begin, end: begin + 1 + period / 8, fault: fault.clone() };
+    let fault = Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now };
+    let planned = |begin| PlannedFault { begin, end: begin + 1 + period / 8, fault: fault.clone() };
     begins.map(planned).filter(|planned| planned.end <= shape.span).collect()
 }
 
@@ -204,16 +204,16 @@ mod tests {
     use super::*;
     use crate::schedule::SECOND;
 
-    const SHAPE: Shape = Shape { servers: 5, nodes: 8, span: 10 * SECOND, faults_max: 12, wipes_max: 1 };
+    const SHAPE: PlanLimits = PlanLimits { servers: 5, nodes: 8, span: 10 * SECOND, faults_max: 12, wipes_max: 1 };
 
     #[test]
-    fn every_fault_is_over_when_all_is_quiet() {
+    fn every_fault_ends_by_quiet_from() {
         for profile in Profile::ALL {
             for seed in 0..200 {
-                let plan = Plan::draw(&mut Random::new(seed), profile, &SHAPE);
-                assert_eq!(plan, Plan::draw(&mut Random::new(seed), profile, &SHAPE));
+                let plan = FaultPlan::draw(&mut Random::new(seed), profile, &SHAPE);
+                assert_eq!(plan, FaultPlan::draw(&mut Random::new(seed), profile, &SHAPE));
                 assert_eq!(plan.faults.is_empty(), profile == Profile::Calm);
-                let wiped = |planned: &&Planned| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. });
+                let wiped = |planned: &&PlannedFault| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. });
                 assert!(plan.faults.iter().filter(wiped).count() <= 1);
                 for planned in &plan.faults {
                     assert!(planned.begin < planned.end && planned.end <= plan.quiet_from, "{planned}");

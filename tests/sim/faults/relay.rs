@@ -7,7 +7,7 @@
 
 use support::random::Random;
 
-use super::{Crash, Fault, Planned, Shape, When};
+use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
@@ -18,7 +18,7 @@ const ROUND: (Micros, Micros) = (150 * MILLI, 700 * MILLI);
 const OPERATIONS: usize = 10;
 
 /// Generates the faults of all rounds.
-pub(super) fn draw(random: &mut Random, shape: &Shape) -> Vec<Planned> {
+pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
     let mut begin = random.bits() % ROUND.1;
     while begin < shape.span {
@@ -31,21 +31,21 @@ pub(super) fn draw(random: &mut Random, shape: &Shape) -> Vec<Planned> {
     faults
 }
 
-fn round(random: &mut Random, shape: &Shape, begin: Micros, end: Micros, faults: &mut Vec<Planned>) {
+fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, faults: &mut Vec<PlannedFault>) {
     let mut members: Vec<NodeId> = (0..shape.servers).collect();
     for place in (1..members.len()).rev() {
         members.swap(place, random.below(place + 1));
     }
     let absent_len = (members.len() - 1) / 2;
     let (absent, present) = members.split_at(if random.chance(80) { absent_len } else { 0 });
-    let mut plan = |begin, end, fault| faults.push(Planned { begin, end, fault });
+    let mut plan = |begin, end, fault| faults.push(PlannedFault { begin, end, fault });
     let set = |members: &[NodeId]| members.iter().fold(0, |set: NodeSet, member| set | 1 << member);
     match random.below(4) {
         _ if absent.is_empty() => {}
         0 | 1 => plan(begin, end, Fault::Partition { one: set(present), other: set(absent) }),
         2 => absent.iter().for_each(|&node| plan(begin, end, Fault::Pause { node })),
         _ => {
-            let fault = |node| Fault::Crash { node, how: Crash::Power, when: When::Now };
+            let fault = |node| Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
             absent.iter().for_each(|&node| plan(begin, end, fault(node)));
         }
     }
@@ -53,7 +53,7 @@ fn round(random: &mut Random, shape: &Shape, begin: Micros, end: Micros, faults:
     for &node in present {
         if random.chance(40) {
             let how = if random.chance(70) { Crash::Power } else { Crash::Process };
-            let fault = Fault::Crash { node, how, when: When::Aimed(random.below(OPERATIONS) as u64) };
+            let fault = Fault::Crash { node, how, when: CrashPoint::Aimed(random.below(OPERATIONS) as u64) };
             let from = begin + random.bits() % (len / 2);
             plan(from, (from + len / 4 + random.bits() % len).min(shape.span), fault);
         }

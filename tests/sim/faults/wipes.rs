@@ -3,7 +3,7 @@
 
 use support::random::Random;
 
-use super::{Crash, Fault, Planned, Shape, When};
+use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 
@@ -11,7 +11,7 @@ use crate::schedule::{MILLI, Micros};
 const TOGETHER: Micros = 150 * MILLI;
 
 /// Generates one outage, which follows an initial period without faults.
-pub(super) fn draw(random: &mut Random, shape: &Shape) -> Vec<Planned> {
+pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
     let mut members: Vec<NodeId> = (0..shape.servers).collect();
     for place in (1..members.len()).rev() {
         members.swap(place, random.below(place + 1));
@@ -28,7 +28,7 @@ pub(super) fn draw(random: &mut Random, shape: &Shape) -> Vec<Planned> {
             _ => random.bits() % (shape.span / 2),
         };
         let end = (begin + 10 * MILLI + away).min(shape.span);
-        Planned { begin, end, fault: Fault::Crash { node, how, when: When::Now } }
+        PlannedFault { begin, end, fault: Fault::Crash { node, how, when: CrashPoint::Now } }
     };
     members.into_iter().enumerate().map(planned).collect()
 }

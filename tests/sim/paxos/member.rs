@@ -11,9 +11,9 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use storage::disk::{BLOCK, Disk, DiskFile, Open, Strategy, Wait};
+use storage::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, Wait};
 
-use super::quorum::Rule;
+use super::quorum::QuorumRule;
 use super::{Action, Bug, Member, Message, Paxos, Record, Value, register};
 use crate::disk::SimFile;
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -26,7 +26,7 @@ pub struct Setup {
     /// The number of members.
     pub members: usize,
     /// The quorum rule.
-    pub rule: Rule,
+    pub rule: QuorumRule,
     /// The injected bug.
     pub bug: Bug,
     /// How long a member keeps proposing even after it has learned a value, to test that the decision never changes.
@@ -79,10 +79,10 @@ impl Process {
                 let dir = Path::new(register::DIR);
                 disk.create_dir(dir).await?;
                 let path = Path::new(register::FILE);
-                match disk.open(path, Open::Existing, Strategy::Buffered).await {
+                match disk.open(path, OpenMode::Existing, Strategy::Buffered).await {
                     Ok(file) => Ok(file),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                        let file = disk.open(path, Open::Fresh, Strategy::Buffered).await?;
+                        let file = disk.open(path, OpenMode::Fresh, Strategy::Buffered).await?;
                         // The directory entry must be durable before anything depends on the file's contents.
                         disk.sync_dir(dir).await?;
                         Ok(file)

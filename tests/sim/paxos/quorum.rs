@@ -6,7 +6,7 @@ use super::Member;
 
 /// A rule that defines which sets of members are quorums.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum QuorumRule {
     /// Any set of at least this many members.
     AtLeast(usize),
     /// Weighted groups: more than half of the groups, each with more than half of its weight. A member with weight zero
@@ -14,7 +14,7 @@ pub enum Rule {
     Groups(Vec<Vec<(Member, u64)>>),
 }
 
-impl Rule {
+impl QuorumRule {
     /// Returns the majority rule for `members` members.
     pub fn majority(members: usize) -> Self {
         Self::AtLeast(members / 2 + 1)
@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn groups_are_won_by_weight_and_counted_by_number() {
-        let rule = Rule::Groups(vec![vec![(0, 1), (1, 1), (2, 1)], vec![(3, 3), (4, 1)], vec![(5, 1)], vec![(6, 0)]]);
+        let rule =
+            QuorumRule::Groups(vec![vec![(0, 1), (1, 1), (2, 1)], vec![(3, 3), (4, 1)], vec![(5, 1)], vec![(6, 0)]]);
         let is_quorum = |members: &[Member]| rule.is_quorum(&members.iter().copied().collect());
         assert!(is_quorum(&[0, 1, 3]) && is_quorum(&[3, 5]));
         assert!(!is_quorum(&[0, 3, 4]) && !is_quorum(&[0, 1, 2, 4, 6]));
@@ -54,8 +55,8 @@ mod tests {
     #[test]
     fn two_quorums_share_a_member() {
         let rules = [
-            Rule::majority(7),
-            Rule::Groups(vec![vec![(0, 2), (1, 1)], vec![(2, 1), (3, 1), (4, 1)], vec![(5, 1), (6, 0)]]),
+            QuorumRule::majority(7),
+            QuorumRule::Groups(vec![vec![(0, 2), (1, 1)], vec![(2, 1), (3, 1), (4, 1)], vec![(5, 1), (6, 0)]]),
         ];
         for rule in rules {
             let sets = (0_u32..128).map(|bits| (0..7).filter(|member| bits & (1 << member) != 0).collect());

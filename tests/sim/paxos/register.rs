@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_what_is_torn_is_not() {
+    fn records_round_trip_and_torn_slots_are_rejected() {
         let ballot = Ballot { round: 3, member: 1 };
         let record = Record { round: 4, promised: ballot, accepted: Some((ballot, 99)) };
         let mut block = vec![0xA5; BLOCK];

@@ -3,14 +3,14 @@
 use super::trial::PaxosTrial;
 use super::*;
 use crate::faults::Profile;
-use crate::run::{Range, Trial, hunt};
+use crate::run::{Range, Trial, run_seeds};
 use crate::story::Detail;
 
 #[test]
-fn members_agree_whatever_goes_wrong() {
+fn members_agree_under_every_profile() {
     for profile in Profile::ALL {
         let trial = PaxosTrial { profile, bug: Bug::None };
-        let summary = hunt(&trial, &Range { first: 1, seeds: 60, jobs: 2 });
+        let summary = run_seeds(&trial, &Range { first: 1, seeds: 60, jobs: 2 });
         if let Some(failure) = summary.failure {
             panic!("{} seed {}: {}\n{}", profile.name(), failure.seed, failure.message, failure.plan);
         }
@@ -22,7 +22,7 @@ fn a_run_is_the_same_every_time() {
     for profile in Profile::ALL {
         let trial = PaxosTrial { profile, bug: Bug::None };
         for seed in 1..20 {
-            let play = |detail| trial.play(seed, trial.plan(seed), detail).story;
+            let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
             let (silent, told) = (play(Detail::Nothing), play(Detail::Messages));
             assert_eq!(silent.fingerprint(), told.fingerprint(), "{} {seed}", profile.name());
             assert_eq!(silent.events(), told.events());
@@ -57,7 +57,7 @@ fn every_bug_is_found() {
     let mut missed = Vec::new();
     for (bug, seeds) in FOUND_WITHIN {
         let trial = PaxosTrial { profile: Profile::Crashes, bug };
-        let summary = hunt(&trial, &Range { first: 1, seeds, jobs: 2 });
+        let summary = run_seeds(&trial, &Range { first: 1, seeds, jobs: 2 });
         match summary.failure {
             Some(failure) => {
                 let (seed, count) = (failure.seed, failure.plan.faults.len());

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use support::random::Random;
 
 use super::member::{Process, Report, Setup};
-use super::quorum::Rule;
+use super::quorum::QuorumRule;
 use super::{Bug, Member, Value};
-use crate::faults::{Crash, Fault, Plan, Planned, Profile, Shape, When};
-use crate::network::{NodeId, Quality};
+use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
+use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::story::Detail;
-use crate::world::{Frame, Judge, World};
+use crate::world::{Checker, World, WorldConfig};
 
 /// The minimum duration of the fault phase. A decision takes about 10 ms, and only faults around that time matter.
 const SPAN_MIN: Micros = 30 * MILLI;
@@ -37,9 +37,9 @@ impl PaxosTrial {
     fn setup(&self, random: &mut Random) -> Setup {
         let members = random.pick(&[3, 4, 4, 4, 5, 5, 6, 7]);
         let rule = match random.below(10) {
-            _ if self.bug == Bug::MinorityQuorum => Rule::AtLeast(members / 2),
-            0..3 => Rule::majority(members),
-            3..8 => three(members),
+            _ if self.bug == Bug::MinorityQuorum => QuorumRule::AtLeast(members / 2),
+            0..3 => QuorumRule::majority(members),
+            3..8 => three_voters(members),
             _ => groups(random, members),
         };
         let span = SPAN_MIN << random.below(SPAN_DOUBLINGS);
@@ -51,10 +51,10 @@ impl PaxosTrial {
 impl PaxosTrial {
     /// Draws extra faults that last for the whole fault phase. Only the first decision matters, and these faults make
     /// it take many attempts, whose messages, writes and crashes overlap.
-    fn weather(&self, random: &mut Random, members: usize, span: Micros, eager: usize) -> Vec<Planned> {
+    fn background_faults(&self, random: &mut Random, members: usize, span: Micros, eager: usize) -> Vec<PlannedFault> {
         let mut faults = Vec::new();
         if self.profile != Profile::Calm && random.chance(50) {
-            faults.push(Planned { begin: 0, end: span, fault: Fault::Loss { percent: 20 + random.below(30) } });
+            faults.push(PlannedFault { begin: 0, end: span, fault: Fault::Loss { percent: 20 + random.below(30) } });
         }
         if !matches!(self.profile, Profile::Crashes | Profile::Chaos) {
             return faults;
@@ -63,12 +63,12 @@ impl PaxosTrial {
             if random.chance(30) {
                 // Make the disk about as slow as the network.
                 let fault = Fault::SlowDisk { node, times: 8 << random.below(5) };
-                faults.push(Planned { begin: 0, end: span, fault });
+                faults.push(PlannedFault { begin: 0, end: span, fault });
             }
         }
         if eager == 1 && random.chance(50) {
             // Crash the only proposer repeatedly.
-            let fault = Fault::Crash { node: members - 1, how: Crash::Process, when: When::Now };
+            let fault = Fault::Crash { node: members - 1, how: Crash::Process, when: CrashPoint::Now };
             let mut begin = 0;
             loop {
                 begin += 2 * MILLI + random.bits() % ((2 * MILLI) << random.below(6));
@@ -76,7 +76,7 @@ impl PaxosTrial {
                 if end > span {
                     break;
                 }
-                faults.push(Planned { begin, end, fault: fault.clone() });
+                faults.push(PlannedFault { begin, end, fault: fault.clone() });
             }
         }
         faults
@@ -85,12 +85,12 @@ impl PaxosTrial {
 
 /// Returns a rule in which only the first three members vote. The others only propose, and without a local acceptor
 /// they are much less likely to hide a bug by luck.
-fn three(members: usize) -> Rule {
-    Rule::Groups(vec![(0..members).map(|member| (member as Member, u64::from(member < 3))).collect()])
+fn three_voters(members: usize) -> QuorumRule {
+    QuorumRule::Groups(vec![(0..members).map(|member| (member as Member, u64::from(member < 3))).collect()])
 }
 
 /// Draws up to three groups, with a weight of up to three for each member.
-fn groups(random: &mut Random, members: usize) -> Rule {
+fn groups(random: &mut Random, members: usize) -> QuorumRule {
     let mut groups = vec![Vec::new(); 1 + random.below(3)];
     // The first member always has a positive weight, so that a quorum exists.
     groups[0].push((0, 1 + random.below(3) as u64));
@@ -98,32 +98,32 @@ fn groups(random: &mut Random, members: usize) -> Rule {
         let group = random.below(groups.len());
         groups[group].push((member as Member, random.below(4) as u64));
     }
-    Rule::Groups(groups)
+    QuorumRule::Groups(groups)
 }
 
 impl Trial for PaxosTrial {
-    fn plan(&self, seed: u64) -> Plan {
+    fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
         let Setup { members, stubborn_for: span, eager, .. } = self.setup(&mut random);
-        let shape = Shape { servers: members, nodes: members, span, faults_max: 16, wipes_max: 0 };
-        let mut plan = Plan::draw(&mut random, self.profile, &shape);
-        plan.faults.extend(self.weather(&mut random, members, span, eager));
+        let shape = PlanLimits { servers: members, nodes: members, span, faults_max: 16, wipes_max: 0 };
+        let mut plan = FaultPlan::draw(&mut random, self.profile, &shape);
+        plan.faults.extend(self.background_faults(&mut random, members, span, eager));
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
     }
 
-    fn play(&self, seed: u64, plan: Plan, detail: Detail) -> Outcome {
+    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         let setup = self.setup(&mut Random::new(seed));
         let mut judge = Agreement { proposed: BTreeSet::new(), decided: None, learned: vec![false; setup.members] };
         let quality = match self.profile {
-            Profile::Calm => Quality::LOCAL,
-            _ if seed.is_multiple_of(2) => Quality::ROUGH,
-            _ => Quality::WILD,
+            Profile::Calm => NetworkQuality::LOCAL,
+            _ if seed.is_multiple_of(2) => NetworkQuality::ROUGH,
+            _ => NetworkQuality::WILD,
         };
-        let frame = Frame { seed, nodes: setup.members, setup, quality, plan, detail };
+        let frame = WorldConfig { seed, nodes: setup.members, setup, quality, plan, detail };
         let mut world = World::<Process>::new(frame);
         let verdict = world.run(&mut judge, BOUND);
-        Outcome { verdict, story: world.into_story() }
+        Outcome { result: verdict, trace: world.into_trace() }
     }
 }
 
@@ -134,7 +134,7 @@ struct Agreement {
     learned: Vec<bool>,
 }
 
-impl Judge<Process> for Agreement {
+impl Checker<Process> for Agreement {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         match report {
             Report::Proposed(value) => {

@@ -1,7 +1,7 @@
 //! Tests how simulated connections deliver data and how they end.
 
 use super::*;
-use crate::network::Quality;
+use crate::network::NetworkQuality;
 use crate::schedule::Schedule;
 
 /// Two machines and the connections between them.
@@ -9,7 +9,7 @@ struct Pair {
     network: Network,
     streams: Streams,
     schedule: Schedule<StreamEvent>,
-    told: Vec<(NodeId, Told)>,
+    notices: Vec<(NodeId, StreamNotice)>,
 }
 
 impl Pair {
@@ -19,16 +19,16 @@ impl Pair {
             streams.host_mut(node).process = Some(1);
             streams.host_mut(node).ports.insert(2888);
         }
-        let network = Network::new(2, Quality::LOCAL, Random::new(seed + 1));
-        Self { network, streams, schedule: Schedule::new(Random::new(seed + 2)), told: Vec::new() }
+        let network = Network::new(2, NetworkQuality::LOCAL, Random::new(seed + 1));
+        Self { network, streams, schedule: Schedule::new(Random::new(seed + 2)), notices: Vec::new() }
     }
 
     fn opened(seed: u64) -> (Self, StreamId) {
         let mut pair = Self::new(seed);
         let conn = pair.streams.dial(&mut pair.network, 0, 1, 2888, SECOND);
         pair.run(SECOND / 2);
-        assert_eq!(pair.told(0), [Told::Opened]);
-        assert_eq!(pair.told(1), [Told::Accepted { from: 0, port: 2888 }]);
+        assert_eq!(pair.take_notices(0), [StreamNotice::Opened]);
+        assert_eq!(pair.take_notices(1), [StreamNotice::Accepted { from: 0, port: 2888 }]);
         (pair, conn)
     }
 
@@ -36,7 +36,7 @@ impl Pair {
         loop {
             let outcome = std::mem::take(self.streams.outcome());
             outcome.later.into_iter().for_each(|(delay, event)| self.schedule.after(delay, event));
-            self.told.extend(outcome.told.into_iter().map(|(node, _, told)| (node, told)));
+            self.notices.extend(outcome.notices.into_iter().map(|(node, _, told)| (node, told)));
             let Some(event) = self.schedule.pop(until) else { return };
             self.streams.on_event(&mut self.network, self.schedule.now(), event);
         }
@@ -48,16 +48,17 @@ impl Pair {
     }
 
     /// Takes the notices that `node` has received since the last call.
-    fn told(&mut self, node: NodeId) -> Vec<Told> {
-        let (ours, others) = std::mem::take(&mut self.told).into_iter().partition(|(to, _)| *to == node);
-        self.told = others;
-        let ours: Vec<(NodeId, Told)> = ours;
+    fn take_notices(&mut self, node: NodeId) -> Vec<StreamNotice> {
+        let (ours, others) = std::mem::take(&mut self.notices).into_iter().partition(|(to, _)| *to == node);
+        self.notices = others;
+        let ours: Vec<(NodeId, StreamNotice)> = ours;
         ours.into_iter().map(|(_, told)| told).collect()
     }
 }
 
-fn bytes(told: &[Told]) -> Vec<u8> {
-    let pieces = told.iter().filter_map(|told| if let Told::Bytes(bytes) = told { Some(&bytes[..]) } else { None });
+fn bytes(told: &[StreamNotice]) -> Vec<u8> {
+    let pieces =
+        told.iter().filter_map(|told| if let StreamNotice::Bytes(bytes) = told { Some(&bytes[..]) } else { None });
     pieces.collect::<Vec<_>>().concat()
 }
 
@@ -71,31 +72,31 @@ fn bytes_arrive_in_order_and_in_any_pieces() {
         let now = pair.schedule.now();
         pair.streams.close(&mut pair.network, now, 0, conn);
         pair.run(2 * SECOND);
-        let told = pair.told(1);
+        let told = pair.take_notices(1);
         assert_eq!(bytes(&told), sent);
-        assert_eq!(told.last(), Some(&Told::Closed(Close::Eof)));
+        assert_eq!(told.last(), Some(&StreamNotice::Closed(CloseCause::Eof)));
         piece_counts.insert(told.len());
     }
     assert!(piece_counts.len() > 5, "pieces: {piece_counts:?}");
 }
 
 #[test]
-fn who_does_not_listen_refuses() {
+fn a_closed_port_refuses_connections() {
     let mut pair = Pair::new(1);
     pair.streams.dial(&mut pair.network, 0, 1, 99, SECOND);
     pair.run(SECOND);
-    assert_eq!(pair.told(0), [Told::Closed(Close::Refused)]);
+    assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::Refused)]);
 }
 
 #[test]
-fn who_is_off_or_cut_off_lets_the_dialer_wait() {
+fn connecting_to_a_powered_off_machine_times_out() {
     let mut pair = Pair::new(1);
     pair.streams.process_ends(&mut pair.network, 0, 1, true);
     pair.streams.dial(&mut pair.network, 0, 1, 2888, SECOND);
     pair.run(SECOND - 1);
-    assert_eq!(pair.told(0), []);
+    assert_eq!(pair.take_notices(0), []);
     pair.run(SECOND);
-    assert_eq!(pair.told(0), [Told::Closed(Close::TimedOut)]);
+    assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::TimedOut)]);
 }
 
 #[test]
@@ -105,12 +106,12 @@ fn a_cut_wire_stalls_one_direction_until_it_is_healed() {
     pair.send(0, conn, b"late");
     pair.send(1, conn, b"prompt");
     pair.run(2 * SECOND);
-    assert_eq!(pair.told(1), []);
-    assert_eq!(bytes(&pair.told(0)), b"prompt");
+    assert_eq!(pair.take_notices(1), []);
+    assert_eq!(bytes(&pair.take_notices(0)), b"prompt");
     pair.network.heal(0b01, 0b10);
     pair.streams.resume();
     pair.run(3 * SECOND);
-    assert_eq!(bytes(&pair.told(1)), b"late");
+    assert_eq!(bytes(&pair.take_notices(1)), b"late");
 }
 
 #[test]
@@ -121,30 +122,30 @@ fn a_broken_connection_ends_in_mid_frame() {
         pair.send(0, conn, &[7; 1000]);
         pair.streams.break_between(1, 0);
         pair.run(pair.schedule.now() + 400 * MILLI);
-        let told = [pair.told(0), pair.told(1)];
-        let ended = told.each_ref().map(|told| told.last() == Some(&Told::Closed(Close::Reset)));
+        let told = [pair.take_notices(0), pair.take_notices(1)];
+        let ended = told.each_ref().map(|told| told.last() == Some(&StreamNotice::Closed(CloseCause::Reset)));
         short += usize::from((1..1000).contains(&bytes(&told[1]).len()));
         apart += usize::from(ended[0] != ended[1]);
         pair.run(60 * SECOND);
         for (node, ended) in ended.into_iter().enumerate() {
-            assert_eq!(pair.told(node).is_empty(), ended, "each side is notified exactly once");
+            assert_eq!(pair.take_notices(node).is_empty(), ended, "each side is notified exactly once");
         }
     }
     assert!(short > 20 && apart > 5, "{short} ended in the middle of a frame, {apart} stayed half open");
 }
 
 #[test]
-fn a_machine_that_goes_off_tells_nobody_until_it_is_back() {
+fn a_power_failure_is_silent_until_the_machine_is_back() {
     let (mut pair, conn) = Pair::opened(3);
     let now = pair.schedule.now();
     pair.streams.process_ends(&mut pair.network, now, 1, true);
     pair.send(0, conn, b"hello?");
     pair.run(2 * SECOND);
-    assert_eq!(pair.told(0), []);
+    assert_eq!(pair.take_notices(0), []);
     *pair.streams.host_mut(1) = Host { process: Some(2), ..Host::default() };
     pair.streams.resume();
     pair.run(4 * SECOND);
-    assert_eq!(pair.told(0), [Told::Closed(Close::Reset)]);
+    assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::Reset)]);
 }
 
 #[test]
@@ -154,13 +155,13 @@ fn a_process_that_ends_closes_its_connections() {
         let now = pair.schedule.now();
         pair.streams.process_ends(&mut pair.network, now, 1, false);
         pair.run(2 * SECOND);
-        let told = pair.told(0);
-        assert!(matches!(told[..], [Told::Closed(Close::Eof | Close::Reset)]), "{told:?}");
+        let told = pair.take_notices(0);
+        assert!(matches!(told[..], [StreamNotice::Closed(CloseCause::Eof | CloseCause::Reset)]), "{told:?}");
     }
 }
 
 #[test]
-fn a_reader_that_stops_holds_the_sender_up() {
+fn a_stopped_reader_blocks_the_sender() {
     let (mut pair, conn) = Pair::opened(1);
     pair.streams.host_mut(1).held_len = WINDOW;
     pair.send(0, conn, &[1; WINDOW]);
@@ -170,5 +171,5 @@ fn a_reader_that_stops_holds_the_sender_up() {
     pair.streams.resume();
     pair.run(2 * SECOND);
     assert_eq!(pair.streams.unsent_len(0, conn), 0);
-    assert_eq!(pair.told(0), [Told::Drained]);
+    assert_eq!(pair.take_notices(0), [StreamNotice::Drained]);
 }

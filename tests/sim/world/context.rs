@@ -17,7 +17,7 @@ pub(super) enum Output<N: Node> {
     Close { conn: StreamId },
     Abort { conn: StreamId },
     Report(N::Report),
-    Delicate,
+    CriticalUpdate,
     Note(String),
     Exit { why: String },
 }
@@ -113,8 +113,8 @@ impl<N: Node> Context<'_, N> {
     }
 
     /// Marks the start of a disk update that must be crash-safe. Aimed crashes target these updates.
-    pub fn begins_something_delicate(&mut self) {
-        self.outputs.push(Output::Delicate);
+    pub fn begin_critical_update(&mut self) {
+        self.outputs.push(Output::CriticalUpdate);
     }
 
     /// Returns whether notes are recorded in the trace.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use storage::disk::{BLOCK, Disk, DiskFile, Open, Strategy, Wait};
+use storage::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, Wait};
 
 use super::*;
-use crate::faults::{Fault, Planned, Profile, Shape, When};
+use crate::faults::{CrashPoint, Fault, PlanLimits, PlannedFault, Profile};
 use crate::tasks::Tasks;
 
 const FILE: &str = "/disk/count";
@@ -25,9 +25,9 @@ impl Counter {
         let (disk, count) = (context.disk().clone(), self.count + 1);
         self.tasks.spawn(async move {
             disk.create_dir(Path::new("/disk")).await?;
-            let file = match disk.open(Path::new(FILE), Open::Existing, Strategy::Buffered).await {
+            let file = match disk.open(Path::new(FILE), OpenMode::Existing, Strategy::Buffered).await {
                 Ok(file) => file,
-                Err(_) => disk.open(Path::new(FILE), Open::Fresh, Strategy::Buffered).await?,
+                Err(_) => disk.open(Path::new(FILE), OpenMode::Fresh, Strategy::Buffered).await?,
             };
             let mut buffer = file.buffer(BLOCK);
             buffer.fill(count);
@@ -96,7 +96,7 @@ struct Rising {
     crashes: usize,
 }
 
-impl Judge<Counter> for Rising {
+impl Checker<Counter> for Rising {
     fn on_report(&mut self, _: Micros, node: NodeId, count: u64) -> Result<(), String> {
         let last = std::mem::replace(&mut self.last[node], count);
         // A write may have become durable just before a crash, without being reported.
@@ -117,20 +117,20 @@ impl Judge<Counter> for Rising {
     }
 }
 
-fn frame(seed: u64, plan: Plan, detail: Detail) -> Frame<()> {
-    Frame { seed, setup: (), nodes: 2, quality: Quality::ROUGH, plan, detail }
+fn frame(seed: u64, plan: FaultPlan, detail: Detail) -> WorldConfig<()> {
+    WorldConfig { seed, setup: (), nodes: 2, quality: NetworkQuality::ROUGH, plan, detail }
 }
 
 #[test]
-fn a_seed_replays_exactly_whoever_listens() {
-    let shape = Shape { servers: 2, nodes: 2, span: 2 * SECOND, faults_max: 12, wipes_max: 0 };
+fn a_seed_replays_exactly_at_any_trace_detail() {
+    let shape = PlanLimits { servers: 2, nodes: 2, span: 2 * SECOND, faults_max: 12, wipes_max: 0 };
     let mut fingerprints = std::collections::BTreeSet::new();
     for seed in 0..40 {
         let mut runs = [Detail::Nothing, Detail::Messages].map(|detail| {
-            let plan = Plan::draw(&mut Random::new(seed), Profile::Chaos, &shape);
+            let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &shape);
             let mut world = World::<Counter>::new(frame(seed, plan, detail));
             world.run(&mut Rising::default(), 10 * SECOND).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-            world.into_story()
+            world.into_trace()
         });
         assert_eq!(runs[0].fingerprint(), runs[1].fingerprint(), "seed {seed}");
         assert_eq!(runs[0].tail(9).count(), 0);
@@ -142,8 +142,8 @@ fn a_seed_replays_exactly_whoever_listens() {
 }
 
 fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, Rising) {
-    let planned = Planned { begin: 100 * MILLI, end: 400 * MILLI, fault };
-    let plan = Plan { faults: vec![planned], quiet_from: 400 * MILLI };
+    let planned = PlannedFault { begin: 100 * MILLI, end: 400 * MILLI, fault };
+    let plan = FaultPlan { faults: vec![planned], quiet_from: 400 * MILLI };
     let mut world = World::new(frame(9, plan, detail));
     let mut judge = Rising::default();
     world.run(&mut judge, 10 * SECOND).unwrap();
@@ -152,20 +152,20 @@ fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, Rising) {
 
 #[test]
 fn crashes_strike_at_an_operation_and_in_mid_turn() {
-    for when in [When::Now, When::AtOperation(3), When::MidTurn(1)] {
+    for when in [CrashPoint::Now, CrashPoint::AtOperation(3), CrashPoint::MidTurn(1)] {
         for how in [Crash::Process, Crash::Power] {
             let (world, judge) = with_fault(Fault::Crash { node: 1, how, when }, Detail::Notes);
             assert_eq!(judge.crashes, 1, "{when:?}");
-            assert!(world.story().to_string().contains("boots (2)"), "{}", world.story());
+            assert!(world.trace().to_string().contains("boots (2)"), "{}", world.trace());
         }
     }
 }
 
 #[test]
-fn who_is_paused_does_nothing_and_loses_nothing() {
+fn a_paused_node_does_nothing_and_loses_nothing() {
     let (world, judge) = with_fault(Fault::Pause { node: 1 }, Detail::Messages);
     assert_eq!(judge.crashes, 0);
-    let story = world.story().to_string();
+    let story = world.trace().to_string();
     let paused = story.split("FAULT").nth(1).unwrap().split("over").next().unwrap();
     assert!(paused.contains(" n0 ") && !paused.contains(" n1 "), "{paused}");
     assert!(world.node(1).unwrap().received > 0);
@@ -175,5 +175,5 @@ fn who_is_paused_does_nothing_and_loses_nothing() {
 fn a_failed_sync_ends_the_process_and_it_comes_back() {
     let (world, judge) = with_fault(Fault::FailingSync { node: 0, skip: 1 }, Detail::Notes);
     assert_eq!(judge.crashes, 1);
-    assert!(world.story().to_string().contains("exits"), "{}", world.story());
+    assert!(world.trace().to_string().contains("exits"), "{}", world.trace());
 }

@@ -6,9 +6,9 @@ use storage::MemDisk;
 use storage::mem::Call;
 use support::random::Random;
 
-use super::{Node, NodeId, Word, World};
+use super::{CheckerInput, Node, NodeId, World};
 use crate::disk::SimDisk;
-use crate::faults::{Crash, Fault, When};
+use crate::faults::{Crash, CrashPoint, Fault};
 use crate::schedule::SECOND;
 use crate::story::Detail;
 
@@ -16,11 +16,11 @@ impl<N: Node> World<N> {
     pub(super) fn fault_begins(&mut self, index: usize) {
         let planned = &self.plan.faults[index];
         let (now, fault) = (self.schedule.now(), planned.fault.clone());
-        self.story.mark(now, &fault);
-        self.story.note(Detail::Notes, now, None, || format!("FAULT {fault}"));
+        self.trace.mark(now, &fault);
+        self.trace.note(Detail::Notes, now, None, || format!("FAULT {fault}"));
         match fault {
             Fault::Crash { node, when, .. } => self.plan_crash(index, node, when),
-            Fault::Pause { node } => self.slots[node].paused += 1,
+            Fault::Pause { node } => self.machines[node].paused += 1,
             Fault::OneWay { from, to } => self.network.cut(from, to),
             Fault::Partition { one, other } => {
                 self.network.cut(one, other);
@@ -29,27 +29,27 @@ impl<N: Node> World<N> {
             Fault::Loss { percent } => self.network.set_extra_loss(percent),
             Fault::SlowLink { from, to, extra_us } => self.network.set_extra(from, to, extra_us),
             Fault::Break { one, other } => self.streams.break_between(one, other),
-            Fault::SlowDisk { node, times } => self.slots[node].disk.set_slowness(times),
+            Fault::SlowDisk { node, times } => self.machines[node].disk.set_slowness(times),
             Fault::FailingSync { node, skip } => {
-                self.slots[node].disk.mem().fail(Call::Sync, skip, 1, io::ErrorKind::Other);
+                self.machines[node].disk.mem().fail(Call::Sync, skip, 1, io::ErrorKind::Other);
             }
             Fault::FailingWrite { node, skip } => {
-                self.slots[node].disk.mem().fail(Call::Write, skip, 1, io::ErrorKind::Other);
+                self.machines[node].disk.mem().fail(Call::Write, skip, 1, io::ErrorKind::Other);
             }
             Fault::FullDisk { node } => {
-                self.slots[node].full += 1;
-                self.slots[node].disk.mem().set_free(Some(0));
+                self.machines[node].full += 1;
+                self.machines[node].disk.mem().set_free(Some(0));
             }
-            Fault::WallJump { node, by_ms } => self.slots[node].clock.jump(by_ms),
-            Fault::Drift { node, ppm } => self.slots[node].clock.set_drift(now, ppm),
+            Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(by_ms),
+            Fault::Drift { node, ppm } => self.machines[node].clock.set_drift(now, ppm),
         }
     }
 
     pub(super) fn fault_ends(&mut self, index: usize) {
         let planned = &self.plan.faults[index];
         let (now, fault) = (self.schedule.now(), planned.fault.clone());
-        self.story.mark(now, &(index, &fault));
-        self.story.note(Detail::Notes, now, None, || format!("over  {fault}"));
+        self.trace.mark(now, &(index, &fault));
+        self.trace.note(Detail::Notes, now, None, || format!("over  {fault}"));
         match fault {
             Fault::Crash { node, .. } => self.crash_ends(index, node),
             Fault::Pause { node } => self.pause_ends(node),
@@ -61,44 +61,46 @@ impl<N: Node> World<N> {
             Fault::Loss { .. } => self.network.set_extra_loss(0),
             Fault::SlowLink { from, to, .. } => self.network.set_extra(from, to, 0),
             Fault::Break { .. } => {}
-            Fault::SlowDisk { node, .. } => self.slots[node].disk.set_slowness(1),
-            Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => self.slots[node].disk.mem().heal(),
+            Fault::SlowDisk { node, .. } => self.machines[node].disk.set_slowness(1),
+            Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => {
+                self.machines[node].disk.mem().clear_faults()
+            }
             Fault::FullDisk { node } => {
-                let slot = &mut self.slots[node];
+                let slot = &mut self.machines[node];
                 slot.full -= 1;
                 if slot.full == 0 {
                     slot.disk.mem().set_free(None);
                 }
             }
-            Fault::WallJump { node, by_ms } => self.slots[node].clock.jump(-by_ms),
-            Fault::Drift { node, .. } => self.slots[node].clock.set_drift(now, 0),
+            Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(-by_ms),
+            Fault::Drift { node, .. } => self.machines[node].clock.set_drift(now, 0),
         }
         self.streams.resume();
     }
 
-    fn plan_crash(&mut self, index: usize, node: NodeId, when: When) {
-        let slot = &mut self.slots[node];
+    fn plan_crash(&mut self, index: usize, node: NodeId, when: CrashPoint) {
+        let slot = &mut self.machines[node];
         match when {
-            When::Now => self.strike(index),
-            When::AtOperation(count) => slot.at_operation = Some((index, slot.disk.operations() + count)),
-            When::MidTurn(words) => slot.mid_turn = Some((index, words)),
-            When::Aimed(count) => slot.aimed = Some((index, count)),
+            CrashPoint::Now => self.trigger_crash(index),
+            CrashPoint::AtOperation(count) => slot.at_operation = Some((index, slot.disk.operations() + count)),
+            CrashPoint::MidTurn(words) => slot.mid_turn = Some((index, words)),
+            CrashPoint::Aimed(count) => slot.aimed = Some((index, count)),
         }
     }
 
     /// Triggers the planned crash with this index.
-    pub(super) fn strike(&mut self, index: usize) {
+    pub(super) fn trigger_crash(&mut self, index: usize) {
         let Fault::Crash { node, how, .. } = self.plan.faults[index].fault else {
             unreachable!("only crash faults are triggered this way")
         };
-        self.slots[node].down += 1;
-        self.felled[index] = true;
+        self.machines[node].down += 1;
+        self.has_struck[index] = true;
         self.crash(node, how);
     }
 
     fn crash_ends(&mut self, index: usize, node: NodeId) {
-        let slot = &mut self.slots[node];
-        if std::mem::take(&mut self.felled[index]) {
+        let slot = &mut self.machines[node];
+        if std::mem::take(&mut self.has_struck[index]) {
             slot.down -= 1;
             self.boot(node);
             return;
@@ -112,9 +114,9 @@ impl<N: Node> World<N> {
     /// Crashes a process, and possibly its machine. Only its disk survives.
     pub(super) fn crash(&mut self, node: NodeId, how: Crash) {
         let now = self.schedule.now();
-        self.story.mark(now, &(node, how));
-        self.story.note(Detail::Notes, now, Some(node), || format!("crashed ({how:?})"));
-        let slot = &mut self.slots[node];
+        self.trace.mark(now, &(node, how));
+        self.trace.note(Detail::Notes, now, Some(node), || format!("crashed ({how:?})"));
+        let slot = &mut self.machines[node];
         let ran = slot.node.take().is_some();
         slot.held.clear();
         (slot.mid_turn, slot.at_operation, slot.aimed) = (None, None, None);
@@ -139,20 +141,20 @@ impl<N: Node> World<N> {
             self.streams.host_mut(node).is_off |= goes_off;
         }
         if ran || how == Crash::Wiped {
-            self.reports.push_back((node, Word::Crash(how)));
+            self.reports.push_back((node, CheckerInput::Crash(how)));
         }
     }
 
     fn pause_ends(&mut self, node: NodeId) {
-        self.slots[node].paused -= 1;
-        if self.slots[node].paused > 0 {
+        self.machines[node].paused -= 1;
+        if self.machines[node].paused > 0 {
             return;
         }
         self.streams.host_mut(node).held_len = 0;
-        let held = std::mem::take(&mut self.slots[node].held);
+        let held = std::mem::take(&mut self.machines[node].held);
         for event in held {
             // If the node crashes on one of these events, the rest are dropped.
-            self.tell(node, event);
+            self.deliver(node, event);
         }
     }
 }

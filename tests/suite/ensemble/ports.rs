@@ -14,7 +14,7 @@ use crate::under_test;
 /// More connections than may be unidentified on one port.
 const CROWD: usize = 80;
 /// Longer than it takes to close all `CROWD` connections, and much shorter than the timeout for a silent one.
-const MOMENT: Duration = Duration::from_millis(500);
+const SHORT_WAIT: Duration = Duration::from_millis(500);
 
 /// Starts only the first of three members.
 fn alone() -> Ensemble {
@@ -25,7 +25,7 @@ fn alone() -> Ensemble {
 }
 
 /// Opens a connection and sends `words` on it.
-fn stranger(ensemble: &Ensemble, address: SocketAddr, words: &[u8]) -> Connection {
+fn unknown_peer(ensemble: &Ensemble, address: SocketAddr, words: &[u8]) -> Connection {
     let mut connection = ensemble.wait_for("open port", |_| Connection::try_open(address).ok());
     connection.send(words);
     connection
@@ -33,33 +33,36 @@ fn stranger(ensemble: &Ensemble, address: SocketAddr, words: &[u8]) -> Connectio
 
 /// A connection that sent nothing used to stay open forever.
 #[test]
-fn who_does_not_say_who_it_is_has_to_go() {
+fn a_peer_that_does_not_identify_itself_is_disconnected() {
     let ensemble = alone();
     let ports = [ensemble.election_address(0), ensemble.quorum_address(0)];
     // Nothing, half of the election port's first message, and half of a length prefix.
     let strangers = ports.map(|port| [&b""[..], b"\xff\xff\xff\xff\xff\xff", b"\0\0"].map(|words| (port, words)));
-    let mut strangers: Vec<_> =
-        strangers.into_iter().flatten().map(|(port, words)| (port, words, stranger(&ensemble, port, words))).collect();
+    let mut strangers: Vec<_> = strangers
+        .into_iter()
+        .flatten()
+        .map(|(port, words)| (port, words, unknown_peer(&ensemble, port, words)))
+        .collect();
     for (port, words, connection) in &mut strangers {
         assert!(connection.closes(), "{port} keeps a connection open that sent {words:02x?}\n{}", ensemble.logs());
     }
 }
 
 #[test]
-fn a_crowd_that_says_nothing_keeps_no_member_out() {
+fn many_silent_connections_do_not_lock_members_out() {
     let ensemble = alone();
     for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
-        let mut crowd: Vec<Connection> = (0..CROWD).map(|_| stranger(&ensemble, port, b"")).collect();
+        let mut crowd: Vec<Connection> = (0..CROWD).map(|_| unknown_peer(&ensemble, port, b"")).collect();
         assert_eq!(crowd[0].receive(), Received::Closed, "the oldest connection must be closed to make room");
         let last = crowd.last_mut().expect("there are connections");
-        last.set_limit(MOMENT);
+        last.set_limit(SHORT_WAIT);
         assert_eq!(last.receive(), Received::Silent, "the newest connection must still be open");
     }
 }
 
 /// The member used to search for a leader without logging anything.
 #[test]
-fn a_member_that_is_alone_names_who_is_not_there() {
+fn a_lone_member_logs_the_unreachable_members() {
     let ensemble = alone();
     for index in [1, 2] {
         let address = ensemble.election_address(index);

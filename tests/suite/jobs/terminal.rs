@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 
 use support::server::{Server, Settings};
 
-use super::{Holder, Workplace, assert_ended, delete_children, state, wait_for};
+use super::{Holder, JobDir, assert_ended, delete_children, state, wait_for};
 use crate::start;
 
 /// script(1) provides the terminal: its standard input is the keyboard, and its output is the screen.
 struct Terminal {
     script: Holder,
-    place: Workplace,
+    place: JobDir,
     server: Server,
 }
 
@@ -22,7 +22,7 @@ impl Terminal {
     }
 
     fn run(program: &str) -> Terminal {
-        let (server, place) = (start(Settings::new()), Workplace::new());
+        let (server, place) = (start(Settings::new()), JobDir::new());
         let mut script = Command::new("env");
         script.args(["--default-signal", "script", "-qec", program, "/dev/null"]).current_dir(&place.0);
         script.env("SHELL", "/bin/sh").env("RK", env!("CARGO_BIN_EXE_ringkeeper"));

@@ -209,7 +209,7 @@ fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
         tripwire.check();
         copy.member(0).log().contains("ringkeeper detach").then_some(())
     });
-    assert_eq!(copy.wait_for_end(0), Some(3));
+    assert_eq!(copy.wait_for_exit(0), Some(3));
     for index in 0..3 {
         let words = ["detach", "-Djute.maxbuffer=65536"];
         ringkeeper(&words, Some(&copy.member(index).config_path())).expect_success("detach");

@@ -72,7 +72,7 @@ fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec
 }
 
 /// Returns the files that each file's code refers to.
-fn arrows(folder: &str, sources: &BTreeMap<String, String>) -> BTreeMap<String, BTreeSet<String>> {
+fn file_dependencies(folder: &str, sources: &BTreeMap<String, String>) -> BTreeMap<String, BTreeSet<String>> {
     let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
     let inner: Vec<String> =
         product_folders().filter(|other| other.len() > folder.len()).map(|other| format!("{other}/")).collect();
@@ -95,9 +95,9 @@ fn arrows(folder: &str, sources: &BTreeMap<String, String>) -> BTreeMap<String, 
 }
 
 #[test]
-fn no_files_form_a_circle() {
+fn no_files_form_a_dependency_cycle() {
     let sources = rust();
-    let mut arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| arrows(folder, &sources)).collect();
+    let mut arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| file_dependencies(folder, &sources)).collect();
     assert!(arrows.values().map(BTreeSet::len).sum::<usize>() > 600, "imports are parsed incorrectly");
     loop {
         let left: BTreeSet<String> = arrows.keys().cloned().collect();

@@ -6,7 +6,7 @@ use super::{none, rust};
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// Returns whether a line starts a function.
-fn begins(line: &str) -> bool {
+fn starts_function(line: &str) -> bool {
     let words = ["pub ", "pub(crate) ", "pub(super) ", "const ", "async ", "unsafe ", "extern \"C\" "];
     let mut rest = line.trim_start();
     while let Some(behind) = words.iter().find_map(|word| rest.strip_prefix(word)) {
@@ -21,7 +21,7 @@ fn functions_stay_short() {
     let mut count = 0;
     for (path, text) in rust() {
         let lines: Vec<&str> = text.lines().collect();
-        for (start, line) in lines.iter().enumerate().filter(|(_, line)| begins(line)) {
+        for (start, line) in lines.iter().enumerate().filter(|(_, line)| starts_function(line)) {
             let indent = &line[..line.len() - line.trim_start().len()];
             // rustfmt indents the closing brace like the signature, unless the function is on one line.
             let is_end =

@@ -43,20 +43,20 @@ fn working_keys(text: &str) -> Vec<String> {
 }
 
 /// Returns whether `text` reads the value of the key `name`.
-fn is_asked_for(name: &str, text: &str) -> bool {
+fn is_key_read(name: &str, text: &str) -> bool {
     let quoted = format!("\"{}\"", name.trim_end_matches('*'));
     text.match_indices(&quoted).any(|(at, _)| !REMARKS.iter().any(|remark| text[..at].ends_with(remark)))
 }
 
 #[test]
-fn every_key_that_works_is_read() {
+fn every_supported_key_is_read() {
     let builders = source(|path| path.starts_with(CONFIG) && !path.starts_with(KEYS));
     let mut count = 0;
     let mut problems = Vec::new();
     for (path, text) in source(|path| path.starts_with(&format!("{KEYS}/"))) {
         for name in working_keys(&text) {
             count += 1;
-            let is_read = builders.values().any(|text| is_asked_for(&name, text));
+            let is_read = builders.values().any(|text| is_key_read(&name, text));
             if !is_read && !WITHOUT_CHOICE.contains(&name.as_str()) {
                 problems.push(format!("{path}: nothing reads {name}: mark it never() or not_yet(), or implement it"));
             }
@@ -84,7 +84,7 @@ fn fields(text: &str) -> Vec<(String, String)> {
     found
 }
 
-fn is_looked_at(field: &str, text: &str) -> bool {
+fn is_field_read(field: &str, text: &str) -> bool {
     let is_end = |rest: &str| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
     let access = format!(".{field}");
     text.match_indices(&access).any(|(at, _)| is_end(&text[at + access.len()..]))
@@ -100,7 +100,7 @@ fn every_field_of_the_configuration_is_read_by_the_server() {
         for (owner, field) in fields(&text).into_iter().filter(|(owner, _)| !NO_CONFIGURATION.contains(&owner.as_str()))
         {
             count += 1;
-            if !server.values().any(|text| is_looked_at(&field, text)) {
+            if !server.values().any(|text| is_field_read(&field, text)) {
                 problems.push(format!("{path}: nothing outside {CONFIG} reads {owner}::{field}"));
             }
         }

@@ -81,7 +81,7 @@ fn body(request: &Request<'_>) -> Vec<u8> {
 }
 
 #[test]
-fn every_request_survives_the_wire() {
+fn every_request_round_trips() {
     for request in samples() {
         assert_eq!(Request::decode(request.op(), &body(&request)), Some(Ok(request.clone())));
     }
@@ -114,7 +114,7 @@ fn samples_cover_every_client_request() {
 }
 
 #[test]
-fn every_cut_is_an_error() {
+fn every_truncation_is_an_error() {
     for request in samples() {
         let whole = body(&request);
         for len in 0..whole.len() {
@@ -135,7 +135,7 @@ fn reads_borrow_from_the_frame() {
 
 /// Smoke test of the fuzz targets: flips every bit of every sample.
 #[test]
-fn damaged_requests_do_no_harm() {
+fn corrupt_requests_do_not_panic() {
     for request in samples() {
         let selector = OpCode::ALL.iter().position(|op| *op == request.op()).unwrap();
         let mut bytes = vec![u8::try_from(selector).unwrap()];

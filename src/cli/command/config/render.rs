@@ -13,9 +13,9 @@ use output::{errln, outln};
 use recipe::config::Settings;
 use tempfile::NamedTempFile;
 
-use super::super::client_arguments::{ClientArguments, Problem};
-use super::super::job::{Job, Told};
-use super::Place;
+use super::super::client_arguments::{ClientArguments, CommandError};
+use super::super::job::{CommandInput, Job};
+use super::SettingsPaths;
 
 /// The mode of a new file. It is private because settings may be secrets.
 const NEW_MODE: u32 = 0o600;
@@ -28,7 +28,7 @@ const NEW_MODE: u32 = 0o600;
 #[derive(Debug, Args)]
 pub(super) struct Render {
     #[command(flatten)]
-    place: Place,
+    place: SettingsPaths,
     /// Template file.
     #[arg(value_name = "TEMPLATE")]
     template: PathBuf,
@@ -44,13 +44,13 @@ pub(super) struct Render {
     command: Vec<String>,
 }
 
-pub async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Render) -> Result<u8, Problem> {
+pub async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Render) -> Result<u8, CommandError> {
     loop {
-        let happened = job.client.happened();
+        let happened = job.client.change_count();
         let (session, read) = (job.client, String::new);
         let settings = job.wait(async { wish.place.read(client, session, wish.watch).await.map(Some) }, read).await?;
         let ended = match rendered(&wish.template, &settings) {
-            Ok(text) => put(job, wish, &text).await,
+            Ok(text) => write_output(job, wish, &text).await,
             Err(problem) => Err(problem),
         };
         if !wish.watch || job.is_signalled() {
@@ -62,19 +62,23 @@ pub async fn run(job: &mut Job<'_>, client: &ClientArguments, wish: &Render) -> 
             Ok(0) => {}
             Ok(code) => errln!("warning: {:?} exited with code {code}", wish.command[0]),
         }
-        if let Err(code) = job.until_signalled(session.happened_since(happened)).await {
+        if let Err(code) = job.until_signalled(session.wait_for_change(happened)).await {
             return Ok(code);
         }
     }
 }
 
-async fn put(job: &mut Job<'_>, wish: &Render, text: &str) -> Result<u8, Problem> {
+async fn write_output(job: &mut Job<'_>, wish: &Render, text: &str) -> Result<u8, CommandError> {
     let Some(to) = &wish.to else {
         outln!("{}", text.strip_suffix('\n').unwrap_or(text));
         return Ok(0);
     };
-    let is_changed = replace(to, text).map_err(|error| Problem::from(format!("{}: {error}", to.display())))?;
-    if is_changed && !wish.command.is_empty() { job.command(&wish.command, Told::default()).await } else { Ok(0) }
+    let is_changed = replace(to, text).map_err(|error| CommandError::from(format!("{}: {error}", to.display())))?;
+    if is_changed && !wish.command.is_empty() {
+        job.command(&wish.command, CommandInput::default()).await
+    } else {
+        Ok(0)
+    }
 }
 
 /// Atomically replaces the content of a file. Returns false if it already has that content.
@@ -94,8 +98,8 @@ fn replace(to: &Path, text: &str) -> std::io::Result<bool> {
     Ok(true)
 }
 
-fn rendered(template: &Path, settings: &Settings) -> Result<String, Problem> {
-    let about = |problem: String| Problem::from(format!("{}: {problem}", template.display()));
+fn rendered(template: &Path, settings: &Settings) -> Result<String, CommandError> {
+    let about = |problem: String| CommandError::from(format!("{}: {problem}", template.display()));
     let source = fs::read_to_string(template).map_err(|error| about(error.to_string()))?;
     let mut environment = Environment::new();
     // `log.level|default("info")` must also work if no setting below `log` exists.
@@ -145,20 +149,20 @@ mod tests {
     }
 
     #[test]
-    fn dots_lead_down() {
+    fn dotted_keys_become_nested_values() {
         assert_eq!(render("{{ db.url }} {{ db.pool.max|int + 1 }} {{ log }}\n").unwrap(), "x 8 info\n");
         assert_eq!(render("{% for k, v in db.pool|items %}{{ k }}={{ v }};{% endfor %}").unwrap(), "max=7;");
         assert_eq!(render("{{ db.none|default('d') }}{{ none.at.all|default('e') }}").unwrap(), "de");
     }
 
     #[test]
-    fn what_is_missing_is_told_with_its_place() {
+    fn a_missing_setting_is_reported_with_its_line() {
         let problem = render("a\n{{ db.none }}").unwrap_err();
         assert!(problem.contains(":2") || problem.contains("line 2"), "{problem}");
     }
 
     #[test]
-    fn a_file_is_replaced_only_when_it_changes_and_keeps_its_rights() {
+    fn a_file_is_replaced_only_when_it_changes_and_keeps_its_mode() {
         let folder = tempfile::tempdir().unwrap();
         let (file, link) = (folder.path().join("f"), folder.path().join("l"));
         assert!(replace(&file, "one").unwrap());

@@ -9,9 +9,9 @@ use futures_lite::{StreamExt, future};
 use output::outln;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use recipe::services::{Known, look};
+use recipe::services::{ServiceListing, list};
 
-use super::super::client_arguments::{ClientArguments, Problem, node_path};
+use super::super::client_arguments::{ClientArguments, CommandError, node_path};
 use super::super::exit::Exit;
 use super::super::input::lines;
 
@@ -41,35 +41,35 @@ pub(super) struct Pick {
 pub fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
     let path = client.path(&wish.path);
     if wish.each {
-        return client.stay(async |session| pick_each(session, &path, wish).await);
+        return client.run_until_signalled(async |session| pick_each(session, &path, wish).await);
     }
     client.run(async |session| {
-        let mut choice = Choice::new(session, wish);
-        choice.follow(look(session, &path, false).await?);
-        let picked = choice.pick(session, wish.key.as_bytes()).ok_or_else(|| nobody(wish))?;
+        let mut choice = InstancePicker::new(session, wish);
+        choice.follow(list(session, &path, false).await?);
+        let picked = choice.pick(session, wish.key.as_bytes()).ok_or_else(|| no_instance(wish))?;
         outln!("{picked}");
         Ok(Exit::Success.into())
     })
 }
 
-fn nobody(wish: &Pick) -> Problem {
-    Problem::from(format!("{} has no available instance", wish.path))
+fn no_instance(wish: &Pick) -> CommandError {
+    CommandError::from(format!("{} has no available instance", wish.path))
 }
 
-struct Choice<'w> {
-    wish: &'w Pick,
+struct InstancePicker<'w> {
+    options: &'w Pick,
     balancer: Balancer,
     random: SmallRng,
-    known: Known,
+    known: ServiceListing,
 }
 
-impl Choice<'_> {
-    fn new<'w>(session: &Client, wish: &'w Pick) -> Choice<'w> {
+impl InstancePicker<'_> {
+    fn new<'w>(session: &Client, wish: &'w Pick) -> InstancePicker<'w> {
         let random = SmallRng::seed_from_u64(session.random());
-        Choice { wish, balancer: Balancer::new(wish.by), random, known: Known::default() }
+        InstancePicker { options: wish, balancer: Balancer::new(wish.by), random, known: ServiceListing::default() }
     }
 
-    fn follow(&mut self, known: Known) {
+    fn follow(&mut self, known: ServiceListing) {
         let backends = known.backends();
         self.balancer.replace(&backends.iter().map(|(name, weight)| (name.as_str(), *weight)).collect::<Vec<_>>());
         self.known = known;
@@ -77,7 +77,7 @@ impl Choice<'_> {
 
     fn pick(&mut self, session: &Client, key: &[u8]) -> Option<String> {
         let picked = self.balancer.pick(key, session.now(), &mut self.random)?.to_owned();
-        if !self.wish.uri {
+        if !self.options.uri {
             return Some(picked);
         }
         let is_it = |address: Option<String>| address.as_ref() == Some(&picked);
@@ -85,27 +85,28 @@ impl Choice<'_> {
     }
 }
 
-async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode, Problem> {
-    let keys = lines().map_err(|error| Problem::from(format!("cannot start a thread to read standard input: {error}")));
+async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode, CommandError> {
+    let keys =
+        lines().map_err(|error| CommandError::from(format!("cannot start a thread to read standard input: {error}")));
     let mut keys = keys?;
-    let mut choice = Choice::new(session, wish);
-    let mut happened = session.happened();
-    choice.follow(look(session, path, true).await?);
+    let mut choice = InstancePicker::new(session, wish);
+    let mut happened = session.change_count();
+    choice.follow(list(session, path, true).await?);
     loop {
         let key = async { Some(keys.next().await) };
         let change = async {
-            session.happened_since(happened).await;
+            session.wait_for_change(happened).await;
             None
         };
         match future::or(key, change).await {
             Some(None) => return Ok(Exit::Success.into()),
             Some(Some(key)) => match choice.pick(session, key.as_bytes()) {
                 Some(picked) => outln!("{picked}"),
-                None => return Err(nobody(wish)),
+                None => return Err(no_instance(wish)),
             },
             None => {
-                happened = session.happened();
-                choice.follow(look(session, path, true).await?);
+                happened = session.change_count();
+                choice.follow(list(session, path, true).await?);
             }
         }
     }

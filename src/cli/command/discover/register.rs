@@ -8,11 +8,11 @@ use client::connect_string::Address;
 use client::handle::Client;
 use futures_lite::{StreamExt, future};
 use recipe::ephemerals::uuid;
-use recipe::group::stay;
+use recipe::group::keep_registered;
 use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 use serde_json::{Value, json};
 
-use super::super::client_arguments::{ClientArguments, Problem, node_path};
+use super::super::client_arguments::{ClientArguments, CommandError, node_path};
 use super::super::health::checks;
 use super::super::job::Job;
 
@@ -55,7 +55,7 @@ pub(super) struct Register {
     command: Vec<String>,
 }
 
-pub async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Register) -> Result<u8, Problem> {
+pub async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Register) -> Result<u8, CommandError> {
     let (name, session) = (wish.path.rsplit_once('/').map_or("", |(_, name)| name), job.client);
     let id = wish.id.clone().unwrap_or_else(|| uuid([session.random(), session.random()]));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -70,7 +70,9 @@ pub async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Regist
     };
     let path = format!("{}/{id}", client.path(&wish.path));
     let registered = async {
-        let Err(problem) = keep(session, &path, &instance, wish).await else { return future::pending().await };
+        let Err(problem) = maintain_registration(session, &path, &instance, wish).await else {
+            return future::pending().await;
+        };
         Err(problem)
     };
     if wish.command.is_empty() {
@@ -82,16 +84,22 @@ pub async fn register(job: &mut Job<'_>, client: &ClientArguments, wish: &Regist
 }
 
 /// Keeps the instance registered while it is healthy.
-async fn keep(session: &Client, path: &str, instance: &Instance, wish: &Register) -> Result<(), Problem> {
+async fn maintain_registration(
+    session: &Client,
+    path: &str,
+    instance: &Instance,
+    wish: &Register,
+) -> Result<(), CommandError> {
     let data = instance.to_json();
     let address = instance.address().unwrap_or_default();
     let kept = async || {
-        let kept = stay(session, path, &data, |_| tracing::info!("registered {address} at {path}")).await;
-        kept.map(|never| match never {}).map_err(Problem::from)
+        let kept = keep_registered(session, path, &data, |_| tracing::info!("registered {address} at {path}")).await;
+        kept.map(|never| match never {}).map_err(CommandError::from)
     };
     let Some(check) = &wish.check else { return kept().await };
     let asked = checks(check.clone(), Duration::from_secs(wish.every));
-    let mut answers = asked.map_err(|error| Problem::from(format!("cannot start a thread for --check: {error}")))?;
+    let mut answers =
+        asked.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
     loop {
         while answers.next().await == Some(false) {}
         let ill = async {

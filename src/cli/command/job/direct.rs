@@ -8,34 +8,34 @@ use std::process::{Child, Command};
 use futures_channel::oneshot;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::message::Report;
+use super::message::JobReport;
 use super::running::spawn;
-use super::signals::Received;
-use super::{FAILED, SIGNALLED, Told, sys};
+use super::signals::ReceivedSignal;
+use super::{CommandInput, FAILED, SIGNALLED, sys};
 
 /// A running child process.
-pub struct Direct {
+pub struct DirectChild {
     pid: Pid,
     /// Whether the child leads its own process group. On a terminal it stays in this process's group, so that it can
     /// read from the terminal.
     has_group: bool,
 }
 
-impl Direct {
+impl DirectChild {
     /// Starts the command `words`. The report arrives when that process has exited.
-    pub fn start(words: &[String], told: Told) -> io::Result<(Direct, oneshot::Receiver<Report>)> {
+    pub fn start(words: &[String], told: CommandInput) -> io::Result<(DirectChild, oneshot::Receiver<JobReport>)> {
         let has_group = File::open("/dev/tty").is_err();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
         if has_group {
             command.process_group(0);
         }
-        sys::end_with_us(&mut command);
+        sys::kill_on_parent_exit(&mut command);
         let (pid, report) = spawn(command, told, wait)?;
-        Ok((Direct { pid, has_group }, report))
+        Ok((DirectChild { pid, has_group }, report))
     }
 
-    pub fn forward(&self, received: Received) {
+    pub fn forward(&self, received: ReceivedSignal) {
         let Some(signal) = Signal::from_named_raw(received.number) else { return };
         // Errors are ignored, because the process may have exited.
         if self.has_group {
@@ -46,7 +46,7 @@ impl Direct {
     }
 }
 
-fn wait(mut child: Child) -> Report {
+fn wait(mut child: Child) -> JobReport {
     let code = child.wait().ok().and_then(|status| status.code().or_else(|| Some(SIGNALLED + status.signal()?)));
-    Report::Ended(code.unwrap_or(FAILED.into()))
+    JobReport::Ended(code.unwrap_or(FAILED.into()))
 }

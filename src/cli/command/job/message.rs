@@ -6,19 +6,19 @@ use std::os::unix::net::UnixStream;
 use ids::Millis;
 use rustix::net::{SendFlags, send};
 
-use super::signals::Received;
+use super::signals::ReceivedSignal;
 
 /// A message from the holder to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum SupervisorOrder {
     /// Kill the job at this time of the boot clock, unless another deadline arrives first.
     Deadline(Millis),
-    Forward(Received),
+    Forward(ReceivedSignal),
 }
 
 /// The supervisor's only message to the holder, sent when the job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Report {
+pub enum JobReport {
     /// The job ended. Holds the command's exit code.
     Ended(i32),
     /// The deadline passed before the whole job had ended. Holds the command's exit code.
@@ -29,46 +29,49 @@ pub enum Report {
     NotStarted(i32),
 }
 
-impl Order {
+impl SupervisorOrder {
     /// Sends the order without blocking. If the supervisor is not reading, the order is dropped and its earlier
     /// deadline applies.
     pub fn send(self, socket: &UnixStream) {
         let bytes = match self {
-            Order::Deadline(time) => encode(b'd', time.to_i64()),
-            Order::Forward(signal) => encode(if signal.is_typed { b't' } else { b's' }, signal.number.into()),
+            SupervisorOrder::Deadline(time) => encode(b'd', time.to_i64()),
+            SupervisorOrder::Forward(signal) => encode(if signal.is_typed { b't' } else { b's' }, signal.number.into()),
         };
         let _ = send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 
     /// Receives an order. Returns `None` if the holder has exited.
-    pub fn receive(socket: &UnixStream) -> Option<Order> {
+    pub fn receive(socket: &UnixStream) -> Option<SupervisorOrder> {
         match receive(socket)? {
-            (b'd', time) => Some(Order::Deadline(Millis::new(time))),
-            (tag, number) => Some(Order::Forward(Received { number: number.try_into().ok()?, is_typed: tag == b't' })),
+            (b'd', time) => Some(SupervisorOrder::Deadline(Millis::new(time))),
+            (tag, number) => Some(SupervisorOrder::Forward(ReceivedSignal {
+                number: number.try_into().ok()?,
+                is_typed: tag == b't',
+            })),
         }
     }
 }
 
-impl Report {
+impl JobReport {
     pub fn send(self, mut socket: &UnixStream) {
         let (tag, number) = match self {
-            Report::Ended(code) => (b'e', code),
-            Report::Killed(code) => (b'k', code),
-            Report::Interrupted(signal) => (b'i', signal),
-            Report::NotStarted(error) => (b'n', error),
+            JobReport::Ended(code) => (b'e', code),
+            JobReport::Killed(code) => (b'k', code),
+            JobReport::Interrupted(signal) => (b'i', signal),
+            JobReport::NotStarted(error) => (b'n', error),
         };
         // The holder may have exited.
         let _ = socket.write_all(&encode(tag, number.into()));
     }
 
     /// Receives the report. Returns `None` if the supervisor exited without sending one.
-    pub fn receive(socket: &UnixStream) -> Option<Report> {
+    pub fn receive(socket: &UnixStream) -> Option<JobReport> {
         let (tag, number) = receive(socket)?;
         let variant = match tag {
-            b'e' => Report::Ended,
-            b'k' => Report::Killed,
-            b'i' => Report::Interrupted,
-            _ => Report::NotStarted,
+            b'e' => JobReport::Ended,
+            b'k' => JobReport::Killed,
+            b'i' => JobReport::Interrupted,
+            _ => JobReport::NotStarted,
         };
         number.try_into().ok().map(variant)
     }

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_cannot_hide_by_its_name() {
+    fn a_name_with_parentheses_does_not_confuse_the_parser() {
         let process = Process::parse(getpid(), "9 (a) S 1 (b) S 7 8 6 34816 8 0").unwrap();
         assert_eq!((process.parent, process.group, process.has_terminal), (Pid::from_raw(7), Pid::from_raw(8), true));
     }

@@ -15,35 +15,39 @@ use futures_channel::oneshot;
 use ids::Millis;
 use rustix::process::Pid;
 
-use super::message::{Order, Report};
+use super::message::{JobReport, SupervisorOrder};
 use super::processes::{self, descendants};
 use super::supervisor::{self, KILL_PAUSE};
-use super::{FAILED, SIGNALLED, Told, sys};
+use super::{CommandInput, FAILED, SIGNALLED, sys};
 use crate::command::credentials::without_credentials;
 
 /// A job that has been started.
-pub struct Running {
+pub struct RunningJob {
     socket: UnixStream,
 }
 
-impl Running {
+impl RunningJob {
     /// Starts `command` under a supervisor. The report arrives when the job has ended.
-    pub fn start(command: &[String], told: Told, deadline: Millis) -> io::Result<(Running, oneshot::Receiver<Report>)> {
+    pub fn start(
+        command: &[String],
+        told: CommandInput,
+        deadline: Millis,
+    ) -> io::Result<(RunningJob, oneshot::Receiver<JobReport>)> {
         processes::check_proc()?;
         let unrelated = prepare_adoption()?;
         let (socket, theirs) = UnixStream::pair()?;
         let reports = socket.try_clone()?;
-        Order::Deadline(deadline).send(&socket);
+        SupervisorOrder::Deadline(deadline).send(&socket);
         // This path still works after an upgrade has replaced the binary.
         let mut supervisor = Command::new("/proc/self/exe");
         supervisor.arg0("job-supervisor").args(loader_arguments()?);
         supervisor.arg(supervisor::ARGUMENT).arg(theirs.as_raw_fd().to_string()).args(command);
         sys::pass_descriptor(&mut supervisor, theirs.into());
         let (_, report) = spawn(supervisor, told, move |child| wait(child, &reports, &unrelated))?;
-        Ok((Running { socket }, report))
+        Ok((RunningJob { socket }, report))
     }
 
-    pub fn order(&self, order: Order) {
+    pub fn order(&self, order: SupervisorOrder) {
         order.send(&self.socket);
     }
 }
@@ -51,9 +55,9 @@ impl Running {
 /// Starts `command` with its input and variables, and calls `wait` on another thread.
 pub fn spawn(
     mut command: Command,
-    told: Told,
-    wait: impl FnOnce(Child) -> Report + Send + 'static,
-) -> io::Result<(Pid, oneshot::Receiver<Report>)> {
+    told: CommandInput,
+    wait: impl FnOnce(Child) -> JobReport + Send + 'static,
+) -> io::Result<(Pid, oneshot::Receiver<JobReport>)> {
     without_credentials(&mut command).envs(told.variables);
     // Start the threads first. A failure after the command has started could make the holder release a lock while the
     // job runs.
@@ -89,12 +93,12 @@ fn prepare_adoption() -> io::Result<Vec<Pid>> {
     Ok(if has_children { descendants(&[]).iter().map(|process| process.pid).collect() } else { Vec::new() })
 }
 
-fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> Report {
-    let report = Report::receive(socket);
+fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobReport {
+    let report = JobReport::receive(socket);
     let signal = supervisor.wait().ok().and_then(|status| status.signal());
     report.unwrap_or_else(|| {
         kill_adopted(unrelated);
-        Report::Killed(signal.map_or(FAILED.into(), |signal| SIGNALLED + signal))
+        JobReport::Killed(signal.map_or(FAILED.into(), |signal| SIGNALLED + signal))
     })
 }
 

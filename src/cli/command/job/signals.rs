@@ -17,7 +17,7 @@ const SI_KERNEL: i32 = 0x80;
 
 /// A signal that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Received {
+pub struct ReceivedSignal {
     pub number: i32,
     /// Whether it came from a key press on the terminal, in which case the whole foreground process group has received
     /// it.
@@ -25,14 +25,14 @@ pub struct Received {
 }
 
 /// Calls `deliver` on a new thread for each forwarded signal and each of `others`, until it returns false.
-pub fn listen(others: &[i32], mut deliver: impl FnMut(Received) -> bool + Send + 'static) -> io::Result<()> {
+pub fn listen(others: &[i32], mut deliver: impl FnMut(ReceivedSignal) -> bool + Send + 'static) -> io::Result<()> {
     let ignored = ignored_mask();
     let is_caught = |signal: &&i32| NEVER_IGNORED.contains(signal) || ignored >> (**signal - 1) & 1 == 0;
     let mut signals = SignalsInfo::<WithRawSiginfo>::new(FORWARDED.iter().chain(others).filter(is_caught))?;
     let forward = move || {
         signals.forever().all(|info| {
             let is_typed = info.si_code == SI_KERNEL && [SIGINT, SIGQUIT].contains(&info.si_signo);
-            deliver(Received { number: info.si_signo, is_typed })
+            deliver(ReceivedSignal { number: info.si_signo, is_typed })
         })
     };
     thread::Builder::new().name("signals".to_owned()).spawn(forward).map(drop)

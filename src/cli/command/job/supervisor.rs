@@ -24,9 +24,9 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, setsid};
 use signal_hook::consts::{SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU};
 
-use super::message::{Order, Report};
+use super::message::{JobReport, SupervisorOrder};
 use super::processes::{self, Process, descendants};
-use super::signals::{self, Received};
+use super::signals::{self, ReceivedSignal};
 use super::{FAILED, SIGNALLED, sys};
 
 /// The first argument of a supervisor process. It is followed by the socket's file descriptor and the command.
@@ -48,7 +48,7 @@ pub fn supervise_if_asked() -> Option<ExitCode> {
     let socket = UnixStream::from(sys::take_descriptor(words.next()?.to_str()?.parse().ok()?).ok()?);
     let report = match Supervisor::start(&socket, &words.collect::<Vec<_>>()) {
         Ok(supervisor) => supervisor.run(),
-        Err(error) => Report::NotStarted(error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error())),
+        Err(error) => JobReport::NotStarted(error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error())),
     };
     report.send(&socket);
     logging::flush();
@@ -56,7 +56,7 @@ pub fn supervise_if_asked() -> Option<ExitCode> {
 }
 
 struct Supervisor {
-    orders: Receiver<Order>,
+    orders: Receiver<SupervisorOrder>,
     deadline: Millis,
     command: Pid,
     /// The command's exit code, and when it exited.
@@ -71,7 +71,9 @@ struct Supervisor {
 
 impl Supervisor {
     fn start(socket: &UnixStream, words: &[OsString]) -> io::Result<Supervisor> {
-        let (Some(Order::Deadline(deadline)), [program, arguments @ ..]) = (Order::receive(socket), words) else {
+        let (Some(SupervisorOrder::Deadline(deadline)), [program, arguments @ ..]) =
+            (SupervisorOrder::receive(socket), words)
+        else {
             return Err(Errno::INVAL.into());
         };
         // Under a different name, the supervisor survives `killall ringkeeper` and can kill the job.
@@ -84,7 +86,7 @@ impl Supervisor {
         if shared.is_none() {
             command.process_group(0);
         }
-        sys::end_with_us(&mut command);
+        sys::kill_on_parent_exit(&mut command);
         if now() >= deadline {
             return Err(Errno::TIMEDOUT.into());
         }
@@ -102,21 +104,21 @@ impl Supervisor {
         })
     }
 
-    fn run(mut self) -> Report {
+    fn run(mut self) -> JobReport {
         while self.is_running() {
             let left_ms = self.deadline.to_i64() - now().to_i64();
             let pause = Duration::from_millis(left_ms.clamp(0, SLEEP_MAX_MS).unsigned_abs());
             match self.orders.recv_timeout(pause) {
-                Ok(Order::Deadline(deadline)) => self.deadline = deadline,
-                Ok(Order::Forward(signal)) if !WAKE_ONLY.contains(&signal.number) => self.forward(signal),
+                Ok(SupervisorOrder::Deadline(deadline)) => self.deadline = deadline,
+                Ok(SupervisorOrder::Forward(signal)) if !WAKE_ONLY.contains(&signal.number) => self.forward(signal),
                 _ if left_ms <= 0 => {
                     self.kill();
-                    return Report::Killed(self.code());
+                    return JobReport::Killed(self.code());
                 }
                 _ => self.report_wait(),
             }
         }
-        self.interruption.map_or(Report::Ended(self.code()), Report::Interrupted)
+        self.interruption.map_or(JobReport::Ended(self.code()), JobReport::Interrupted)
     }
 
     fn is_running(&mut self) -> bool {
@@ -133,7 +135,7 @@ impl Supervisor {
     }
 
     /// Sends a signal to each process of the job that has not received it from the terminal.
-    fn forward(&mut self, received: Received) {
+    fn forward(&mut self, received: ReceivedSignal) {
         // The command exited with 0, but this signal interrupts its remaining processes, so the job did not succeed.
         if self.is_running() && self.code() == 0 {
             self.interruption = Some(received.number);
@@ -184,18 +186,19 @@ impl Supervisor {
 
 /// Merges the holder's orders with the signals that this process receives. The holder's exit is delivered as a deadline
 /// in the past.
-fn listen(socket: UnixStream) -> io::Result<Receiver<Order>> {
+fn listen(socket: UnixStream) -> io::Result<Receiver<SupervisorOrder>> {
     let (sender, orders) = mpsc::channel();
     let for_signals = sender.clone();
     // Always forward: a signal that arrives before the command exists has not reached it, even if it came from the
     // terminal.
-    let forward = move |signal| for_signals.send(Order::Forward(Received { is_typed: false, ..signal })).is_ok();
+    let forward =
+        move |signal| for_signals.send(SupervisorOrder::Forward(ReceivedSignal { is_typed: false, ..signal })).is_ok();
     signals::listen(&WAKE_ONLY, forward)?;
     let read = move || {
-        while let Some(order) = Order::receive(&socket) {
+        while let Some(order) = SupervisorOrder::receive(&socket) {
             sender.send(order)?;
         }
-        sender.send(Order::Deadline(Millis::default()))
+        sender.send(SupervisorOrder::Deadline(Millis::default()))
     };
     thread::Builder::new().name("orders".to_owned()).spawn(read)?;
     Ok(orders)

@@ -11,7 +11,7 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// Makes the kernel kill the command when the thread that started it exits. The kernel clears this setting if the
 /// command changes its user.
-pub fn end_with_us(command: &mut Command) {
+pub fn kill_on_parent_exit(command: &mut Command) {
     let arrange = || set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from);
     // SAFETY:
     // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a number;

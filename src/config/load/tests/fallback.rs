@@ -2,7 +2,7 @@
 //! observed on a running ZooKeeper 3.9.5.
 
 use super::*;
-use crate::keys::{Key, Kind, Scope, State};
+use crate::keys::{Key, KeySupport, Scope, ValueKind};
 
 /// Loads these lines, which must be accepted with exactly one warning. Returns that warning without its location.
 fn warning(lines: &str) -> String {
@@ -12,7 +12,7 @@ fn warning(lines: &str) -> String {
 }
 
 #[test]
-fn nonsense_counts_for_what_it_counts_in_zookeeper() {
+fn invalid_values_fall_back_as_in_zookeeper() {
     let cases = [
         ("skipACL=true", "skipACL: found \"true\"; using no, so ACLs are checked; allowed: yes, no"),
         ("forceSync=false", "forceSync: found \"false\"; using yes, so every write is synced; allowed: yes, no"),
@@ -49,7 +49,7 @@ fn nonsense_counts_for_what_it_counts_in_zookeeper() {
 }
 
 #[test]
-fn numbers_beyond_their_bounds_count_for_what_they_come_to_in_zookeeper() {
+fn out_of_range_numbers_fall_back_as_in_zookeeper() {
     let throttle = |line: &str| config(line, &[]).local.connection_throttle;
     assert_eq!(throttle("connection_throttle_global_session_weight=0").global_session_weight, 3);
     assert_eq!(throttle("connection_throttle_fill_time=-7").fill_time_ms, 1);
@@ -74,7 +74,7 @@ fn numbers_beyond_their_bounds_count_for_what_they_come_to_in_zookeeper() {
 
 /// Covers keys that ZooKeeper knows by name, and values with which a server would start but could not serve clients.
 #[test]
-fn what_zookeeper_does_not_start_with_stays_an_error() {
+fn values_that_zookeeper_rejects_are_errors() {
     for line in [
         "tickTime=2s",
         "tickTime=-2000",
@@ -110,10 +110,10 @@ const STRICT: [&str; 6] = [
 ];
 
 #[test]
-fn every_wrong_value_is_told_with_file_line_finding_and_allowance() {
+fn every_invalid_value_is_reported_with_its_location_and_allowed_values() {
     let mut checked = 0;
-    for key in keys::all().filter(|key| !matches!(key.kind, Kind::Text | Kind::Secret)) {
-        let wrong = if key.kind == Kind::Path { "" } else { "wro ng" };
+    for key in keys::all().filter(|key| !matches!(key.kind, ValueKind::Text | ValueKind::Secret)) {
+        let wrong = if key.kind == ValueKind::Path { "" } else { "wro ng" };
         let setting = format!("{}={wrong}", key.name);
         let (lines, defines, place) = match key.scope {
             Scope::Jvm => ("", vec![setting.as_str()], "-D"),
@@ -139,17 +139,17 @@ const SWITCHED_ON: &str = "admin.enableServer=true\naudit.enable=true\njvm.pause
 /// Returns two different valid values for a key.
 fn two_values(key: &Key) -> [&'static str; 2] {
     match key.kind {
-        Kind::Word(words, _) => [words[1], words[2]],
-        Kind::Bool => ["true", "false"],
-        Kind::Int { .. } => ["7", "8"],
-        Kind::Decimal { .. } => ["0.5", "0.25"],
+        ValueKind::Word(words, _) => [words[1], words[2]],
+        ValueKind::Bool => ["true", "false"],
+        ValueKind::Int { .. } => ["7", "8"],
+        ValueKind::Decimal { .. } => ["0.5", "0.25"],
         _ => ["some", "other"],
     }
 }
 
 /// Keys for which neither value causes a warning. They either depend on a port that enables TLS, or describe existing
 /// behaviour.
-const NEVER_ASK: [&str; 9] = [
+const NEVER_WARN: [&str; 9] = [
     "fips-mode",
     "leader.closeSocketAsync",
     "learner.asyncSending",
@@ -163,7 +163,7 @@ const NEVER_ASK: [&str; 9] = [
 
 #[test]
 fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
-    let is_ineffective = |key: &&Key| matches!(key.state, State::NotYet(_) | State::Never(_));
+    let is_ineffective = |key: &&Key| matches!(key.state, KeySupport::NotYet(_) | KeySupport::Never(_));
     let mut checked = 0;
     // A TLS port without a key store is an error.
     for key in keys::all().filter(is_ineffective).filter(|key| key.name != "secureClientPort") {
@@ -180,7 +180,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
         };
         let mut counts = two_values(key).map(warnings);
         counts.sort_unstable();
-        let most = usize::from(!NEVER_ASK.contains(&key.name));
+        let most = usize::from(!NEVER_WARN.contains(&key.name));
         assert!(counts[0] <= most && counts[1] == most, "{name}: {counts:?}");
         checked += 1;
     }
@@ -188,7 +188,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
 }
 
 #[test]
-fn what_is_so_anyway_needs_no_warning() {
+fn settings_that_request_the_existing_behaviour_cause_no_warning() {
     let lines = [
         "admin.enableServer=false",
         "admin.enableServer=false\nadmin.serverPort=9090",
@@ -213,7 +213,7 @@ fn what_is_so_anyway_needs_no_warning() {
 
 /// Regression: a trailing comment silently became part of a directory name.
 #[test]
-fn what_other_formats_take_off_a_value_is_named() {
+fn trailing_comments_and_quotes_cause_a_warning() {
     let of = |line: &str| Folder::with(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
     let comment = "the text after # is part of the value; put comments on their own line";
     assert_eq!(of("dataDir=/data  # ours"), format!("zoo.cfg:1: dataDir: found \"/data  # ours\": {comment}"));
@@ -222,7 +222,7 @@ fn what_other_formats_take_off_a_value_is_named() {
 }
 
 #[test]
-fn files_are_read_as_people_save_them() {
+fn common_encodings_and_line_endings_are_accepted() {
     let text =
         "# f\u{fc}r alle\r\ntickTime : 1500 \t\r\ndataDir = /d\u{e4}ta\r\n\tclientPort\t21\\\r\n   81\r\nfoo=bar";
     let expected = Folder::with(text).load(&[]).unwrap().config;
@@ -236,7 +236,7 @@ fn files_are_read_as_people_save_them() {
         let loaded = folder.load(&[]).unwrap();
         assert_eq!(
             Config {
-                local: crate::Local { file: expected.local.file.clone(), ..loaded.config.local },
+                local: crate::LocalSettings { file: expected.local.file.clone(), ..loaded.config.local },
                 ..loaded.config
             },
             expected

@@ -3,7 +3,7 @@
 use ids::Sid;
 
 use super::*;
-use crate::{LocalSessions, Member, MemberJudge, MemberProof, Membership, Quorum, Secret};
+use crate::{LocalSessions, Member, MemberLoginMethod, MemberVerifier, Membership, Quorum, Secret};
 
 /// A typical server list, with the settings that an ensemble requires.
 const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888;2181\n\
@@ -77,7 +77,7 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
 }
 
 #[test]
-fn what_members_agree_on_is_settable() {
+fn ensemble_timeouts_and_limits_are_configurable() {
     let lines = "tickTime=1000\nconnectToLearnerMasterLimit=3\nleader.maxTimeToWaitForEpoch=77\ncnxTimeout=9\n\
                  quorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nquorumListenOnAllIPs=true\nleaderServes=no\n\
                  ringkeeper.heartbeatMs=10\nringkeeper.suspectAfterMs=30";
@@ -118,7 +118,7 @@ fn one_voter_may_be_an_ensemble_of_one() {
 }
 
 #[test]
-fn an_ensemble_needs_limits_and_a_number() {
+fn an_ensemble_needs_limits_and_a_server_id() {
     let folder = member("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", "1");
     fs::remove_file(folder.path().join("myid")).unwrap();
     let found = folder.load(&[]).map(|_| ()).unwrap_err();
@@ -140,7 +140,7 @@ fn an_ensemble_needs_limits_and_a_number() {
 }
 
 #[test]
-fn what_an_ensemble_cannot_have_yet_is_refused_by_name() {
+fn unsupported_ensemble_settings_are_rejected_by_name() {
     for key in ["sslQuorum", "portUnification"] {
         is_refused(&format!("{key}=true"), &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"));
     }
@@ -149,7 +149,7 @@ fn what_an_ensemble_cannot_have_yet_is_refused_by_name() {
 }
 
 #[test]
-fn members_log_in_by_what_the_login_file_says() {
+fn member_authentication_comes_from_the_login_file() {
     let dir = tempfile::TempDir::new().unwrap();
     let file = dir.path().join("jaas.conf");
     let with = |text: &str, lines: &str| {
@@ -164,8 +164,8 @@ fn members_log_in_by_what_the_login_file_says() {
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
     let login = with(&format!("{server}{learner}"), lines).unwrap().unwrap();
     let password = Secret::new("x");
-    assert_eq!(login.own, Some(MemberProof::Password("me".into(), password.clone())));
-    assert_eq!((login.others, login.is_required), (MemberJudge::Users([("me".into(), password)].into()), false));
+    assert_eq!(login.own, Some(MemberLoginMethod::Password("me".into(), password.clone())));
+    assert_eq!((login.others, login.is_required), (MemberVerifier::Users([("me".into(), password)].into()), false));
     let define = format!("java.security.auth.login.config={}", file.display());
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
     assert!(
@@ -186,7 +186,7 @@ fn members_log_in_by_what_the_login_file_says() {
 }
 
 #[test]
-fn members_that_show_tickets_are_told_where_their_realm_is_not_looked_for() {
+fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
     let dir = tempfile::TempDir::new().unwrap();
     let file = dir.path().join("jaas.conf");
     fs::write(&file, "QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };").unwrap();
@@ -202,7 +202,7 @@ fn members_that_show_tickets_are_told_where_their_realm_is_not_looked_for() {
 
 /// A standalone ZooKeeper server ignores these settings and starts.
 #[test]
-fn what_only_members_read_stops_only_members() {
+fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
     for line in ["cnxTimeout=5s", "testingonly.initialZxid=x", "leader.maxConcurrentSnapSyncs=0"] {
         let (key, _) = line.split_once('=').unwrap();
         is_refused(line, &format!("zoo.cfg:9: {key}: found "));
@@ -214,7 +214,7 @@ fn what_only_members_read_stops_only_members() {
 }
 
 #[test]
-fn sessions_are_local_if_all_servers_say_so() {
+fn local_sessions_follow_their_two_settings() {
     let of = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
     assert_eq!(of(""), LocalSessions::Never);
     assert_eq!(of("localSessionsEnabled=true"), LocalSessions::Always);
@@ -240,7 +240,7 @@ fn lines_that_contradict_each_other_are_refused() {
 }
 
 #[test]
-fn what_is_unwise_is_said() {
+fn risky_server_lists_cause_warnings() {
     let warnings = member(&format!("{THREE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
     let expected = [
         "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the \

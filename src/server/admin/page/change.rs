@@ -8,11 +8,11 @@
 use std::sync::LazyLock;
 
 use client::connect_string::Address;
-use client::core::{Failure, Wishes};
-use client::error::meaning;
+use client::core::{Failure, SessionConfig};
+use client::error::describe_code;
 use client::handle::Client;
 use client::sockets;
-use client::znodes::Life;
+use client::znodes::CreateMode;
 use futures_lite::future;
 use proto::record::{DeleteRequest, Request};
 use runtime::blocking::ThreadPool;
@@ -21,16 +21,16 @@ use serde_json::{Value, json};
 use tree::code::Code;
 
 use crate::admin::caller::Caller;
-use crate::admin::{Office, own_address};
-use crate::serve::auth::NOBODY;
+use crate::admin::{AdminState, own_address};
+use crate::serve::auth::ANONYMOUS_SCHEME;
 
 /// Runs changes through the blocking client. Each admin connection submits at most one at a time.
 static CHANGES: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("page", 512));
 
 /// Timeout for a change, in ms.
-const PATIENCE_MS: i64 = 5_000;
+const CHANGE_TIMEOUT_MS: i64 = 5_000;
 /// Timeout of the client's session, in ms.
-const SESSION_MS: i32 = 10_000;
+const SESSION_TIMEOUT_MS: i32 = 10_000;
 
 /// A change requested by the page.
 #[derive(Debug, Deserialize)]
@@ -39,12 +39,12 @@ pub(super) struct Change {
     path: String,
     /// `user:password`, or empty for an anonymous request.
     user: String,
-    what: What,
+    what: ChangeKind,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum What {
+enum ChangeKind {
     /// Creates a persistent node with an open ACL.
     Create { data: String },
     /// Replaces the data if the node has this version.
@@ -54,7 +54,7 @@ enum What {
 }
 
 /// Applies a change. The returned JSON has the error message if it failed.
-pub(super) async fn make(office: &Office, caller: &Caller, mut change: Change) -> Value {
+pub(super) async fn make(office: &AdminState, caller: &Caller, mut change: Change) -> Value {
     if change.user.is_empty() {
         change.user = caller.password.clone().unwrap_or_default();
     }
@@ -71,30 +71,31 @@ pub(super) async fn make(office: &Office, caller: &Caller, mut change: Change) -
 }
 
 fn run(address: Address, change: &Change) -> Option<String> {
-    let mut identities: Vec<(Box<str>, Box<[u8]>)> = vec![(NOBODY.into(), Box::default())];
+    let mut identities: Vec<(Box<str>, Box<[u8]>)> = vec![(ANONYMOUS_SCHEME.into(), Box::default())];
     if !change.user.is_empty() {
         identities.push(("digest".into(), change.user.as_bytes().into()));
     }
-    let client = sockets::client(vec![address], Wishes { identities, ..Wishes::of_timeout(SESSION_MS) });
+    let client =
+        sockets::client(vec![address], SessionConfig { identities, ..SessionConfig::with_timeout(SESSION_TIMEOUT_MS) });
     let ended = sockets::run(&client, async {
         let late = async {
-            client.sleep_until(client.now().plus(PATIENCE_MS)).await;
+            client.sleep_until(client.now().plus(CHANGE_TIMEOUT_MS)).await;
             Some("The request timed out. The change may have been applied, so check before you retry.".to_owned())
         };
-        let ended = future::or(carry_out(&client, change), late).await;
+        let ended = future::or(send_change(&client, change), late).await;
         client.close().await;
         ended
     });
     ended.unwrap_or_else(|error| Some(error.to_string()))
 }
 
-async fn carry_out(client: &Client, Change { path, what, .. }: &Change) -> Option<String> {
+async fn send_change(client: &Client, Change { path, what, .. }: &Change) -> Option<String> {
     let done = match what {
-        What::Create { data } => client.create(path, data.as_bytes(), Life::Persistent).await.map(drop),
-        What::Set { data, version } => client.set(path, data.as_bytes(), *version).await.map(drop),
-        What::Delete { version } => {
+        ChangeKind::Create { data } => client.create(path, data.as_bytes(), CreateMode::Persistent).await.map(drop),
+        ChangeKind::Set { data, version } => client.set(path, data.as_bytes(), *version).await.map(drop),
+        ChangeKind::Delete { version } => {
             let request = DeleteRequest { path: Some(path.into()), version: *version };
-            client.ask(&Request::Delete(request)).await.map(drop)
+            client.request(&Request::Delete(request)).await.map(drop)
         }
     };
     match done {
@@ -109,8 +110,8 @@ async fn carry_out(client: &Client, Change { path, what, .. }: &Change) -> Optio
             "The change failed: the page authenticates as a digest user, but this server requires another scheme."
                 .to_owned(),
         ),
-        Err(Failure::Code(code)) => Some(format!("The change failed: {}.", meaning(code))),
-        Err(Failure::Unknown) => {
+        Err(Failure::Code(code)) => Some(format!("The change failed: {}.", describe_code(code))),
+        Err(Failure::ConnectionLoss) => {
             Some("The connection was lost. The change may have been applied, so check before you retry.".to_owned())
         }
         Err(Failure::SessionLost) => Some("The change failed: the server ended the session.".to_owned()),

@@ -4,20 +4,20 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::report::ConnFacts;
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::report::ConnStatus;
 
 /// Maximum number of connections listed.
-const LINES: usize = 500;
+const ROWS_MAX: usize = 500;
 
 /// Lists connections by outstanding requests, then by total requests, in descending order.
-pub(super) fn list(report: &Report) -> Value {
-    let mut all: Vec<&ConnFacts> = report.serve.iter().flat_map(|core| &core.conns).collect();
+pub(super) fn list(report: &StatusReport) -> Value {
+    let mut all: Vec<&ConnStatus> = report.serve.iter().flat_map(|core| &core.conns).collect();
     all.sort_unstable_by_key(|conn| Reverse((conn.queued, conn.received)));
-    json!({ "total": all.len(), "connections": all.into_iter().take(LINES).map(line).collect::<Vec<_>>() })
+    json!({ "total": all.len(), "connections": all.into_iter().take(ROWS_MAX).map(line).collect::<Vec<_>>() })
 }
 
-fn line(conn: &ConnFacts) -> Value {
+fn line(conn: &ConnStatus) -> Value {
     let mut line = json!({ "peer": conn.peer.to_string(), "received": conn.received, "queued": conn.queued });
     if let Some(session) = &conn.session {
         line["session"] = json!(session.id.to_string());

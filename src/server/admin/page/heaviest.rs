@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 use ids::SessionId;
 use serde_json::{Value, json};
 
-use crate::serve::inspect::top::{BYTES_OF_A_REQUEST, ONE_IN, Seen, Sketch, parent};
+use crate::serve::inspect::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, parent};
 
 /// The period over which samples are summed.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of rows per list.
-const LINES: usize = 12;
+const ROWS_MAX: usize = 12;
 /// A path is listed only if it accounts for at least 1/N of the total load.
-const SHARE_MIN: u64 = 50;
+const SHARE_MIN_DIVISOR: u64 = 50;
 
 /// The samples of all cores, one entry per poll.
 #[derive(Default)]
-pub struct Minute(VecDeque<(Instant, Seen)>);
+pub struct TopWindow(VecDeque<(Instant, TopSamples)>);
 
 /// The sampled totals of one path or client.
 #[derive(Clone, Copy, Default, Debug)]
@@ -33,7 +33,7 @@ struct Sum {
 
 impl Sum {
     fn weight(self) -> u64 {
-        self.requests + self.bytes / BYTES_OF_A_REQUEST
+        self.requests + self.bytes / BYTES_PER_REQUEST
     }
 }
 
@@ -45,9 +45,9 @@ impl std::iter::Sum for Sum {
 
 type Sums<K> = HashMap<K, Sum>;
 
-impl Minute {
+impl TopWindow {
     /// Adds the samples of one poll and drops those outside the window.
-    pub fn add(&mut self, seen: Seen, now: Instant) {
+    pub fn add(&mut self, seen: TopSamples, now: Instant) {
         self.0.push_back((now, seen));
         // The first entry only marks the start of the window. Its samples are from before that time.
         while self.0.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
@@ -65,7 +65,7 @@ impl Minute {
             sum(&mut paths, &seen.paths, |path| &**path);
             sum(&mut parents, &seen.parents, |path| &**path);
             sum(&mut clients, &seen.clients, |client| client.session);
-            peers.extend(seen.clients.loads().iter().map(|load| (load.key.session, load.key.peer)));
+            peers.extend(seen.clients.entries().iter().map(|load| (load.key.session, load.key.peer)));
         }
         let paths = heavy_paths(paths, parents, clients.values().copied().sum());
         let path = |path: String| json!({ "path": path });
@@ -78,7 +78,7 @@ impl Minute {
 /// Returns the individually busy nodes, plus a `/node/*` entry for each parent whose remaining children are busy
 /// together.
 fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums<String> {
-    let is_heavy = |sum: &Sum| sum.weight() * SHARE_MIN >= total.weight();
+    let is_heavy = |sum: &Sum| sum.weight() * SHARE_MIN_DIVISOR >= total.weight();
     let mut heavy = Sums::new();
     for (path, sum) in paths.into_iter().filter(|(_, sum)| is_heavy(sum)) {
         if let Some(above) = parent(path).and_then(|parent| parents.get_mut(parent)) {
@@ -92,8 +92,8 @@ fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums
     heavy
 }
 
-fn sum<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s Sketch<K>, key: impl Fn(&'s K) -> Q) {
-    for load in sketch.loads() {
+fn sum<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
+    for load in sketch.entries() {
         let sum = sums.entry(key(&load.key)).or_default();
         *sum = [*sum, Sum { requests: load.requests, bytes: load.bytes }].into_iter().sum();
     }
@@ -102,14 +102,14 @@ fn sum<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s Sketch<K>, key: impl
 fn lines<K>(sums: Sums<K>, seconds: f64, show: impl Fn(K) -> Value) -> Vec<Value> {
     let mut all: Vec<(K, Sum)> = sums.into_iter().collect();
     all.sort_unstable_by_key(|(_, sum)| Reverse(sum.weight()));
-    let rate = |sampled: u64| (sampled as f64 * f64::from(ONE_IN) / seconds).round();
+    let rate = |sampled: u64| (sampled as f64 * f64::from(SAMPLE_INTERVAL) / seconds).round();
     let line = |(key, sum): (K, Sum)| {
         let mut line = show(key);
         line["requests"] = json!(rate(sum.requests));
         line["bytes"] = json!(rate(sum.bytes));
         line
     };
-    all.into_iter().take(LINES).map(line).collect()
+    all.into_iter().take(ROWS_MAX).map(line).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use client::connect_string::Address;
 use client::members::client_address;
 use client::secure;
-use client::survey::ServerFacts;
+use client::survey::ServerStats;
 use config::Config;
 use ids::{Sid, Zxid};
 use proto::VERSION_TEXT;
@@ -25,21 +25,21 @@ use zab::config::{EnsembleConfig, MemberSpec};
 
 use crate::admin::own_address;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::facts::MemberFacts;
-use crate::serve::four_letter::known::Report;
+use crate::serve::four_letter::facts::LearnerStatus;
+use crate::serve::four_letter::known::StatusReport;
 use crate::task::clock::Now;
 
 /// Timeout for one member's response.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum response length. The output of `srvr` is about 300 bytes.
-const ANSWER_LEN_MAX: u64 = 4096;
+const RESPONSE_LEN_MAX: u64 = 4096;
 
 /// The latest response of each other member.
 #[derive(Default)]
-pub struct Heard(BTreeMap<Sid, Last>);
+pub struct PolledMembers(BTreeMap<Sid, LastPoll>);
 
-struct Last {
-    answer: Answer,
+struct LastPoll {
+    answer: PollResult,
     at: Instant,
     /// When the member entered its current mode (wall clock, ms).
     since_ms: i64,
@@ -48,16 +48,16 @@ struct Last {
 }
 
 /// A member's status, or an error message.
-type Answer = Result<ServerFacts, String>;
+type PollResult = Result<ServerStats, String>;
 
 /// Returns the member's mode, or `None` if it did not respond.
-fn mode(answer: &Answer) -> Option<&str> {
+fn mode(answer: &PollResult) -> Option<&str> {
     answer.as_ref().ok().map(|facts| &*facts.mode)
 }
 
-impl Heard {
+impl PolledMembers {
     /// Records a round of responses. Members that were not polled have left the ensemble and are dropped.
-    pub fn take_in(&mut self, answers: Vec<(Sid, Answer)>, now: Now) {
+    pub fn record_round(&mut self, answers: Vec<(Sid, PollResult)>, now: Now) {
         let mut before = std::mem::take(&mut self.0);
         for (sid, answer) in answers {
             let last = before.remove(&sid);
@@ -68,21 +68,21 @@ impl Heard {
                 let received = answer.as_ref().ok()?.received.checked_sub(last.answer.ok()?.received + 1)?;
                 Some((received as f64 / (now.instant - last.at).as_secs_f64()).round())
             });
-            self.0.insert(sid, Last { answer, at: now.instant, since_ms, rate });
+            self.0.insert(sid, LastPoll { answer, at: now.instant, since_ms, rate });
         }
     }
 }
 
-fn ensemble(report: &Report) -> Option<EnsembleConfig> {
+fn ensemble(report: &StatusReport) -> Option<EnsembleConfig> {
     EnsembleConfig::parse(&String::from_utf8_lossy(&report.membership)).ok()
 }
 
-fn members(report: &Report) -> BTreeMap<Sid, MemberSpec> {
+fn members(report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
     ensemble(report).map(|ensemble| ensemble.members().clone()).unwrap_or_default()
 }
 
 /// Returns whether the serving members form a quorum that the loss of one member could break.
-pub fn is_at_the_edge(config: &Config, report: &Report, heard: &Heard) -> bool {
+pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, heard: &PolledMembers) -> bool {
     let Some((ensemble, membership)) = ensemble(report).zip(config.membership.as_ref()) else { return false };
     let is_up = |sid: Sid| match heard.0.get(&sid) {
         _ if sid == membership.my_id => matches!(report.mode, Mode::Leader | Mode::Follower),
@@ -96,7 +96,7 @@ pub fn is_at_the_edge(config: &Config, report: &Report, heard: &Heard) -> bool {
 
 /// Returns the client addresses of the other members. A member with the same address as ours is omitted, because the
 /// configuration does not reveal its real address.
-pub fn addresses(config: &Config, report: &Report) -> Vec<(Sid, Address)> {
+pub fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Address)> {
     let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else { return Vec::new() };
     let known = Address { host: "localhost".into(), port: own_address(&config.local).port };
     let members = members(report);
@@ -106,56 +106,56 @@ pub fn addresses(config: &Config, report: &Report) -> Vec<(Sid, Address)> {
 }
 
 /// Queries all members concurrently.
-pub async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, Answer)> {
+pub async fn poll(members: Vec<(Sid, Address)>) -> Vec<(Sid, PollResult)> {
     let asked = members.into_iter().map(|(sid, address)| {
         let question =
-            async move { timeout(PATIENCE, srvr(&address)).await.unwrap_or(Err(io::ErrorKind::TimedOut.into())) };
+            async move { timeout(POLL_TIMEOUT, srvr(&address)).await.unwrap_or(Err(io::ErrorKind::TimedOut.into())) };
         (sid, tokio::spawn(question))
     });
     let mut answers = Vec::new();
     for (sid, question) in asked.collect::<Vec<_>>() {
         let answer = question.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        answers.push((sid, answer.map_err(|error| in_words(&error))));
+        answers.push((sid, answer.map_err(|error| error_text(&error))));
     }
     answers
 }
 
 /// Formats an error without its OS error number.
-fn in_words(error: &io::Error) -> String {
+fn error_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
 }
 
-async fn srvr(address: &Address) -> io::Result<ServerFacts> {
+async fn srvr(address: &Address) -> io::Result<ServerStats> {
     let stream = TcpStream::connect((&*address.host, address.port)).await?;
-    let Some(settings) = secure::settings() else { return say_srvr(stream).await };
-    say_srvr(TlsConnector::from(settings).connect(secure::name(&address.host)?, stream).await?).await
+    let Some(settings) = secure::settings() else { return send_srvr(stream).await };
+    send_srvr(TlsConnector::from(settings).connect(secure::server_name(&address.host)?, stream).await?).await
 }
 
-async fn say_srvr(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<ServerFacts> {
+async fn send_srvr(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<ServerStats> {
     stream.write_all(b"srvr").await?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_LEN_MAX).read_to_end(&mut answer).await?;
+    stream.take(RESPONSE_LEN_MAX).read_to_end(&mut answer).await?;
     if answer.is_empty() {
         return Err(io::Error::other("connection closed without a response"));
     }
-    Ok(ServerFacts::read(&String::from_utf8_lossy(&answer), "", ""))
+    Ok(ServerStats::read(&String::from_utf8_lossy(&answer), "", ""))
 }
 
 /// Returns all members, ordered by id. A standalone server is the only entry. `since_ms` is when this server entered
 /// its current mode.
-pub fn all(config: &Config, report: &Report, since_ms: i64, heard: &Heard) -> Value {
+pub fn all(config: &Config, report: &StatusReport, since_ms: i64, heard: &PolledMembers) -> Value {
     let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else {
         return json!([own(report, since_ms)]);
     };
     let known = Address { host: "".into(), port: own_address(&config.local).port };
     let facts = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
-    let facts: BTreeMap<Sid, &MemberFacts> = facts.map(|facts| (facts.sid, facts)).collect();
+    let facts: BTreeMap<Sid, &LearnerStatus> = facts.map(|facts| (facts.sid, facts)).collect();
     let asked: BTreeSet<Sid> = addresses(config, report).into_iter().map(|(sid, _)| sid).collect();
     let members = members(report).into_iter().map(|(sid, spec)| {
         let mut member = match heard.0.get(&sid) {
             _ if sid == me => own(report, since_ms),
-            Some(last) => told(last),
+            Some(last) => polled(last),
             None => json!({ "cannot_be_asked": !asked.contains(&sid) }),
         };
         member["id"] = json!(sid.to_u64());
@@ -171,30 +171,30 @@ pub fn all(config: &Config, report: &Report, since_ms: i64, heard: &Heard) -> Va
     members.collect()
 }
 
-fn place(zxid: Zxid) -> Value {
+fn zxid_parts(zxid: Zxid) -> Value {
     json!([zxid.epoch().to_u32(), zxid.counter()])
 }
 
-fn own(report: &Report, since_ms: i64) -> Value {
+fn own(report: &StatusReport, since_ms: i64) -> Value {
     let summary = &report.summary;
     json!({
         "is_here": true,
         "since_ms": since_ms,
         "mode": if report.mode == Mode::Idle { "" } else { report.mode.name() },
-        "zxid": place(summary.zxid),
+        "zxid": zxid_parts(summary.zxid),
         "connections": summary.connections,
         "outstanding": summary.outstanding,
         "version": VERSION_TEXT.split(',').next(),
     })
 }
 
-fn told(last: &Last) -> Value {
+fn polled(last: &LastPoll) -> Value {
     match &last.answer {
         Err(problem) => json!({ "problem": problem, "since_ms": last.since_ms }),
         Ok(facts) => json!({
             "mode": facts.mode,
             "since_ms": last.since_ms,
-            "zxid": place(Zxid::from_wire(facts.zxid.cast_signed())),
+            "zxid": zxid_parts(Zxid::from_wire(facts.zxid.cast_signed())),
             // Do not count our own connection.
             "connections": facts.connections.saturating_sub(1),
             "outstanding": facts.outstanding,
@@ -209,21 +209,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_is_what_it_is_since_it_changed() {
+    fn since_ms_is_the_time_of_the_last_mode_change() {
         let answer =
-            |mode: &str, received| Ok(ServerFacts { mode: mode.to_owned(), received, ..ServerFacts::default() });
-        let (mut heard, sid, now) = (Heard::default(), Sid::new(2), Now::read());
+            |mode: &str, received| Ok(ServerStats { mode: mode.to_owned(), received, ..ServerStats::default() });
+        let (mut heard, sid, now) = (PolledMembers::default(), Sid::new(2), Now::read());
         let later = |ms: u64| Now {
             wall: now.wall.plus(ms as i64),
             monotonic: now.monotonic.plus(ms as i64),
             instant: now.instant + Duration::from_millis(ms),
         };
-        heard.take_in(vec![(sid, answer("follower", 10))], now);
-        heard.take_in(vec![(sid, answer("follower", 41))], later(2000));
+        heard.record_round(vec![(sid, answer("follower", 10))], now);
+        heard.record_round(vec![(sid, answer("follower", 41))], later(2000));
         assert_eq!((heard.0[&sid].since_ms, heard.0[&sid].rate), (now.wall.to_i64(), Some(15.0)));
-        heard.take_in(vec![(sid, Err("connection refused".to_owned()))], later(3000));
+        heard.record_round(vec![(sid, Err("connection refused".to_owned()))], later(3000));
         assert_eq!((heard.0[&sid].since_ms, heard.0[&sid].rate), (later(3000).wall.to_i64(), None));
-        heard.take_in(Vec::new(), later(4000));
+        heard.record_round(Vec::new(), later(4000));
         assert!(heard.0.is_empty());
     }
 }

@@ -14,9 +14,9 @@ use tree::code::Code;
 use tree::stat::Stat;
 
 use crate::admin::caller::Caller;
-use crate::admin::{Office, PATIENCE};
-use crate::serve::auth::{Verdict, authenticate};
-use crate::serve::inspect::browse::{Shown, Wish};
+use crate::admin::{AdminState, QUERY_TIMEOUT};
+use crate::serve::auth::{AuthOutcome, authenticate};
+use crate::serve::inspect::browse::{NodeQuery, NodeView};
 
 /// Maximum number of bytes displayed for binary data.
 const BINARY_LEN_MAX: usize = 1024;
@@ -24,7 +24,7 @@ const BINARY_LEN_MAX: usize = 1024;
 /// The page's request for a node.
 #[derive(Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Question {
+pub(super) struct NodeRequest {
     path: Box<str>,
     /// List only children that sort after this name.
     #[serde(default)]
@@ -38,21 +38,21 @@ pub(super) struct Question {
 }
 
 /// Returns the requested node, or an error message, as JSON.
-pub(super) async fn look(office: &Office, caller: &Caller, question: Question) -> Value {
-    let Question { path, after, part, user } = question;
+pub(super) async fn get(office: &AdminState, caller: &Caller, question: NodeRequest) -> Value {
+    let NodeRequest { path, after, part, user } = question;
     let latest = office.reloads.latest();
     let auth = &latest.as_deref().unwrap_or(&office.config).local.auth;
     let mut who = match &*user {
         "" => Vec::new(),
         user => match authenticate(auth, "digest", Some(user.as_bytes())) {
-            Verdict::Added(identities) => identities,
-            Verdict::Failed | Verdict::Dropped | Verdict::Forgotten => {
+            AuthOutcome::Added(identities) => identities,
+            AuthOutcome::Failed | AuthOutcome::Dropped | AuthOutcome::Cleared => {
                 return json!({ "problem": "Password authentication is disabled on this server." });
             }
         },
     };
     who.extend(caller.identities.iter().filter(|identity| &*identity.scheme != "ip").cloned());
-    match timeout(PATIENCE, office.views.ask(Wish { path, who, after, part })).await {
+    match timeout(QUERY_TIMEOUT, office.views.request(NodeQuery { path, who, after, part })).await {
         Ok(Some(Ok(shown))) => node(&shown),
         Ok(Some(Err(code))) => json!({ "problem": problem(code) }),
         Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),
@@ -68,10 +68,10 @@ fn problem(code: Code) -> String {
     }
 }
 
-fn node(shown: &Shown) -> Value {
-    let child = |(name, stat): &(Box<str>, Option<Stat>)| json!({ "name": name, "stat": stat.as_ref().map(figures) });
+fn node(shown: &NodeView) -> Value {
+    let child = |(name, stat): &(Box<str>, Option<Stat>)| json!({ "name": name, "stat": stat.as_ref().map(stat_json) });
     json!({
-        "stat": figures(&shown.stat),
+        "stat": stat_json(&shown.stat),
         "data": shown.data.as_deref().map(data),
         "acl": shown.acl.iter().map(entry).collect::<Vec<_>>(),
         "children": shown.children.iter().map(child).collect::<Vec<_>>(),
@@ -79,7 +79,7 @@ fn node(shown: &Shown) -> Value {
     })
 }
 
-fn figures(stat: &Stat) -> Value {
+fn stat_json(stat: &Stat) -> Value {
     json!({
         "czxid": format!("{:#x}", stat.czxid),
         "mzxid": format!("{:#x}", stat.mzxid),

@@ -19,37 +19,37 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::heaviest::Minute;
-use super::members::{self, Heard};
-use crate::admin::{Office, ask};
+use super::heaviest::TopWindow;
+use super::members::{self, PolledMembers};
+use crate::admin::{AdminState, query_status};
 use crate::mailbox::messages::Mode;
 use crate::metrics::interval::Interval;
 use crate::metrics::{Counter, Latency, Metrics, Summary};
-use crate::serve::four_letter::facts::ServeFacts;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
-use crate::serve::inspect::top::Seen;
+use crate::serve::four_letter::facts::ServeStatus;
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::inspect::top::TopSamples;
 use crate::task::clock::Now;
 
 /// Poll interval while the page is not open.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Poll interval while the page is open.
-const WATCHED: Duration = Duration::from_secs(1);
+const ACTIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The page counts as open if its last request is more recent than this.
-const OPEN_MAX: Duration = Duration::from_secs(10);
+const VIEWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time span of the charts.
-const KEPT_MS: i64 = 15 * 60 * 1000;
+const RETENTION_MS: i64 = 15 * 60 * 1000;
 /// Enough rows for that span if the page is open all the time.
 const ROWS_MAX: usize = 900;
 
 /// Two consecutive polls and the time between them.
-struct Look<'r> {
-    report: &'r Report,
+struct PollInterval<'r> {
+    report: &'r StatusReport,
     before: &'r Metrics,
     seconds: f64,
 }
 
-impl Look<'_> {
+impl PollInterval<'_> {
     fn rate(&self, count: u64) -> Option<f64> {
         Some((count as f64 / self.seconds * 10.0).round() / 10.0)
     }
@@ -66,22 +66,22 @@ impl Look<'_> {
         self.rate(self.report.metrics.timed_since(self.before, latency).map_or(0, |interval| interval.count))
     }
 
-    fn sum(&self, of: impl Fn(&ServeFacts) -> usize) -> Option<f64> {
+    fn sum(&self, of: impl Fn(&ServeStatus) -> usize) -> Option<f64> {
         Some(self.report.serve.iter().map(of).sum::<usize>() as f64)
     }
 }
 
-type Figure = fn(&Look<'_>) -> Option<f64>;
+type Column = fn(&PollInterval<'_>) -> Option<f64>;
 
 const P50: fn(Interval) -> u64 = |interval| interval.p50_us;
 const P99: fn(Interval) -> u64 = |interval| interval.p99_us;
 
 /// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
-const FIGURES: [(&str, Figure); 33] = [
+const COLUMNS: [(&str, Column); 33] = [
     ("leader", |look| look.report.replica.ensemble.as_ref()?.leader.map(|leader| leader.to_u64() as f64)),
     ("epoch", |look| look.report.replica.ensemble.as_ref().map(|ensemble| f64::from(ensemble.epoch))),
     ("serves", |look| Some(f64::from(u8::from(!matches!(look.report.mode, Mode::Idle | Mode::ReadOnly))))),
-    ("unserved_ms", |look| Some(look.report.metrics.noted_since(look.before, Summary::Unavailable) as f64)),
+    ("unserved_ms", |look| Some(look.report.metrics.sum_since(look.before, Summary::Unavailable) as f64)),
     ("reads", |look| look.requests(Latency::Read)),
     ("writes", |look| look.requests(Latency::Update)),
     ("commits", |look| look.requests(Latency::StageSync)),
@@ -118,47 +118,47 @@ const FIGURES: [(&str, Figure); 33] = [
 
 /// The history kept for the web page. Any task on the admin thread may read and write it.
 #[derive(Default)]
-pub struct Record {
+pub struct PageHistory {
     state: Mutex<State>,
     /// Notified when the page is opened.
     opened: Notify,
     /// Notified after each poll.
-    looked: Notify,
+    polled: Notify,
 }
 
 #[derive(Default)]
 struct State {
     rows: VecDeque<Row>,
     last: u64,
-    report: Option<Report>,
+    report: Option<StatusReport>,
     /// When the server entered its current mode (wall clock, ms).
     mode_since_ms: i64,
     /// When the server stopped responding to polls (wall clock, ms).
     silent_since_ms: Option<i64>,
-    asked: Option<Instant>,
-    heard: Heard,
-    minute: Minute,
+    last_request: Option<Instant>,
+    members: PolledMembers,
+    top: TopWindow,
 }
 
 struct Row {
     number: u64,
     at_ms: i64,
     took_ms: i64,
-    figures: Vec<Option<f64>>,
+    values: Vec<Option<f64>>,
 }
 
-impl Record {
+impl PageHistory {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_open(&self) -> bool {
-        self.state().asked.is_some_and(|asked| asked.elapsed() < OPEN_MAX)
+        self.state().last_request.is_some_and(|asked| asked.elapsed() < VIEWER_TIMEOUT)
     }
 
     /// Waits until the next poll is due or the page is opened.
     async fn pause(&self, began: Instant) {
-        let pause = if self.is_open() { WATCHED } else { QUIET };
+        let pause = if self.is_open() { ACTIVE_INTERVAL } else { IDLE_INTERVAL };
         // Continue on either the notification or the timeout.
         let _ = timeout(pause.saturating_sub(began.elapsed()), self.opened.notified()).await;
     }
@@ -167,44 +167,44 @@ impl Record {
     /// poll first.
     pub async fn since(&self, config: &Config, last: u64) -> Value {
         let was_open = self.is_open();
-        self.state().asked = Some(Instant::now());
+        self.state().last_request = Some(Instant::now());
         if !was_open {
-            let looked = self.looked.notified();
+            let looked = self.polled.notified();
             self.opened.notify_waiters();
             // On timeout, return the older data.
-            let _ = timeout(WATCHED, looked).await;
+            let _ = timeout(ACTIVE_INTERVAL, looked).await;
         }
         let state = self.state();
         // A row number that is too high comes from a previous server process.
         let last = if last > state.last { 0 } else { last };
         let rows = state.rows.iter().filter(|row| row.number > last).map(|row| {
             let head = [json!(row.number), json!(row.at_ms), json!(row.took_ms)];
-            head.into_iter().chain(row.figures.iter().map(|figure| json!(figure))).collect::<Value>()
+            head.into_iter().chain(row.values.iter().map(|figure| json!(figure))).collect::<Value>()
         });
-        let names = ["number", "at_ms", "took_ms"].into_iter().chain(FIGURES.iter().map(|(name, _)| *name));
+        let names = ["number", "at_ms", "took_ms"].into_iter().chain(COLUMNS.iter().map(|(name, _)| *name));
         json!({
             "is_writable": config.local.operators.is_page_writable,
             "clock_ms": Now::read().wall.to_i64(),
-            "kept_ms": KEPT_MS,
+            "kept_ms": RETENTION_MS,
             "silent_since_ms": state.silent_since_ms,
             "warnings": recent::warnings_count(),
             "server": state.report.as_ref().map(server),
-            "members": state.report.as_ref().map(|report| members::all(config, report, state.mode_since_ms, &state.heard)),
-            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_at_the_edge(config, report, &state.heard)),
+            "members": state.report.as_ref().map(|report| members::all(config, report, state.mode_since_ms, &state.members)),
+            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members)),
             "names": names.collect::<Vec<_>>(),
             "rows": rows.collect::<Vec<_>>(),
         })
     }
 }
 
-impl Record {
+impl PageHistory {
     /// Returns the busiest clients and paths.
     pub fn heaviest(&self) -> Value {
-        self.state().minute.lists()
+        self.state().top.lists()
     }
 }
 
-fn server(report: &Report) -> Value {
+fn server(report: &StatusReport) -> Value {
     let ensemble = report.replica.ensemble.as_ref();
     json!({
         "mode": report.mode.name(),
@@ -219,20 +219,20 @@ fn server(report: &Report) -> Value {
 }
 
 /// Polls the server until the process exits.
-pub async fn keep(office: Arc<Office>) {
+pub async fn poll_server(office: Arc<AdminState>) {
     let record = &office.record;
     let mut before: Option<(Instant, Metrics)> = None;
     loop {
         let began = Instant::now();
-        let report = ask(&office, Word::Page).await;
+        let report = query_status(&office, FourLetterCommand::Page).await;
         let now = Now::read();
         {
             let state = &mut *record.state();
             match report {
                 Some(mut report) => {
-                    let mut seen = Seen::default();
+                    let mut seen = TopSamples::default();
                     report.serve.iter_mut().for_each(|core| seen.merge(mem::take(&mut core.seen)));
-                    state.minute.add(seen, now.instant);
+                    state.top.add(seen, now.instant);
                     if let Some((then, metrics)) = &before {
                         state.add(&report, metrics, now.instant - *then, now.wall.to_i64());
                     }
@@ -246,26 +246,26 @@ pub async fn keep(office: Arc<Office>) {
                 None => drop(state.silent_since_ms.get_or_insert(now.wall.to_i64())),
             }
         }
-        record.looked.notify_waiters();
+        record.polled.notify_waiters();
         record.pause(began).await;
     }
 }
 
 impl State {
-    fn add(&mut self, report: &Report, before: &Metrics, took: Duration, at_ms: i64) {
-        let look = Look { report, before, seconds: took.as_secs_f64() };
-        let figures = FIGURES.iter().map(|(_, figure)| figure(&look)).collect();
+    fn add(&mut self, report: &StatusReport, before: &Metrics, took: Duration, at_ms: i64) {
+        let look = PollInterval { report, before, seconds: took.as_secs_f64() };
+        let figures = COLUMNS.iter().map(|(_, figure)| figure(&look)).collect();
         self.last += 1;
-        self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, figures });
+        self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, values: figures });
         // The row limit also holds if the clock is set back.
-        while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - KEPT_MS) {
+        while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - RETENTION_MS) {
             self.rows.pop_front();
         }
     }
 }
 
 /// Polls the other members while the page is open.
-pub async fn ask_others(office: Arc<Office>) {
+pub async fn poll_members(office: Arc<AdminState>) {
     loop {
         let began = Instant::now();
         let addresses = match &office.record.state().report {
@@ -273,8 +273,8 @@ pub async fn ask_others(office: Arc<Office>) {
             _ => Vec::new(),
         };
         if office.record.is_open() {
-            let answers = members::ask(addresses).await;
-            office.record.state().heard.take_in(answers, Now::read());
+            let answers = members::poll(addresses).await;
+            office.record.state().members.record_round(answers, Now::read());
         }
         office.record.pause(began).await;
     }

@@ -3,45 +3,45 @@
 use super::*;
 
 #[test]
-fn a_dial_that_fails_says_why() {
+fn a_failed_dial_reports_the_reason() {
     run(|| async {
         let mut member = Member::listening().await;
-        let (deaf, _socket) = deaf_port();
+        let (deaf, _socket) = unlistened_port();
         let socket = member.dial(1, deaf);
-        assert_eq!(member.hear_reason(socket).await, "refused");
+        assert_eq!(member.expect_closed(socket).await, "refused");
         let socket = SocketId::dialled(2);
-        member.say([ToLink::Dial {
+        member.command([ToLink::Dial {
             socket,
             member_port: MemberPort::Quorum,
             host: "no\0name".into(),
             port: 1,
             timeout_ms: 20_000,
         }]);
-        let reason = member.hear_reason(socket).await;
+        let reason = member.expect_closed(socket).await;
         assert!(reason.starts_with("no such host name"), "{reason}");
         let (full, _socket, _queued) = full_listener();
         let begun = Instant::now();
         let socket = member.dial_for(3, full, Duration::from_millis(100));
-        assert_eq!(member.hear_reason(socket).await, "timed out");
+        assert_eq!(member.expect_closed(socket).await, "timed out");
         assert!(begun.elapsed() >= Duration::from_millis(100));
         let socket = member.dial_for(4, full, Duration::ZERO);
-        assert_eq!(member.hear_reason(socket).await, "timed out");
+        assert_eq!(member.expect_closed(socket).await, "timed out");
         // None of these connections exists any more.
         for number in 1..5 {
             member.send(SocketId::dialled(number), "nobody hears");
-            member.say([ToLink::Close { socket: SocketId::dialled(number), finish: true }]);
+            member.command([ToLink::Close { socket: SocketId::dialled(number), finish: true }]);
         }
-        member.hear_nothing().await;
-        assert!(member.links.is_quiet());
+        member.expect_nothing().await;
+        assert!(member.links.has_no_connections());
     });
 }
 
 #[test]
-fn names_are_dialled_and_what_was_sent_before_follows() {
+fn a_host_name_is_dialled_and_queued_bytes_are_sent() {
     run(|| async {
         let (mut left, mut right) = (Member::listening().await, Member::listening().await);
         let (socket, port) = (SocketId::dialled(1), right.address(MemberPort::Election).port());
-        left.say([
+        left.command([
             ToLink::Dial {
                 socket,
                 member_port: MemberPort::Quorum,
@@ -51,25 +51,25 @@ fn names_are_dialled_and_what_was_sent_before_follows() {
             },
             ToLink::Send { socket, bytes: Bytes::from_static(b"hello") },
         ]);
-        left.hear_opened(socket).await;
-        left.hear_drained(socket).await;
-        let accepted = right.hear_accepted().await;
-        assert_eq!(right.hear_bytes(accepted, 5).await, b"hello");
+        left.expect_opened(socket).await;
+        left.expect_drained(socket).await;
+        let accepted = right.expect_accepted().await;
+        assert_eq!(right.expect_bytes(accepted, 5).await, b"hello");
     });
 }
 
 #[test]
-fn a_dial_that_is_closed_says_nothing() {
+fn an_aborted_dial_reports_nothing() {
     run(|| async {
         let mut member = Member::listening().await;
         let (full, listener, queued) = full_listener();
         let socket = member.dial(1, full);
         sleep(Duration::from_millis(20)).await;
-        member.say([ToLink::Close { socket, finish: false }]);
+        member.command([ToLink::Close { socket, finish: false }]);
         let at_once = member.dial(2, full);
-        member.say([ToLink::Close { socket: at_once, finish: true }]);
+        member.command([ToLink::Close { socket: at_once, finish: true }]);
         let name = SocketId::dialled(3);
-        member.say([
+        member.command([
             ToLink::Dial {
                 socket: name,
                 member_port: MemberPort::Quorum,
@@ -82,7 +82,7 @@ fn a_dial_that_is_closed_says_nothing() {
         sleep(Duration::from_millis(20)).await;
         drop(queued);
         drop(listener);
-        member.hear_nothing().await;
-        assert!(member.links.is_quiet());
+        member.expect_nothing().await;
+        assert!(member.links.has_no_connections());
     });
 }

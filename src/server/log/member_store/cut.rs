@@ -17,13 +17,13 @@ use output::cause::with_cause;
 use storage::{Disk, LoadError, Log, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
 
-use super::{Keeper, KeeperError, REST};
+use super::{MemberStore, MemberStoreError, YIELD_PAUSE};
 use crate::log::recovery::load;
 use crate::log::recovery::replay::{CatchUpError, catch_up};
 
 /// The result of a successful truncation.
 #[derive(Debug)]
-pub struct Cut {
+pub struct Truncation {
     /// The last zxid that remains in the log.
     pub kept: Zxid,
     /// The tree at that zxid, if it was requested.
@@ -32,18 +32,18 @@ pub struct Cut {
 
 /// Why the log was not truncated. The state is unchanged.
 #[derive(Debug)]
-pub(super) enum CutError {
+pub(super) enum CannotTruncate {
     /// Another state is staged, and its log is the active one.
     Staged,
     /// The log has no record with that zxid, or does not reach back that far.
-    NoPlace {
+    NoSuchRecord {
         /// The highest seq at or below the requested one.
         floor: u64,
     },
     /// No usable snapshot would remain, and the log does not reach back to the beginning.
-    NoBase,
+    NoBaseSnapshot,
     /// The remaining state would end at a different zxid.
-    Elsewhere {
+    WrongEnd {
         /// The zxid at which it would end.
         at: Zxid,
     },
@@ -57,40 +57,45 @@ pub(super) enum CutError {
     Log(TruncateError),
 }
 
-impl fmt::Display for CutError {
+impl fmt::Display for CannotTruncate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CutError::Staged => f.write_str("another state is staged"),
-            CutError::NoPlace { floor } => write!(f, "the log has no such record; the previous one is {floor:#x}"),
-            CutError::NoBase => f.write_str("there is no earlier snapshot from which the log continues"),
-            CutError::Elsewhere { at } => write!(f, "the remaining state would end at {at}"),
-            CutError::Read(error) => error.fmt(f),
-            CutError::CatchUp(error) => error.fmt(f),
-            CutError::Io { doing, path, source } => write!(f, "cannot {doing} {}: {source}", path.display()),
-            CutError::Log(error) => error.fmt(f),
+            CannotTruncate::Staged => f.write_str("another state is staged"),
+            CannotTruncate::NoSuchRecord { floor } => {
+                write!(f, "the log has no such record; the previous one is {floor:#x}")
+            }
+            CannotTruncate::NoBaseSnapshot => f.write_str("there is no earlier snapshot from which the log continues"),
+            CannotTruncate::WrongEnd { at } => write!(f, "the remaining state would end at {at}"),
+            CannotTruncate::Read(error) => error.fmt(f),
+            CannotTruncate::CatchUp(error) => error.fmt(f),
+            CannotTruncate::Io { doing, path, source } => write!(f, "cannot {doing} {}: {source}", path.display()),
+            CannotTruncate::Log(error) => error.fmt(f),
         }
     }
 }
 
-impl Error for CutError {
+impl Error for CannotTruncate {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            CutError::Read(error) => error.source(),
-            CutError::CatchUp(error) => error.source(),
-            CutError::Io { source, .. } => Some(source),
-            CutError::Log(error) => error.source(),
-            CutError::Staged | CutError::NoPlace { .. } | CutError::NoBase | CutError::Elsewhere { .. } => None,
+            CannotTruncate::Read(error) => error.source(),
+            CannotTruncate::CatchUp(error) => error.source(),
+            CannotTruncate::Io { source, .. } => Some(source),
+            CannotTruncate::Log(error) => error.source(),
+            CannotTruncate::Staged
+            | CannotTruncate::NoSuchRecord { .. }
+            | CannotTruncate::NoBaseSnapshot
+            | CannotTruncate::WrongEnd { .. } => None,
         }
     }
 }
 
-impl From<ReadError> for CutError {
-    fn from(error: ReadError) -> CutError {
-        CutError::Read(error)
+impl From<ReadError> for CannotTruncate {
+    fn from(error: ReadError) -> CannotTruncate {
+        CannotTruncate::Read(error)
     }
 }
 
-impl<D: Disk> Keeper<D>
+impl<D: Disk> MemberStore<D>
 where
     D::Map: Send,
 {
@@ -102,13 +107,13 @@ where
     ///
     /// # Errors
     /// It is unknown how much of the log is durable. The process must exit.
-    pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Cut>, KeeperError> {
+    pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Truncation>, MemberStoreError> {
         let pass = self.log.syncing.lock().await;
-        self.log.sync_within(&pass).await?;
+        self.log.sync_locked(&pass).await?;
         let _purging = self.log.purging.lock().await;
-        match self.cut(last, reload).await {
-            Ok(tree) => Ok(Some(Cut { kept: last, tree: tree.map(Box::new) })),
-            Err(CutError::Log(TruncateError::Sync(error))) => Err(error.into()),
+        match self.try_truncate(last, reload).await {
+            Ok(tree) => Ok(Some(Truncation { kept: last, tree: tree.map(Box::new) })),
+            Err(CannotTruncate::Log(TruncateError::Sync(error))) => Err(error.into()),
             Err(error) => {
                 tracing::warn!(%last, "cannot truncate the log: {}", with_cause(&error));
                 Ok(None)
@@ -116,40 +121,40 @@ where
         }
     }
 
-    async fn cut(&self, last: Zxid, reload: bool) -> Result<Option<Tree>, CutError> {
+    async fn try_truncate(&self, last: Zxid, reload: bool) -> Result<Option<Tree>, CannotTruncate> {
         if self.staged.borrow().is_some() {
-            return Err(CutError::Staged);
+            return Err(CannotTruncate::Staged);
         }
         let log = self.log.log();
         let floor = log.locate(last.to_u64())?.at_or_below;
         if floor != last.to_u64() {
-            return Err(CutError::NoPlace { floor });
+            return Err(CannotTruncate::NoSuchRecord { floor });
         }
         let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
-        let tree = self.rehearse(&log, last, &snapshots, reload).await?;
+        let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
         // A requested purge relied on a snapshot that may be removed now.
-        self.log.forget_purges();
+        self.log.cancel_purges();
         self.readers.clear();
         self.remove_above(last, &snapshots).await?;
-        let _preparing = self.log.end_preparing().await;
-        let truncated = log.truncate_after(last.to_u64()).await.map_err(CutError::Log)?;
+        let _preparing = self.log.finish_preparing().await;
+        let truncated = log.truncate_after(last.to_u64()).await.map_err(CannotTruncate::Log)?;
         assert_eq!(truncated.last_seq, last.to_u64(), "`locate` found a record with this seq");
         Ok(tree)
     }
 
     /// Checks that a usable state will remain after the truncation. Returns its tree if `reload` is set.
-    async fn rehearse(
+    async fn check_remaining_state(
         &self,
         log: &Log<D>,
         last: Zxid,
         snapshots: &[(u64, u64)],
         reload: bool,
-    ) -> Result<Option<Tree>, CutError> {
+    ) -> Result<Option<Tree>, CannotTruncate> {
         let kept = snapshots.iter().map(|(seq, _)| *seq).filter(|seq| *seq <= last.to_u64());
         let mut base = (kept.clone().next().is_none() && log.oldest() == 0)
-            .then(|| reload.then(|| Tree::new(self.recipe.seed, self.recipe.tree)));
+            .then(|| reload.then(|| Tree::new(self.options.seed, self.options.tree)));
         for seq in kept.take_while(|seq| *seq >= log.oldest()) {
-            match self.snapshot(seq, reload) {
+            match self.check_snapshot(seq, reload) {
                 Ok(tree) => {
                     base = Some(tree);
                     break;
@@ -157,22 +162,22 @@ where
                 Err(error) => tracing::error!("{}; falling back to the previous snapshot", with_cause(&error)),
             }
         }
-        let Some(mut tree) = base.ok_or(CutError::NoBase)? else { return Ok(None) };
-        let rest = async || self.disk.rest(REST).await;
-        catch_up(log, &mut tree, last, rest).await.map_err(CutError::CatchUp)?;
+        let Some(mut tree) = base.ok_or(CannotTruncate::NoBaseSnapshot)? else { return Ok(None) };
+        let rest = async || self.disk.rest(YIELD_PAUSE).await;
+        catch_up(log, &mut tree, last, rest).await.map_err(CannotTruncate::CatchUp)?;
         match tree.last_zxid() {
             at if at == last => Ok(Some(tree)),
-            at => Err(CutError::Elsewhere { at }),
+            at => Err(CannotTruncate::WrongEnd { at }),
         }
     }
 
     /// Verifies a snapshot, and returns its tree if `reload` is set.
-    fn snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
+    fn check_snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
         let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
         let mut reader = SnapshotReader::open(&self.disk, &path)?;
         let mut tree = None;
         if reload {
-            let loaded = load::load(&mut reader, self.recipe.seed, self.recipe.tree, self.recipe.threads, |_, _| ());
+            let loaded = load::load(&mut reader, self.options.seed, self.options.tree, self.options.threads, |_, _| ());
             tree = Some(loaded.map_err(|error| match error {
                 LoadError::Read(error) => error,
                 LoadError::Refused(source) => SnapshotError::Refused { path, source },
@@ -182,7 +187,7 @@ where
         Ok(tree)
     }
 
-    async fn remove_above(&self, last: Zxid, snapshots: &[(u64, u64)]) -> Result<(), CutError> {
+    async fn remove_above(&self, last: Zxid, snapshots: &[(u64, u64)]) -> Result<(), CannotTruncate> {
         let dir = self.paths.borrow().snapshots();
         let mut is_changed = false;
         for (seq, _) in snapshots.iter().filter(|(seq, _)| *seq > last.to_u64()) {
@@ -196,7 +201,7 @@ where
         Ok(())
     }
 
-    fn io(&self, doing: &'static str, source: io::Error) -> CutError {
-        CutError::Io { doing, path: self.paths.borrow().snapshots(), source }
+    fn io(&self, doing: &'static str, source: io::Error) -> CannotTruncate {
+        CannotTruncate::Io { doing, path: self.paths.borrow().snapshots(), source }
     }
 }

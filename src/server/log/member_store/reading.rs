@@ -18,9 +18,9 @@ use ids::Zxid;
 use output::cause::with_cause;
 use storage::{Disk, Log, LogCursor, ReadError};
 use zab::message::LinkId;
-use zab::sync::Located;
+use zab::sync::LogLookup;
 
-use super::{Keeper, REST};
+use super::{MemberStore, YIELD_PAUSE};
 
 /// The maximum number of log positions that are cached for learners between reads.
 const CURSORS_MAX: usize = 8;
@@ -30,33 +30,33 @@ const LONG_MIN_BYTES: u64 = 4 << 20;
 
 /// A snapshot is sent if the log suffix is larger than the snapshot's size divided by this. It matches ZooKeeper's
 /// `snapshotSizeFactor` of 0.33.
-const SNAPSHOT_SHARE: u64 = 3;
+const SNAPSHOT_SIZE_DIVISOR: u64 = 3;
 
 /// The link id under which backups read the log, as if they were a learner.
-pub const COPIER: LinkId = LinkId(u64::MAX);
+pub const BACKUP_LINK: LinkId = LinkId(u64::MAX);
 
 /// Bytes to read before yielding to other tasks.
 const TURN_BYTES: u64 = 256 << 10;
 
 /// The result of `locate` for a zxid that the log cannot be read up to, or from.
-const NOWHERE: Located = Located { floor: None, next: None, is_long: false };
+const NOT_FOUND: LogLookup = LogLookup { floor: None, next: None, is_long: false };
 
 /// Log entries with their zxids.
 pub type Entries = Vec<(Zxid, Bytes)>;
 
 /// Cached cursors at the positions where learners stopped reading, least recently used first.
 pub(super) struct Readers<D: Disk> {
-    resting: RefCell<VecDeque<Reader<D>>>,
+    idle: RefCell<VecDeque<Reader<D>>>,
     /// How many times the log was replaced or truncated. An older reader would return entries that no longer belong to
     /// this server.
-    era: Cell<u64>,
+    log_version: Cell<u64>,
     /// A read that starts at or before this zxid runs into damage.
-    damaged_behind: Cell<Option<Zxid>>,
+    damaged_after: Cell<Option<Zxid>>,
 }
 
 struct Reader<D: Disk> {
     link: LinkId,
-    era: u64,
+    log_version: u64,
     cursor: LogCursor<D>,
     /// The last entry that was returned.
     after: Zxid,
@@ -66,29 +66,29 @@ struct Reader<D: Disk> {
 
 impl<D: Disk> Default for Readers<D> {
     fn default() -> Readers<D> {
-        Readers { resting: RefCell::default(), era: Cell::new(0), damaged_behind: Cell::default() }
+        Readers { idle: RefCell::default(), log_version: Cell::new(0), damaged_after: Cell::default() }
     }
 }
 
 impl<D: Disk> Readers<D> {
     pub(super) fn clear(&self) {
-        self.era.set(self.era.get() + 1);
-        self.resting.borrow_mut().clear();
-        self.damaged_behind.take();
+        self.log_version.set(self.log_version.get() + 1);
+        self.idle.borrow_mut().clear();
+        self.damaged_after.take();
     }
 
     /// Removes the link's cached reader, and returns it if it stopped at `after`.
     fn take(&self, link: LinkId, after: Zxid) -> Option<Reader<D>> {
-        let readers = &mut *self.resting.borrow_mut();
+        let readers = &mut *self.idle.borrow_mut();
         let at = readers.iter().position(|reader| reader.link == link)?;
         readers.remove(at).filter(|reader| reader.after == after)
     }
 
     fn put(&self, reader: Reader<D>) {
-        if reader.era != self.era.get() {
+        if reader.log_version != self.log_version.get() {
             return;
         }
-        let readers = &mut *self.resting.borrow_mut();
+        let readers = &mut *self.idle.borrow_mut();
         readers.retain(|other| other.link != reader.link);
         if readers.len() == CURSORS_MAX {
             readers.pop_front();
@@ -98,13 +98,13 @@ impl<D: Disk> Readers<D> {
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.resting.borrow().len()
+        self.idle.borrow().len()
     }
 }
 
 impl<D: Disk> Reader<D> {
     fn new(log: &Log<D>, era: u64, link: LinkId, after: Zxid) -> Result<Reader<D>, ReadError> {
-        Ok(Reader { link, era, cursor: log.read_after(after.to_u64())?, after, next: None })
+        Ok(Reader { link, log_version: era, cursor: log.read_after(after.to_u64())?, after, next: None })
     }
 
     fn next(&mut self) -> Result<Option<(Zxid, Bytes)>, ReadError> {
@@ -122,12 +122,12 @@ fn is_damage(error: &ReadError) -> bool {
     matches!(error, ReadError::Damaged { .. } | ReadError::Io { .. })
 }
 
-impl<D: Disk> Keeper<D>
+impl<D: Disk> MemberStore<D>
 where
     D::Map: Send,
 {
     /// Finds the neighbours of `zxid` in the log.
-    pub async fn locate(&self, zxid: Zxid) -> Located {
+    pub async fn locate(&self, zxid: Zxid) -> LogLookup {
         let log = self.log.log();
         let located = match log.locate(zxid.to_u64()) {
             Ok(located) => located,
@@ -137,19 +137,19 @@ where
                 } else {
                     tracing::debug!(%zxid, "not found in the log: {}", with_cause(&error));
                 }
-                return NOWHERE;
+                return NOT_FOUND;
             }
         };
-        if self.readers.damaged_behind.get().is_some_and(|place| zxid <= place) {
-            return NOWHERE;
+        if self.readers.damaged_after.get().is_some_and(|place| zxid <= place) {
+            return NOT_FOUND;
         }
         let floor = Zxid::from_u64(located.at_or_below);
         let next = located.above.map(Zxid::from_u64);
         match self.is_long(&log, zxid).await {
-            Ok(is_long) => Located { floor: Some(floor), next, is_long },
+            Ok(is_long) => LogLookup { floor: Some(floor), next, is_long },
             Err(error) => {
                 tracing::warn!(%zxid, "cannot read the log from this zxid: {}", with_cause(&error));
-                NOWHERE
+                NOT_FOUND
             }
         }
     }
@@ -158,7 +158,7 @@ where
     async fn is_long(&self, log: &Log<D>, zxid: Zxid) -> Result<bool, ReadError> {
         let Ok(snapshots) = self.snapshots().await else { return Ok(false) };
         let Some((_, snapshot_len)) = snapshots.first() else { return Ok(false) };
-        let limit = LONG_MIN_BYTES.max(snapshot_len / SNAPSHOT_SHARE);
+        let limit = LONG_MIN_BYTES.max(snapshot_len / SNAPSHOT_SIZE_DIVISOR);
         let mut cursor = log.read_after(zxid.to_u64())?;
         let (mut len, mut turn) = (0, 0);
         while let Some((_, entry)) = cursor.next()? {
@@ -168,7 +168,7 @@ where
             }
             if len - turn > TURN_BYTES {
                 turn = len;
-                self.disk.rest(REST).await;
+                self.disk.rest(YIELD_PAUSE).await;
             }
         }
         Ok(false)
@@ -182,7 +182,7 @@ where
         let log = self.log.log();
         let reader = match self.readers.take(link, after) {
             Some(reader) => Ok(reader),
-            None => Reader::new(&log, self.readers.era.get(), link, after),
+            None => Reader::new(&log, self.readers.log_version.get(), link, after),
         };
         let read = match reader {
             Ok(reader) => self.read_on(reader, upto).await,
@@ -193,7 +193,7 @@ where
             Err(error) => {
                 tracing::warn!(%after, "cannot read the log from this zxid: {}", with_cause(&error));
                 if is_damage(&error) {
-                    self.readers.damaged_behind.set(self.readers.damaged_behind.get().max(Some(after)));
+                    self.readers.damaged_after.set(self.readers.damaged_after.get().max(Some(after)));
                 }
                 None
             }
@@ -206,7 +206,7 @@ where
             && let Some((zxid, entry)) = reader.next()?
         {
             is_behind = zxid > upto;
-            if is_behind || len > 0 && len + entry.len() > self.recipe.part_max_bytes {
+            if is_behind || len > 0 && len + entry.len() > self.options.part_max_bytes {
                 reader.next = Some((zxid, entry));
                 break;
             }
@@ -215,11 +215,11 @@ where
             entries.push((zxid, entry));
             if (len - turn) as u64 > TURN_BYTES {
                 turn = len;
-                self.disk.rest(REST).await;
+                self.disk.rest(YIELD_PAUSE).await;
             }
         }
         // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
-        let goes_on = !is_behind && reader.after < upto || reader.link == COPIER;
+        let goes_on = !is_behind && reader.after < upto || reader.link == BACKUP_LINK;
         if goes_on && !entries.is_empty() {
             self.readers.put(reader);
         }

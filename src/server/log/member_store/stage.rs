@@ -15,7 +15,7 @@ use ids::Zxid;
 use output::cause::with_cause;
 use storage::{Disk, GenerationError, Log, LogOptions, OpenError, SnapshotError, SnapshotWriter, prepare_generation};
 
-use super::{Keeper, KeeperError, remove};
+use super::{MemberStore, MemberStoreError, remove};
 use crate::log::recovery::data_paths::DataPaths;
 use crate::task::mutex::MutexGuard;
 
@@ -71,7 +71,7 @@ impl From<SnapshotError> for StageError {
     }
 }
 
-impl<D: Disk> Keeper<D>
+impl<D: Disk> MemberStore<D>
 where
     D::Map: Send,
 {
@@ -80,9 +80,9 @@ where
     ///
     /// # Errors
     /// A sync failed. The process must exit.
-    pub async fn begin_state(&self, zxid: Zxid) -> Result<(), KeeperError> {
+    pub async fn begin_state(&self, zxid: Zxid) -> Result<(), MemberStoreError> {
         let pass = self.log.syncing.lock().await;
-        self.log.sync_within(&pass).await?;
+        self.log.sync_locked(&pass).await?;
         self.drop_staged(&pass).await;
         drop(pass);
         match self.begin_stage(zxid).await {
@@ -123,7 +123,7 @@ where
     ///
     /// # Errors
     /// A sync failed. The process must exit.
-    pub async fn end_state(&self, metadata: &[u8]) -> Result<bool, KeeperError> {
+    pub async fn end_state(&self, metadata: &[u8]) -> Result<bool, MemberStoreError> {
         let Some(Staged::Writing { zxid, writer }) = self.staged.take() else { return Ok(false) };
         let log = match self.end_stage(zxid, *writer, metadata).await {
             Ok(log) => log,
@@ -134,7 +134,7 @@ where
             }
         };
         let pass = self.log.syncing.lock().await;
-        self.log.sync_within(&pass).await?;
+        self.log.sync_locked(&pass).await?;
         let _purging = self.log.purging.lock().await;
         let before = self.switch(Rc::new(log), &pass);
         self.parked.replace(Some(before));
@@ -144,7 +144,7 @@ where
 
     async fn end_stage(&self, zxid: Zxid, writer: SnapshotWriter<D>, metadata: &[u8]) -> Result<Log<D>, StageError> {
         writer.finish(metadata).await?;
-        let options = LogOptions { may_create_after_snapshot: true, ..self.recipe.log_at(&self.next_paths()) };
+        let options = LogOptions { may_create_after_snapshot: true, ..self.options.log_at(&self.next_paths()) };
         let opened = Log::open(self.disk.clone(), options, zxid.to_u64(), |_, _| Ok(()), |_, _| ()).await;
         let (log, _) = opened.map_err(StageError::Open)?;
         Ok(log)
@@ -169,7 +169,7 @@ where
 
     fn next_paths(&self) -> DataPaths {
         let paths = self.paths();
-        paths.of(paths.generation + 1)
+        paths.with_generation(paths.generation + 1)
     }
 
     /// Removes the staged files. Any that remain are removed when another state is staged, or at the next start.

@@ -15,10 +15,10 @@ use storage::{LogOptions, MemDisk, SnapshotWriter};
 use tree::tree::TreeOptions;
 use tree::txn::{Txn, TxnOp};
 use zab::message::LinkId;
-use zab::sync::Located;
+use zab::sync::LogLookup;
 
 use super::*;
-use crate::log::recovery::ahead::Threads;
+use crate::log::recovery::ahead::LoadThreads;
 use crate::replica::snapshots;
 
 const SEGMENT_LEN: u64 = 64 << 10;
@@ -28,15 +28,15 @@ fn paths(is_one_disk: bool) -> DataPaths {
     DataPaths { base: "/data".into(), log_base: log_base.into(), generation: 0 }
 }
 
-fn recipe(segment_len: u64) -> Recipe {
+fn recipe(segment_len: u64) -> StoreOptions {
     let options = LogOptions { record_len_max: 12 << 10, ..LogOptions::new("", 7) };
     let log = options.with_segment_len(segment_len);
-    Recipe { log, tree: TreeOptions::default(), seed: 7, threads: Threads::One, part_max_bytes: 1 << 20 }
+    StoreOptions { log, tree: TreeOptions::default(), seed: 7, threads: LoadThreads::One, part_max_bytes: 1 << 20 }
 }
 
 /// Returns a disk with the directories that a server creates when it takes its locks.
 fn new_disk() -> MemDisk {
-    let disk = MemDisk::forgetful();
+    let disk = MemDisk::without_history();
     block_on(async {
         for dir in ["/data", "/log"] {
             disk.create_dir(Path::new(dir)).await.unwrap();
@@ -45,13 +45,13 @@ fn new_disk() -> MemDisk {
     disk
 }
 
-fn open_at(disk: &MemDisk, is_one_disk: bool) -> (Keeper<MemDisk>, Tree) {
-    let opened = block_on(Keeper::open(disk.clone(), paths(is_one_disk), recipe(SEGMENT_LEN)));
+fn open_at(disk: &MemDisk, is_one_disk: bool) -> (MemberStore<MemDisk>, Tree) {
+    let opened = block_on(MemberStore::open(disk.clone(), paths(is_one_disk), recipe(SEGMENT_LEN)));
     let (keeper, tree, _) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     (keeper, tree)
 }
 
-fn open(disk: &MemDisk) -> (Keeper<MemDisk>, Tree) {
+fn open(disk: &MemDisk) -> (MemberStore<MemDisk>, Tree) {
     open_at(disk, false)
 }
 
@@ -68,7 +68,7 @@ fn txn(zxid: Zxid) -> Txn {
     Txn { session: SessionId::new(zxid.to_u64() as i64), cxid: Xid::new(0), zxid, time: 0, op, digest: None }
 }
 
-fn append(keeper: &Keeper<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
+fn append(keeper: &MemberStore<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
     for zxid in zxids {
         let mut entry = Vec::new();
         codec::txn::encode(&txn(zxid), &mut entry);
@@ -76,7 +76,7 @@ fn append(keeper: &Keeper<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
     }
 }
 
-fn append_synced(keeper: &Keeper<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
+fn append_synced(keeper: &MemberStore<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
     append(keeper, zxids);
     block_on(keeper.log().sync()).unwrap();
 }
@@ -97,7 +97,7 @@ fn sessions(tree: &Tree) -> Vec<Zxid> {
 fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
     let mut tree = Tree::new(7, TreeOptions::default());
     for zxid in zxids {
-        tree.apply(&txn(zxid), &mut tree::effects::Effects::deaf());
+        tree.apply(&txn(zxid), &mut tree::effects::Effects::without_changes());
     }
     tree
 }
@@ -112,7 +112,7 @@ fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Writes a snapshot of the member's own state, as housekeeping does.
-fn write_snapshot(disk: &MemDisk, keeper: &Keeper<MemDisk>, tree: &mut Tree) {
+fn write_snapshot(disk: &MemDisk, keeper: &MemberStore<MemDisk>, tree: &mut Tree) {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
         let dir = keeper.paths().snapshots();
@@ -123,7 +123,7 @@ fn write_snapshot(disk: &MemDisk, keeper: &Keeper<MemDisk>, tree: &mut Tree) {
 }
 
 /// Stages a leader's state, and returns whether that succeeded.
-fn stage(keeper: &Keeper<MemDisk>, tree: &mut Tree) -> bool {
+fn stage(keeper: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
         keeper.begin_state(tree.last_zxid()).await.unwrap();
@@ -134,7 +134,7 @@ fn stage(keeper: &Keeper<MemDisk>, tree: &mut Tree) -> bool {
     })
 }
 
-fn truncate(keeper: &Keeper<MemDisk>, last: Zxid) -> Option<Tree> {
+fn truncate(keeper: &MemberStore<MemDisk>, last: Zxid) -> Option<Tree> {
     let cut = block_on(keeper.truncate(last, true)).unwrap()?;
     assert_eq!(cut.kept, last);
     Some(*cut.tree.expect("the tree was requested"))
@@ -145,7 +145,7 @@ fn snapshot_path(last: Zxid) -> PathBuf {
 }
 
 #[test]
-fn a_server_without_a_register_has_promised_what_its_log_shows() {
+fn epochs_are_derived_from_the_log_without_a_register() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     assert_eq!(keeper.epochs(), epochs(0, 0));
@@ -157,7 +157,7 @@ fn a_server_without_a_register_has_promised_what_its_log_shows() {
 }
 
 #[test]
-fn epochs_are_there_at_the_next_start() {
+fn epochs_survive_a_crash() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append(&keeper, first(1..=3));
@@ -168,12 +168,12 @@ fn epochs_are_there_at_the_next_start() {
 }
 
 #[test]
-fn a_promise_that_cannot_be_written_ends_the_server() {
+fn a_failed_save_of_epochs_is_fatal() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     block_on(keeper.save(epochs(1, 1), false)).unwrap();
     disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
-    assert!(matches!(block_on(keeper.save(epochs(2, 1), false)), Err(KeeperError::Register(_))));
+    assert!(matches!(block_on(keeper.save(epochs(2, 1), false)), Err(MemberStoreError::Register(_))));
     assert!(block_on(keeper.save(epochs(2, 1), false)).is_err(), "the register stays closed");
     assert_eq!(open(&disk.crash()).0.epochs(), epochs(1, 1));
 }
@@ -186,12 +186,12 @@ fn a_record_of_another_format_is_refused() {
         let register = keeper.register().await.unwrap();
         register.save(&[9; 17]).await.unwrap();
     });
-    let refused = block_on(Keeper::open(disk, paths(false), recipe(SEGMENT_LEN))).map(|_| ()).unwrap_err();
+    let refused = block_on(MemberStore::open(disk, paths(false), recipe(SEGMENT_LEN))).map(|_| ()).unwrap_err();
     assert!(refused.to_string().contains("format 9"), "{refused}");
 }
 
 #[test]
-fn a_state_is_staged_adopted_and_the_old_one_goes() {
+fn an_adopted_state_replaces_the_old_one() {
     for is_one_disk in [false, true] {
         let disk = new_disk();
         let (keeper, _) = open_at(&disk, is_one_disk);
@@ -226,7 +226,7 @@ fn another_state_is_staged_over_one_that_was_not_adopted() {
 }
 
 #[test]
-fn what_was_staged_is_forgotten_by_a_reload() {
+fn a_reload_discards_the_staged_state() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
@@ -259,7 +259,7 @@ fn a_state_that_cannot_be_written_changes_nothing() {
 }
 
 #[test]
-fn the_log_is_cut_and_the_tree_is_the_one_at_that_place() {
+fn truncation_returns_the_tree_at_that_zxid() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=9));
@@ -277,7 +277,7 @@ fn the_log_is_cut_and_the_tree_is_the_one_at_that_place() {
 }
 
 #[test]
-fn the_log_is_cut_to_where_a_snapshot_ends_and_it_begins() {
+fn the_log_can_be_truncated_back_to_its_base_snapshot() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     assert!(stage(&keeper, &mut tree_of([zxid(1, 5)])));
@@ -288,7 +288,7 @@ fn the_log_is_cut_to_where_a_snapshot_ends_and_it_begins() {
 }
 
 #[test]
-fn without_a_reload_no_tree_is_made() {
+fn truncation_without_reload_returns_no_tree() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
@@ -298,7 +298,7 @@ fn without_a_reload_no_tree_is_made() {
 }
 
 #[test]
-fn what_cannot_be_cut_is_left_as_it_is() {
+fn an_impossible_truncation_changes_nothing() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3).chain(first(5..=6)));
@@ -315,7 +315,7 @@ fn what_cannot_be_cut_is_left_as_it_is() {
 }
 
 /// Returns a store whose log spans several segments, the first of which were purged.
-fn purged() -> (MemDisk, Keeper<MemDisk>) {
+fn purged() -> (MemDisk, MemberStore<MemDisk>) {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     for counter in 1..=30 {
@@ -324,26 +324,26 @@ fn purged() -> (MemDisk, Keeper<MemDisk>) {
         block_on(keeper.log().sync()).unwrap();
         block_on(keeper.log().log().prepare_next()).unwrap();
     }
-    keeper.log().want_purge(zxid(1, 20).to_u64());
+    keeper.log().request_purge(zxid(1, 20).to_u64());
     block_on(keeper.log().purge());
     assert!(keeper.log().log().oldest() > 0);
     (disk, keeper)
 }
 
 #[test]
-fn a_log_that_begins_later_is_not_cut_without_a_snapshot() {
+fn a_purged_log_is_not_truncated_without_a_snapshot() {
     let (_disk, keeper) = purged();
     assert!(truncate(&keeper, zxid(1, 25)).is_none());
 }
 
 #[test]
-fn a_purge_that_relied_on_a_snapshot_goes_with_it() {
+fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
     block_on(keeper.log().log().prepare_next()).unwrap();
     write_snapshot(&disk, &keeper, &mut tree_of(first(1..=3)));
-    keeper.log().want_purge(zxid(1, 3).to_u64());
+    keeper.log().request_purge(zxid(1, 3).to_u64());
     // After the truncation the log continues in a new segment. The purge would remove the first one, which holds all
     // the data.
     assert!(truncate(&keeper, zxid(1, 2)).is_some());
@@ -354,7 +354,7 @@ fn a_purge_that_relied_on_a_snapshot_goes_with_it() {
 }
 
 #[test]
-fn a_cut_waits_for_the_sync_that_is_in_flight() {
+fn truncation_waits_for_a_sync_in_flight() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
@@ -374,7 +374,7 @@ fn a_cut_waits_for_the_sync_that_is_in_flight() {
 }
 
 #[test]
-fn a_cut_waits_for_the_segment_that_is_being_made() {
+fn truncation_waits_for_segment_preparation() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
@@ -392,11 +392,11 @@ fn a_cut_waits_for_the_segment_that_is_being_made() {
 }
 
 #[test]
-fn a_place_in_the_log_is_found_with_its_neighbours() {
+fn locate_finds_the_neighbours_of_a_zxid() {
     let (_disk, keeper) = purged();
     let located = |at| block_on(keeper.locate(at));
     let oldest = Zxid::from_u64(keeper.log().log().oldest());
-    let found = |floor, next| Located { floor: Some(floor), next, is_long: false };
+    let found = |floor, next| LogLookup { floor: Some(floor), next, is_long: false };
     assert_eq!(located(zxid(1, 25)), found(zxid(1, 25), Some(zxid(1, 26))));
     assert_eq!(
         located(oldest),
@@ -408,9 +408,9 @@ fn a_place_in_the_log_is_found_with_its_neighbours() {
 }
 
 /// Returns a store with 6 MiB of log.
-fn long() -> (MemDisk, Keeper<MemDisk>) {
+fn long() -> (MemDisk, MemberStore<MemDisk>) {
     let disk = new_disk();
-    let opened = block_on(Keeper::open(disk.clone(), paths(false), recipe(16 << 20)));
+    let opened = block_on(MemberStore::open(disk.clone(), paths(false), recipe(16 << 20)));
     let (keeper, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     for counter in 1..=600 {
         keeper.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
@@ -420,7 +420,7 @@ fn long() -> (MemDisk, Keeper<MemDisk>) {
 }
 
 #[test]
-fn a_log_is_long_when_a_snapshot_is_the_shorter_way() {
+fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
     let (disk, keeper) = long();
     let is_long = |counter| block_on(keeper.locate(zxid(1, counter))).is_long;
     assert!(!is_long(1), "there is no snapshot to send instead");
@@ -457,7 +457,7 @@ fn the_log_is_read_part_by_part() {
 }
 
 #[test]
-fn readers_are_few_and_none_outlives_its_log() {
+fn cached_readers_are_bounded_and_dropped_with_their_log() {
     let (_disk, keeper) = long();
     for link in 0..20 {
         block_on(keeper.read(LinkId(link), zxid(1, 1), zxid(1, 600))).unwrap();
@@ -471,21 +471,21 @@ fn readers_are_few_and_none_outlives_its_log() {
 }
 
 #[test]
-fn what_was_purged_cannot_be_read() {
+fn purged_entries_cannot_be_read() {
     let (_disk, keeper) = purged();
     assert_eq!(block_on(keeper.read(LinkId(1), zxid(1, 1), zxid(1, 30))), None);
     let entries = block_on(keeper.read(LinkId(1), zxid(1, 28), zxid(1, 30))).unwrap();
     assert_eq!(entries.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(), [zxid(1, 29), zxid(1, 30)]);
 }
 
-fn log_path(keeper: &Keeper<MemDisk>) -> PathBuf {
+fn log_path(keeper: &MemberStore<MemDisk>) -> PathBuf {
     keeper.paths().log().join(storage::segment::name(1))
 }
 
 /// Regression test: without a snapshot on disk, `locate` does not notice that the log is unreadable, so the learner
 /// reconnected forever.
 #[test]
-fn a_learner_that_comes_again_after_a_damage_is_sent_a_snapshot() {
+fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
     let (disk, keeper) = long();
     disk.lose_page(&log_path(&keeper), 3 << 20);
     let (mut after, last) = (zxid(1, 10), zxid(1, 600));
@@ -502,7 +502,7 @@ fn a_learner_that_comes_again_after_a_damage_is_sent_a_snapshot() {
 }
 
 #[test]
-fn a_start_goes_around_a_page_that_cannot_be_read_or_names_it() {
+fn startup_works_around_an_unreadable_page_or_reports_it() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
@@ -513,7 +513,7 @@ fn a_start_goes_around_a_page_that_cannot_be_read_or_names_it() {
     let (_, tree) = open(&disk);
     assert!(sessions(&tree).into_iter().eq(first(1..=3)), "recovered from the previous snapshot and the log");
     disk.lose_page(&log_path(&keeper), 4096);
-    let error = block_on(Keeper::open(disk.clone(), paths(false), recipe(SEGMENT_LEN)))
+    let error = block_on(MemberStore::open(disk.clone(), paths(false), recipe(SEGMENT_LEN)))
         .err()
         .expect("no readable state remains");
     assert!(

@@ -7,47 +7,47 @@ use std::path::Path;
 use config::Config;
 use tuning::shell::quoted;
 
-use super::data_paths::{DataPaths, is_same};
-use super::fit::Misfit;
+use super::data_paths::{DataPaths, is_same_dir};
+use super::fit::DirMismatch;
 
 /// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]
-pub struct Advice<'a> {
+pub struct DirAdvice<'a> {
     /// The server's configuration.
     pub config: &'a Config,
     /// The paths of the current generation.
     pub paths: &'a DataPaths,
 }
 
-impl Advice<'_> {
+impl DirAdvice<'_> {
     /// Returns the complete message for a mismatch.
-    pub fn on(self, misfit: &Misfit) -> String {
+    pub fn on(self, misfit: &DirMismatch) -> String {
         let local = &self.config.local;
         let (data, log) = (local.data_dir.display(), local.data_log_dir.display());
         let repair = self.repair_command();
         match misfit {
-            Misfit::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
-            Misfit::SharedLog { original } => self.on_shared_log(original),
-            Misfit::OlderCopy { original } => format!(
+            DirMismatch::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
+            DirMismatch::SharedLog { original } => self.on_shared_log(original),
+            DirMismatch::OlderCopy { original } => format!(
                 "{data} is a copy of {0}, whose server is running or has later transactions. To use the latest data, set \
                  dataDir={0} and its dataLogDir. To start an independent server from the copy, leaving the original as it \
                  is: {1}",
                 original.display(),
                 self.command("detach")
             ),
-            Misfit::CopyWithoutLog { original, log_dir } => self.on_copy_without_log(original, log_dir),
-            Misfit::Ages => format!(
+            DirMismatch::CopyWithoutLog { original, log_dir } => self.on_copy_without_log(original, log_dir),
+            DirMismatch::DifferentGeneration => format!(
                 "the data in {data} and the log in {log} belong to different generations: one of them is an \
                      older copy. Restore the newer one{}",
                 self.or_fetch()
             ),
-            Misfit::LogGone => format!(
+            DirMismatch::LogGone => format!(
                 "{data} holds a server's data, but its log is not in {log}: check that the disk is mounted and \
                      that dataLogDir is correct. If the log is lost, this command reports what is missing and, after \
                      you confirm, lets the server start from its newest snapshot: {repair}{}",
                 self.or_fetch()
             ),
-            Misfit::DataGone { last } => {
+            DirMismatch::DataGone { last } => {
                 let last = last.as_ref().map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
                 format!(
                     "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is \
@@ -56,14 +56,14 @@ impl Advice<'_> {
                     self.or_fetch()
                 )
             }
-            Misfit::OtherLog => format!(
+            DirMismatch::OtherLog => format!(
                 "the log in {log} does not belong to the data in {data}: it is from another server, or from \
                      before a repair. Replace it with the correct log. If that log is lost, move this one aside and \
                      repair: {} && {repair}{}",
-                self.take_log_away(),
+                self.move_log_aside(),
                 self.or_fetch()
             ),
-            Misfit::OtherMember { member, me } => {
+            DirMismatch::OtherMember { member, me } => {
                 let (member, me, my_id) = (member.to_u64(), me.to_u64(), local.data_dir.join("myid"));
                 format!(
                     "{data} holds the data of member {member}, but {} contains {me}. If the file was changed by \
@@ -73,7 +73,7 @@ impl Advice<'_> {
                     self.or_fetch()
                 )
             }
-            Misfit::OldLog { ends, reached } => format!(
+            DirMismatch::OldLog { ends, reached } => format!(
                 "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log \
                      is an older copy. Restore the newer one. If that is lost, this command reports what is missing \
                      and, after you confirm, lets the server start: {repair}"
@@ -105,7 +105,7 @@ impl Advice<'_> {
 
     fn on_elsewhere(self, data_dir: &Path, log_dir: &Path) -> String {
         let local = &self.config.local;
-        let lines = |data_dir: &Path, log_dir: &Path| match is_same(data_dir, log_dir) {
+        let lines = |data_dir: &Path, log_dir: &Path| match is_same_dir(data_dir, log_dir) {
             true => format!("dataDir={} and no dataLogDir", data_dir.display()),
             false => format!("dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display()),
         };
@@ -119,8 +119,8 @@ impl Advice<'_> {
             file.display(),
             lines(data_dir, log_dir),
         );
-        if is_same(data_dir, &local.data_dir) {
-            let from = DataPaths::within(data_dir, log_dir).of(self.paths.generation).log();
+        if is_same_dir(data_dir, &local.data_dir) {
+            let from = DataPaths::within(data_dir, log_dir).with_generation(self.paths.generation).log();
             text.push_str(&format!(
                 ", or move the log while the server is stopped: {}",
                 self.move_log(&from, &self.paths.log())
@@ -136,7 +136,7 @@ impl Advice<'_> {
             "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a copy, \
              copy the log directory too, and set dataLogDir to that copy"
         );
-        match is_same(original, &local.data_log_dir) {
+        match is_same_dir(original, &local.data_log_dir) {
             // The log shares its directory with the old data, so that directory cannot be renamed.
             true => {
                 let identity = DataPaths::within(original, original).identity();
@@ -144,7 +144,7 @@ impl Advice<'_> {
                     "{text}. If {data} replaces that dataDir, and was copied after its server had stopped, leave the log in \
                      place and release it: mv -T {} {}",
                     quoted(&identity),
-                    quoted(aside(&identity))
+                    quoted(unused_sibling(&identity))
                 )
             }
             false => format!("{text}. If {data} replaces {other}, stop that server and rename its dataDir"),
@@ -152,7 +152,7 @@ impl Advice<'_> {
     }
 
     fn on_copy_without_log(self, original: &Path, log_dir: &Path) -> String {
-        let from = DataPaths::within(original, log_dir).of(self.paths.generation).log();
+        let from = DataPaths::within(original, log_dir).with_generation(self.paths.generation).log();
         let to = quoted(self.paths.log());
         format!(
             "{} is a copy of {}, but its log in {} was not copied. Copy it too: mkdir -p {to} && cp -p {}/segment.* {to}",
@@ -185,9 +185,9 @@ impl Advice<'_> {
         }
     }
 
-    fn take_log_away(self) -> String {
+    fn move_log_aside(self) -> String {
         let log = self.paths.log();
-        self.move_log(&log, &aside(&log))
+        self.move_log(&log, &unused_sibling(&log))
     }
 
     /// Returns the command that repairs this server's directories.
@@ -214,9 +214,9 @@ impl Advice<'_> {
     pub fn fetch_from_others(self) -> Option<String> {
         self.config.membership.as_ref()?;
         let mut bases = vec![&self.paths.base];
-        bases.extend(self.paths.are_two().then_some(&self.paths.log_base));
+        bases.extend(self.paths.has_separate_log_dir().then_some(&self.paths.log_base));
         let moves: Vec<String> =
-            bases.iter().map(|base| format!("mv -T {} {}", quoted(base), quoted(aside(base)))).collect();
+            bases.iter().map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base)))).collect();
         Some(format!(
             "if the other members are healthy and up to date, let this one fetch its state from them by \
                  starting it without data: {}",
@@ -231,7 +231,7 @@ impl Advice<'_> {
 }
 
 /// Returns an unused name next to `path`.
-pub(super) fn aside(path: &Path) -> std::path::PathBuf {
+pub(super) fn unused_sibling(path: &Path) -> std::path::PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let names = (1..).map(|number| path.with_file_name(format!("{name}.aside-{number}")));
     names.into_iter().find(|path| !path.exists()).expect("an unbounded sequence has an unused name")
@@ -244,17 +244,17 @@ mod tests {
     /// Regression test: without a configuration file, the command used the default directories instead of this
     /// server's.
     #[test]
-    fn without_a_file_a_repair_is_told_the_directories() {
+    fn the_repair_command_names_the_directories_if_there_is_no_config_file() {
         let mut config = config::load(None, &[]).unwrap().config;
         (config.local.data_dir, config.local.data_log_dir) = ("/my data".into(), "/log".into());
         let paths = DataPaths::new(&config);
-        let advice = Advice { config: &config, paths: &paths };
+        let advice = DirAdvice { config: &config, paths: &paths };
         assert_eq!(advice.repair_command(), "ringkeeper repair -DdataDir='/my data' -DdataLogDir=/log");
     }
 
     /// A repair makes a member lose writes that it has acknowledged.
     #[test]
-    fn a_member_with_a_damaged_log_is_told_that_others_have_it_all() {
+    fn a_member_with_a_damaged_log_is_advised_to_resync_before_repairing() {
         let dir = tempfile::tempdir().unwrap();
         let (file, data_dir) = (dir.path().join("zoo.cfg"), dir.path().display());
         std::fs::write(dir.path().join("myid"), "1").unwrap();
@@ -263,7 +263,7 @@ mod tests {
                 .unwrap();
             let config = config::load(Some(&file), &[]).unwrap().config;
             let paths = DataPaths::new(&config);
-            let text = Advice { config: &config, paths: &paths }.on_damage();
+            let text = DirAdvice { config: &config, paths: &paths }.on_damage();
             let repair = text.find("ringkeeper repair ").expect("repair is offered as a last resort");
             let is_first = text.find("let this one fetch its state").is_some_and(|fetch| fetch < repair);
             assert_eq!(is_first, is_sent_to_others, "{text}");

@@ -24,7 +24,7 @@ pub const BATCH_BYTES: usize = 256 << 10;
 
 /// How many threads load a state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Threads {
+pub enum LoadThreads {
     /// Only the calling thread, which consumes each batch as soon as it is full.
     One,
     /// The calling thread, and a second one that reads ahead.
@@ -38,12 +38,12 @@ pub enum Threads {
 ///
 /// # Errors
 /// The thread could not be spawned. Nothing was read.
-pub fn ahead<B: Default + Send, R: Send>(
-    threads: Threads,
+pub fn read_ahead<B: Default + Send, R: Send>(
+    threads: LoadThreads,
     read: impl FnOnce(&mut dyn FnMut(&mut B)) -> R + Send,
     mut take: impl FnMut(&mut B),
 ) -> io::Result<R> {
-    if threads == Threads::One {
+    if threads == LoadThreads::One {
         return Ok(read(&mut take));
     }
     let (passed, full) = mpsc::channel();
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_come_in_order_and_to_the_last() {
+    fn all_batches_arrive_in_order() {
         let mut taken: Vec<u32> = Vec::new();
         let read = |pass: &mut dyn FnMut(&mut Vec<u32>)| {
             let mut batch: Vec<u32> = Vec::new();
@@ -98,9 +98,9 @@ mod tests {
             }
             "done"
         };
-        for threads in [Threads::One, Threads::Two] {
+        for threads in [LoadThreads::One, LoadThreads::Two] {
             let take = |batch: &mut Vec<u32>| taken.extend(batch.iter());
-            assert_eq!(ahead(threads, read, take).unwrap(), "done");
+            assert_eq!(read_ahead(threads, read, take).unwrap(), "done");
             assert!(taken.drain(..).eq(0..100), "{threads:?}");
         }
     }

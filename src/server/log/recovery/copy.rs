@@ -17,19 +17,19 @@ use storage::OsDisk;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
 
-use super::data_paths::{DataPaths, is_same};
+use super::data_paths::{DataPaths, is_same_dir};
 use super::identity::Identity;
-use crate::replica::member::seen_members;
+use crate::replica::member::config_in_tree;
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
 pub fn other_owner(disk: &OsDisk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
     let named = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()).map(|owner| owner.other_dir);
     let uses_the_log = |dir: &PathBuf| {
         let identity = Identity::peek(disk, &DataPaths::within(dir, dir).identity());
-        identity.is_some_and(|identity| is_same(&identity.other_dir, log_dir))
+        identity.is_some_and(|identity| is_same_dir(&identity.other_dir, log_dir))
     };
     let candidates = named.into_iter().chain([log_dir.to_owned()]);
-    candidates.filter(|dir| !dir.as_os_str().is_empty() && !is_same(dir, data_dir)).find(uses_the_log)
+    candidates.filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, data_dir)).find(uses_the_log)
 }
 
 /// Returns whether a process on this host is known to hold the lock of `data_dir`.
@@ -48,18 +48,18 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 pub fn is_copied(paths: &DataPaths) -> bool {
     let path = paths.stamp();
     let recorded = fs::read_to_string(&path).ok().filter(|text| text.ends_with('\n'));
-    recorded.zip(birth(&path)).is_some_and(|(recorded, actual)| recorded != actual)
+    recorded.zip(creation_time(&path)).is_some_and(|(recorded, actual)| recorded != actual)
 }
 
 /// Writes the stamp's own creation time into it, which a copy of the file does not keep.
 pub fn stamp(paths: &DataPaths) {
     let path = paths.stamp();
-    if birth(&path).is_some_and(|birth| fs::read_to_string(&path).is_ok_and(|recorded| recorded == birth)) {
+    if creation_time(&path).is_some_and(|birth| fs::read_to_string(&path).is_ok_and(|recorded| recorded == birth)) {
         return;
     }
     let write = || {
         let file = fs::File::create(&path)?;
-        fs::write(&path, birth(&path).unwrap_or_default())?;
+        fs::write(&path, creation_time(&path).unwrap_or_default())?;
         file.sync_all()
     };
     // A server must also start on a full disk. Without a stamp, a copy is simply checked as strictly as its original.
@@ -69,7 +69,7 @@ pub fn stamp(paths: &DataPaths) {
 }
 
 /// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
-fn birth(path: &Path) -> Option<String> {
+fn creation_time(path: &Path) -> Option<String> {
     let metadata = path.metadata().ok()?;
     let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Some(format!("{}\n", created.map_or(metadata.ino().into(), |time| time.as_nanos())))
@@ -84,7 +84,7 @@ pub fn clear_members(tree: &mut Tree) {
 
 /// Returns the member list stored in `tree` if it has no address in common with the configured one.
 pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
-    let (membership, stored) = (config.membership.as_ref()?, seen_members(tree)?);
+    let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
     let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     // Every member may list itself as 0.0.0.0, so ignore wildcards as long as there are other addresses to compare.
     let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
@@ -101,7 +101,7 @@ pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
 ///
 /// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take effect.
 pub fn members_to_dial(config: &Config, tree: &Tree) -> Option<String> {
-    let (membership, stored) = (config.membership.as_ref()?, seen_members(tree)?);
+    let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
     let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
     other_members(config, tree).filter(|_| is_adopted && stored.member(membership.my_id).is_some())
 }

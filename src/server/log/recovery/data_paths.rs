@@ -46,13 +46,13 @@ impl DataPaths {
     }
 
     /// Returns the directory that an import fills and then renames to `base`.
-    pub fn unfinished(&self) -> PathBuf {
+    pub fn import_dir(&self) -> PathBuf {
         self.base.with_extension("importing")
     }
 
     /// Returns the same paths for another generation.
     #[must_use]
-    pub fn of(&self, generation: u64) -> DataPaths {
+    pub fn with_generation(&self, generation: u64) -> DataPaths {
         DataPaths { generation, ..self.clone() }
     }
 
@@ -92,13 +92,13 @@ impl DataPaths {
     }
 
     /// Returns whether the log and the snapshots have different base directories.
-    pub fn are_two(&self) -> bool {
-        !is_same(&self.base, &self.log_base)
+    pub fn has_separate_log_dir(&self) -> bool {
+        !is_same_dir(&self.base, &self.log_base)
     }
 }
 
 /// Returns whether two paths lead to the same directory.
-pub fn is_same(one: &Path, other: &Path) -> bool {
+pub fn is_same_dir(one: &Path, other: &Path) -> bool {
     // Compare inodes, because a bind mount has its own canonical path.
     let real = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
     one == other || real(one).is_some_and(|path| real(other) == Some(path))

@@ -13,11 +13,13 @@ use ids::Zxid;
 use storage::OsDisk;
 use tree::tree::Tree;
 
-use super::advice::Advice;
+use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
-use super::fit::{self, Finding, Misfit};
-use super::identity::Kept;
-use super::{ends_before_snapshot, epochs, import, lock, name_the_command, open_unchanged, repair, restored, strategy};
+use super::fit::{self, DirCheck, DirMismatch};
+use super::identity::IdentityFile;
+use super::{
+    ends_before_snapshot, epochs, import, lock, open_unchanged, repair, restored, strategy, with_repair_advice,
+};
 use crate::error::RunError;
 
 /// The state that a detached server starts with.
@@ -47,13 +49,13 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     // Check before locking too, because locks are files, and the log directory may be the original's.
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
-    let Finding { paths, kept, .. } = check(&disk, config).await?;
-    let (advice, known) = (Advice { config, paths: &paths }, kept.identity.clone().unwrap_or_default());
+    let DirCheck { paths, kept, .. } = check(&disk, config).await?;
+    let (advice, known) = (DirAdvice { config, paths: &paths }, kept.identity.clone().unwrap_or_default());
     let mut tree = load(&disk, advice, &kept).await?;
     let last = tree.last_zxid();
     let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
     if last < known.reached {
-        let misfit = Misfit::OldLog { ends: last, reached: known.reached };
+        let misfit = DirMismatch::OldLog { ends: last, reached: known.reached };
         return Err(RunError::DataDirectory(advice.on(&misfit).into()));
     }
     let went_on = Some(last.max(known.skip_to));
@@ -65,17 +67,17 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 
 /// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
 /// refuses to start if this command is interrupted.
-async fn load(disk: &OsDisk, advice: Advice<'_>, kept: &Kept<OsDisk>) -> Result<Tree, RunError> {
+async fn load(disk: &OsDisk, advice: DirAdvice<'_>, kept: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
     match open_unchanged(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
         Ok((_, tree, _)) => Ok(tree),
         Err(error) if ends_before_snapshot(&error) => {
-            repair::snapshot_of_copy(disk, advice, kept).await?.ok_or_else(|| name_the_command(error, advice))
+            repair::snapshot_of_copy(disk, advice, kept).await?.ok_or_else(|| with_repair_advice(error, advice))
         }
-        Err(error) => Err(name_the_command(error, advice)),
+        Err(error) => Err(with_repair_advice(error, advice)),
     }
 }
 
-async fn check(disk: &OsDisk, config: &Config) -> Result<Finding, RunError> {
+async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
     // A copy of any member may become any member, so the member number is not compared.
     let standalone = Config { membership: None, ..config.clone() };
     let finding = fit::check(disk, &standalone, &DataPaths::new(config)).await?;
@@ -84,8 +86,8 @@ async fn check(disk: &OsDisk, config: &Config) -> Result<Finding, RunError> {
             "there is no data in {}: copy the dataDir and the dataLogDir of the original first",
             config.local.data_dir.display()
         ),
-        None | Some(Misfit::OlderCopy { .. }) => return Ok(finding),
-        Some(misfit) => Advice { config, paths: &finding.paths }.on(misfit),
+        None | Some(DirMismatch::OlderCopy { .. }) => return Ok(finding),
+        Some(misfit) => DirAdvice { config, paths: &finding.paths }.on(misfit),
     };
     Err(RunError::DataDirectory(problem.into()))
 }

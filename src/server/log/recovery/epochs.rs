@@ -13,7 +13,7 @@ use std::{fmt, io};
 
 use ids::{Epoch, Zxid};
 use storage::{Disk, Register, RegisterError};
-use zab::origin::{EnsembleId, Origin};
+use zab::origin::{DataOrigin, EnsembleId};
 use zab::outbox::Epochs;
 
 use super::data_paths::DataPaths;
@@ -75,17 +75,17 @@ impl EpochRecord {
     /// the tree's `digest`, so that copies of the same data get the same id.
     pub fn first(last: Zxid, digest: u64) -> EpochRecord {
         let id = EnsembleId::new(digest ^ last.to_u64().rotate_left(32));
-        let origin = if last == Zxid::ZERO { Origin::Unknown } else { Origin::Decided(id) };
+        let origin = if last == Zxid::ZERO { DataOrigin::Unknown } else { DataOrigin::Decided(id) };
         EpochRecord { epochs: Epochs { accepted: last.epoch(), current: last.epoch(), origin }, generation: 0 }
     }
 
     /// Encodes the record.
     pub fn encode(&self) -> Vec<u8> {
         let (kind, id) = match self.epochs.origin {
-            Origin::Unknown => (0, 0),
-            Origin::Founder => (1, 0),
-            Origin::Tentative(id) => (2, id.to_u64()),
-            Origin::Decided(id) => (3, id.to_u64()),
+            DataOrigin::Unknown => (0, 0),
+            DataOrigin::Founder => (1, 0),
+            DataOrigin::Tentative(id) => (2, id.to_u64()),
+            DataOrigin::Decided(id) => (3, id.to_u64()),
         };
         let mut bytes = vec![if kind == 0 { FORMAT_PLAIN } else { FORMAT }];
         bytes.extend_from_slice(&self.epochs.accepted.to_u32().to_le_bytes());
@@ -123,13 +123,13 @@ pub(super) fn peek<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Epochs> {
     EpochRecord::decode(&bytes).ok().map(|record| record.epochs)
 }
 
-fn decode_origin(bytes: &[u8]) -> Result<Origin, RecordError> {
-    let Some((kind, id)) = bytes.split_first() else { return Ok(Origin::Unknown) };
+fn decode_origin(bytes: &[u8]) -> Result<DataOrigin, RecordError> {
+    let Some((kind, id)) = bytes.split_first() else { return Ok(DataOrigin::Unknown) };
     let id = EnsembleId::new(u64::from_le_bytes(id.try_into().expect("the record's length was checked")));
     match kind {
-        1 => Ok(Origin::Founder),
-        2 => Ok(Origin::Tentative(id)),
-        3 => Ok(Origin::Decided(id)),
+        1 => Ok(DataOrigin::Founder),
+        2 => Ok(DataOrigin::Tentative(id)),
+        3 => Ok(DataOrigin::Decided(id)),
         &other => Err(RecordError::Origin(other)),
     }
 }
@@ -137,27 +137,27 @@ fn decode_origin(bytes: &[u8]) -> Result<Origin, RecordError> {
 /// Why the epochs cannot be read.
 #[derive(Debug)]
 #[non_exhaustive]
-pub enum RememberError {
+pub enum ReadEpochsError {
     /// The register cannot be opened.
     Register(RegisterError),
     /// Its value cannot be decoded.
     Record(RecordError),
 }
 
-impl fmt::Display for RememberError {
+impl fmt::Display for ReadEpochsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RememberError::Register(error) => error.fmt(f),
-            RememberError::Record(error) => error.fmt(f),
+            ReadEpochsError::Register(error) => error.fmt(f),
+            ReadEpochsError::Record(error) => error.fmt(f),
         }
     }
 }
 
-impl std::error::Error for RememberError {
+impl std::error::Error for ReadEpochsError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            RememberError::Register(error) => error.source(),
-            RememberError::Record(_) => None,
+            ReadEpochsError::Register(error) => error.source(),
+            ReadEpochsError::Record(_) => None,
         }
     }
 }
@@ -167,16 +167,16 @@ impl std::error::Error for RememberError {
 ///
 /// # Errors
 /// The saved epochs cannot be read.
-pub async fn remember<D: Disk>(
+pub async fn open_register<D: Disk>(
     disk: &D,
     paths: &DataPaths,
-) -> Result<Option<(Register<D>, Option<EpochRecord>)>, RememberError> {
+) -> Result<Option<(Register<D>, Option<EpochRecord>)>, ReadEpochsError> {
     let path = paths.register();
     if disk.map(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(None);
     }
-    let (register, value) = Register::open(disk, &path).await.map_err(RememberError::Register)?;
-    let record = value.map(|value| EpochRecord::decode(&value)).transpose().map_err(RememberError::Record)?;
+    let (register, value) = Register::open(disk, &path).await.map_err(ReadEpochsError::Register)?;
+    let record = value.map(|value| EpochRecord::decode(&value)).transpose().map_err(ReadEpochsError::Record)?;
     Ok(Some((register, record)))
 }
 
@@ -185,37 +185,37 @@ mod tests {
     use super::*;
 
     const RECORD: EpochRecord = EpochRecord {
-        epochs: Epochs { accepted: Epoch::new(0x0403_0201), current: Epoch::new(7), origin: Origin::Unknown },
+        epochs: Epochs { accepted: Epoch::new(0x0403_0201), current: Epoch::new(7), origin: DataOrigin::Unknown },
         generation: 0x0102_0304_0506_0708,
     };
 
-    fn of(origin: Origin) -> EpochRecord {
+    fn of(origin: DataOrigin) -> EpochRecord {
         EpochRecord { epochs: Epochs { origin, ..RECORD.epochs }, ..RECORD }
     }
 
     /// The first releases wrote this format, and must still be able to read it.
     #[test]
-    fn a_record_without_an_origin_is_these_bytes() {
+    fn a_record_without_an_origin_has_a_stable_encoding() {
         let bytes = [1, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1];
         assert_eq!(RECORD.encode(), bytes);
         assert_eq!(EpochRecord::decode(&bytes), Ok(RECORD));
     }
 
     #[test]
-    fn a_record_with_an_origin_is_these_bytes() {
+    fn a_record_with_an_origin_has_a_stable_encoding() {
         let id = EnsembleId::new(0x1817_1615_1413_1211);
-        let decided = of(Origin::Decided(id));
+        let decided = of(DataOrigin::Decided(id));
         let id_bytes = [0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18];
         let bytes = [&[2, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1, 3][..], &id_bytes].concat();
         assert_eq!(decided.encode(), bytes);
-        for record in [decided, of(Origin::Tentative(id)), of(Origin::Founder)] {
+        for record in [decided, of(DataOrigin::Tentative(id)), of(DataOrigin::Founder)] {
             assert_eq!(EpochRecord::decode(&record.encode()), Ok(record));
         }
     }
 
     #[test]
-    fn what_another_version_wrote_is_refused_with_its_name() {
-        let mut bytes = of(Origin::Founder).encode();
+    fn an_unknown_format_origin_or_length_is_rejected() {
+        let mut bytes = of(DataOrigin::Founder).encode();
         bytes[17] = 9;
         assert_eq!(EpochRecord::decode(&bytes), Err(RecordError::Origin(9)));
         bytes[0] = 3;
@@ -223,14 +223,14 @@ mod tests {
         assert_eq!(error, RecordError::Format(3));
         assert!(error.to_string().contains("format 3"));
         assert_eq!(EpochRecord::decode(&RECORD.encode()[..16]), Err(RecordError::Length(16)));
-        assert_eq!(EpochRecord::decode(&of(Origin::Founder).encode()[..17]), Err(RecordError::Length(17)));
+        assert_eq!(EpochRecord::decode(&of(DataOrigin::Founder).encode()[..17]), Err(RecordError::Length(17)));
         assert_eq!(EpochRecord::decode(&[]), Err(RecordError::Length(0)));
     }
 
     #[test]
-    fn data_without_a_record_are_an_ensemble_s_own() {
+    fn data_without_a_record_gets_an_ensemble_id_from_its_content() {
         let of = |last, digest| EpochRecord::first(Zxid::from_u64(last), digest).epochs.origin;
-        assert_eq!(of(0, 5), Origin::Unknown, "there is no data");
+        assert_eq!(of(0, 5), DataOrigin::Unknown, "there is no data");
         assert!(of(3, 5).decided().is_some() && of(3, 5) == of(3, 5), "copies get the same id");
         assert!(of(3, 5) != of(4, 5) && of(3, 5) != of(3, 6));
     }

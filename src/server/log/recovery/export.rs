@@ -9,7 +9,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use codec::java_dir::{ACCEPTED_EPOCH, CURRENT_EPOCH, SNAPSHOT, VERSION_DIR, has_files};
-use codec::java_file::{Noted, SnapshotFile};
+use codec::java_file::{RecordedDigest, SnapshotFile};
 use config::Config;
 use ids::{Sid, Zxid};
 use tree::tree::Tree;
@@ -18,7 +18,7 @@ use zab::outbox::Epochs;
 use super::data_paths::DataPaths;
 use super::{Recovery, fit, lock, recover, strategy};
 use crate::error::RunError;
-use crate::replica::snapshots::Body;
+use crate::replica::snapshots::SnapshotBody;
 
 /// The znode that holds a quota on the whole tree.
 const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";
@@ -58,7 +58,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
         ));
     }
     let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
-    let written = promise(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR)));
+    let written = write_member_files(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR)));
     let snapshot = written
         .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
     Ok(Exported { snapshot, last: tree.last_zxid(), nodes: tree.node_count() })
@@ -66,7 +66,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
 
 /// Writes a member's `myid` and epoch files. Without them, ZooKeeper would derive epochs from the snapshot that may be
 /// lower than the promised ones.
-fn promise(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<()> {
+fn write_member_files(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<()> {
     let version_dir = dir.join(VERSION_DIR);
     fs::create_dir_all(&version_dir)?;
     if let Some((my_id, epochs)) = member {
@@ -83,11 +83,11 @@ fn write(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     // The temporary name must not start with `snapshot.`, or ZooKeeper would load it.
     let unfinished = dir.join("exporting");
     let mut file = SnapshotFile::begin(BufWriter::new(File::create(&unfinished)?))?;
-    let (head, mut body) = Body::begin(tree);
+    let (head, mut body) = SnapshotBody::begin(tree);
     while let Some(bytes) = body.next_slice() {
         file.write(bytes)?;
     }
-    let file = file.finish(Noted::of(head.zxid, head.digest))?;
+    let file = file.finish(RecordedDigest::of(head.zxid, head.digest))?;
     file.into_inner()?.sync_all()?;
     fs::rename(&unfinished, &path)?;
     File::open(dir)?.sync_all()?;

@@ -29,28 +29,28 @@ use std::path::{Path, PathBuf};
 
 use config::Config;
 use ids::{Sid, Zxid};
-use storage::{LogLook, LogSign, OsDisk, look};
+use storage::{LogPresence, LogSummary, OsDisk, look};
 
-use super::data_paths::{DataPaths, is_same};
-use super::identity::{Identity, Kept, LogMark};
+use super::data_paths::{DataPaths, is_same_dir};
+use super::identity::{Identity, IdentityFile, LogId};
 use super::{copy, epochs};
 use crate::error::RunError;
 
 /// The result of checking the directories.
-pub struct Finding {
+pub struct DirCheck {
     /// The paths of the current generation.
     pub paths: DataPaths,
     /// The identity stored with the data.
-    pub kept: Kept<OsDisk>,
+    pub kept: IdentityFile<OsDisk>,
     /// Whether there is neither data nor log.
     pub is_new: bool,
     /// The reason why a server must not start, if any.
-    pub misfit: Option<Misfit>,
+    pub misfit: Option<DirMismatch>,
 }
 
 /// What is wrong with the directories.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Misfit {
+pub enum DirMismatch {
     /// Both the data and the log exist, but not in the configured directories.
     Elsewhere { data_dir: PathBuf, log_dir: PathBuf },
     /// The configured log belongs to the data in `original`.
@@ -60,7 +60,7 @@ pub enum Misfit {
     /// The data is a copy of that in `original`, whose log in `log_dir` was not copied.
     CopyWithoutLog { original: PathBuf, log_dir: PathBuf },
     /// The log directory holds the log of another generation, so either the data or the log is an older copy.
-    Ages,
+    DifferentGeneration,
     /// The data exists, but its log was not found.
     LogGone,
     /// The log exists, but its data was not found. `last` is the data's last known location.
@@ -77,14 +77,14 @@ pub enum Misfit {
 ///
 /// # Errors
 /// If they cannot be read.
-pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<Finding, RunError> {
-    let kept = Kept::open(disk, first.identity()).await?;
-    let remembered = epochs::remember(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
-    let paths = first.of(remembered.and_then(|(_, record)| record).map_or(0, |record| record.generation));
+pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<DirCheck, RunError> {
+    let kept = IdentityFile::open(disk, first.identity()).await?;
+    let remembered = epochs::open_register(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
+    let paths = first.with_generation(remembered.and_then(|(_, record)| record).map_or(0, |record| record.generation));
     let search = Search { disk, config, paths: &paths, identity: kept.identity.as_ref() };
-    let misfit = search.misfit().await?;
+    let misfit = search.mismatch().await?;
     let is_new = kept.identity.is_none() && misfit.is_none() && !search.has_data();
-    Ok(Finding { kept, is_new, misfit, paths })
+    Ok(DirCheck { kept, is_new, misfit, paths })
 }
 
 struct Search<'a> {
@@ -95,27 +95,27 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    async fn misfit(&self) -> Result<Option<Misfit>, RunError> {
+    async fn mismatch(&self) -> Result<Option<DirMismatch>, RunError> {
         // Check this first, because the advice for the other mismatches moves the configured log.
         if self.has_data()
             && let Some(original) = self.original(&self.config.local.data_log_dir)
         {
-            return Ok(Some(Misfit::SharedLog { original }));
+            return Ok(Some(DirMismatch::SharedLog { original }));
         }
         let member = self.identity.and_then(|identity| identity.member);
         let me = self.config.membership.as_ref().map(|membership| membership.my_id);
         if let Some((member, me)) = member.zip(me).filter(|(member, me)| member != me) {
-            return Ok(Some(Misfit::OtherMember { member, me }));
+            return Ok(Some(DirMismatch::OtherMember { member, me }));
         }
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
             return Ok(None);
         }
         match (self.has_data(), self.log().await?) {
-            (true, LogLook::Log(sign)) if !self.is_ours(sign) => Ok(Some(Misfit::OtherLog)),
-            (true, LogLook::Log(sign)) => self.longer_log(sign).await,
+            (true, LogPresence::Log(sign)) if !self.is_ours(sign) => Ok(Some(DirMismatch::OtherLog)),
+            (true, LogPresence::Log(sign)) => self.longer_log(sign).await,
             // A version without `identity` crashed during its first start, while creating the log.
-            (true, LogLook::Unfinished) if !self.has_snapshot() => Ok(None),
-            (true, LogLook::Unfinished | LogLook::Nothing) => self.find_log().await.map(Some),
+            (true, LogPresence::Unfinished) if !self.has_snapshot() => Ok(None),
+            (true, LogPresence::Unfinished | LogPresence::Nothing) => self.find_log().await.map(Some),
             (false, _) => self.find_data().await,
         }
     }
@@ -132,13 +132,13 @@ impl Search<'_> {
         std::fs::read_dir(self.paths.snapshots()).is_ok_and(|mut entries| entries.next().is_some())
     }
 
-    async fn log(&self) -> Result<LogLook, RunError> {
-        look_at(self.disk, self.paths).await
+    async fn log(&self) -> Result<LogPresence, RunError> {
+        inspect_log(self.disk, self.paths).await
     }
 
     /// Returns whether this is the log recorded in the identity. Also true if that cannot be determined, as when a
     /// generation with a new log was adopted since.
-    fn is_ours(&self, sign: Option<LogSign>) -> bool {
+    fn is_ours(&self, sign: Option<LogSummary>) -> bool {
         let mark = self.identity.and_then(|identity| identity.log);
         let mark = mark.filter(|mark| mark.generation == self.paths.generation);
         mark.zip(sign).is_none_or(|(mark, sign)| mark.salt == sign.salt)
@@ -148,36 +148,37 @@ impl Search<'_> {
     fn other_log_dirs(&self) -> impl Iterator<Item = &Path> {
         let last = self.identity.map(|identity| &*identity.other_dir).filter(|dir| !dir.as_os_str().is_empty());
         let local = &self.config.local;
-        last.into_iter().chain([&*local.data_dir]).filter(|dir| !is_same(dir, &local.data_log_dir))
+        last.into_iter().chain([&*local.data_dir]).filter(|dir| !is_same_dir(dir, &local.data_log_dir))
     }
 
     /// Looks for a longer copy of the log in another directory. One exists if the log was copied and the configuration
     /// was changed too late, or changed back.
-    async fn longer_log(&self, here: Option<LogSign>) -> Result<Option<Misfit>, RunError> {
+    async fn longer_log(&self, here: Option<LogSummary>) -> Result<Option<DirMismatch>, RunError> {
         let Some(here) = here else { return Ok(None) };
         for log_dir in self.other_log_dirs() {
             let original = self.original(log_dir);
-            let there = DataPaths::within(&self.config.local.data_dir, log_dir).of(self.paths.generation);
+            let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
             // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
             if let Some(original) = original.clone().filter(|original| copy::is_in_use(original)) {
-                let has_our_log = matches!(mark(self.disk, &there).await, Ok(Some(mark)) if mark.salt == here.salt);
+                let has_our_log = matches!(log_id(self.disk, &there).await, Ok(Some(mark)) if mark.salt == here.salt);
                 if has_our_log || self.is_same_member(&original) {
-                    return Ok(self.config.membership.is_some().then_some(Misfit::OlderCopy { original }));
+                    return Ok(self.config.membership.is_some().then_some(DirMismatch::OlderCopy { original }));
                 }
                 continue;
             }
-            let LogLook::Log(Some(sign)) = look_at(self.disk, &there).await? else { continue };
-            if sign.salt != here.salt || is_same(&there.log(), &self.paths.log()) {
+            let LogPresence::Log(Some(sign)) = inspect_log(self.disk, &there).await? else { continue };
+            if sign.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
                 continue;
             }
-            let end =
-                async |paths: &DataPaths, sign: LogSign| look::last_seq(self.disk, &paths.log(), sign.prev_seq).await;
+            let end = async |paths: &DataPaths, sign: LogSummary| {
+                look::last_seq(self.disk, &paths.log(), sign.prev_seq).await
+            };
             // A log that cannot be read to its end is not considered longer.
             if let (Ok(there_ends), Ok(here_ends)) = (end(&there, sign).await, end(self.paths, here).await)
                 && there_ends > here_ends
             {
                 return Ok(Some(match original {
-                    Some(original) => Misfit::OlderCopy { original },
+                    Some(original) => DirMismatch::OlderCopy { original },
                     None => self.elsewhere(&self.config.local.data_dir, log_dir),
                 }));
             }
@@ -194,45 +195,50 @@ impl Search<'_> {
         member(self.paths).is_some_and(|ours| member(&DataPaths::within(data_dir, data_dir)) == Some(ours))
     }
 
-    async fn find_log(&self) -> Result<Misfit, RunError> {
+    async fn find_log(&self) -> Result<DirMismatch, RunError> {
         for log_dir in self.other_log_dirs() {
-            let there = DataPaths::within(&self.config.local.data_dir, log_dir).of(self.paths.generation);
-            if let LogLook::Log(sign) = look_at(self.disk, &there).await?
+            let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
+            if let LogPresence::Log(sign) = inspect_log(self.disk, &there).await?
                 && self.is_ours(sign)
             {
                 return Ok(match self.original(log_dir) {
-                    Some(original) => Misfit::CopyWithoutLog { original, log_dir: log_dir.to_owned() },
+                    Some(original) => DirMismatch::CopyWithoutLog { original, log_dir: log_dir.to_owned() },
                     None => self.elsewhere(&self.config.local.data_dir, log_dir),
                 });
             }
         }
-        Ok(if has_any_log(self.disk, self.paths).await? { Misfit::Ages } else { Misfit::LogGone })
+        Ok(if has_any_log(self.disk, self.paths).await? {
+            DirMismatch::DifferentGeneration
+        } else {
+            DirMismatch::LogGone
+        })
     }
 
-    async fn find_data(&self) -> Result<Option<Misfit>, RunError> {
+    async fn find_data(&self) -> Result<Option<DirMismatch>, RunError> {
         let local = &self.config.local;
         let swapped = DataPaths::within(&local.data_log_dir, &local.data_dir);
         let has_log = has_any_log(self.disk, self.paths).await?;
-        let log_is_with_data = !has_log && self.paths.are_two() && has_any_log(self.disk, &swapped).await?;
+        let log_is_with_data =
+            !has_log && self.paths.has_separate_log_dir() && has_any_log(self.disk, &swapped).await?;
         if !has_log && !log_is_with_data {
-            let is_data_there = self.paths.are_two() && has_data(&swapped);
+            let is_data_there = self.paths.has_separate_log_dir() && has_data(&swapped);
             return Ok(is_data_there.then(|| self.elsewhere(&local.data_log_dir, &local.data_log_dir)));
         }
         let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
-        let owner = Kept::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
+        let owner = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
         let last = owner.identity.map(|owner| owner.other_dir).filter(|dir| !dir.as_os_str().is_empty());
         let others = last.as_deref().into_iter().chain([&*local.data_log_dir]);
         let found =
-            others.filter(|dir| !is_same(dir, &local.data_dir)).find(|dir| has_data(&DataPaths::within(dir, dir)));
+            others.filter(|dir| !is_same_dir(dir, &local.data_dir)).find(|dir| has_data(&DataPaths::within(dir, dir)));
         Ok(Some(match found {
             Some(data_dir) => self.elsewhere(data_dir, log_dir),
             None if log_is_with_data => self.elsewhere(log_dir, log_dir),
-            None => Misfit::DataGone { last: last.filter(|dir| !is_same(dir, &local.data_dir)) },
+            None => DirMismatch::DataGone { last: last.filter(|dir| !is_same_dir(dir, &local.data_dir)) },
         }))
     }
 
-    fn elsewhere(&self, data_dir: &Path, log_dir: &Path) -> Misfit {
-        Misfit::Elsewhere { data_dir: data_dir.to_owned(), log_dir: log_dir.to_owned() }
+    fn elsewhere(&self, data_dir: &Path, log_dir: &Path) -> DirMismatch {
+        DirMismatch::Elsewhere { data_dir: data_dir.to_owned(), log_dir: log_dir.to_owned() }
     }
 }
 
@@ -240,10 +246,10 @@ fn has_data(paths: &DataPaths) -> bool {
     [paths.register(), paths.snapshots()].iter().any(|path| path.exists())
 }
 
-async fn look_at(disk: &OsDisk, paths: &DataPaths) -> Result<LogLook, RunError> {
+async fn inspect_log(disk: &OsDisk, paths: &DataPaths) -> Result<LogPresence, RunError> {
     let dir = paths.log();
     let fail = |error| RunError::DataDirectory(format!("cannot read the log in {}: {error}", dir.display()).into());
-    look::look(disk, &dir).await.map_err(fail)
+    look::inspect(disk, &dir).await.map_err(fail)
 }
 
 /// Returns whether a log of any generation exists.
@@ -251,7 +257,7 @@ async fn has_any_log(disk: &OsDisk, paths: &DataPaths) -> Result<bool, RunError>
     let entries = std::fs::read_dir(&paths.log_base).into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("history-")?.parse().ok());
     for generation in numbers.chain([0]) {
-        if matches!(look_at(disk, &paths.of(generation)).await?, LogLook::Log(_)) {
+        if matches!(inspect_log(disk, &paths.with_generation(generation)).await?, LogPresence::Log(_)) {
             return Ok(true);
         }
     }
@@ -262,9 +268,9 @@ async fn has_any_log(disk: &OsDisk, paths: &DataPaths) -> Result<bool, RunError>
 ///
 /// # Errors
 /// If the log cannot be read.
-pub async fn mark(disk: &OsDisk, paths: &DataPaths) -> Result<Option<LogMark>, RunError> {
-    let LogLook::Log(Some(sign)) = look_at(disk, paths).await? else { return Ok(None) };
-    Ok(Some(LogMark { generation: paths.generation, salt: sign.salt }))
+pub async fn log_id(disk: &OsDisk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
+    let LogPresence::Log(Some(sign)) = inspect_log(disk, paths).await? else { return Ok(None) };
+    Ok(Some(LogId { generation: paths.generation, salt: sign.salt }))
 }
 
 #[cfg(test)]

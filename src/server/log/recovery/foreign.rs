@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use config::Config;
 use tuning::shell::quoted;
 
-use super::advice::Advice;
-use super::data_paths::{DataPaths, is_same};
+use super::advice::DirAdvice;
+use super::data_paths::{DataPaths, is_same_dir};
 use crate::error::RunError;
 
 /// The name prefixes of ZooKeeper's files. A zxid in hex follows.
@@ -24,23 +24,23 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
     if [paths.snapshots(), paths.log(), paths.register()].iter().any(|path| path.exists()) {
         return Ok(());
     }
-    if paths.unfinished().exists() {
+    if paths.import_dir().exists() {
         let text = format!(
             "an import to {} was interrupted or is still running: run `ringkeeper import` again. To start with \
                  no data instead, remove the partial import: rm -r {}",
             config.local.data_dir.display(),
-            quoted(paths.unfinished())
+            quoted(paths.import_dir())
         );
         return Err(RunError::DataDirectory(text.into()));
     }
     let dirs = [&config.local.data_dir, &config.local.data_log_dir];
     let Some(file) = dirs.into_iter().find_map(|dir| foreign_file(dir)) else { return Ok(()) };
     let data = quoted(&config.local.data_dir);
-    let log = match is_same(&config.local.data_dir, &config.local.data_log_dir) {
+    let log = match is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
         true => String::new(),
         false => format!(" --log {}", quoted(&config.local.data_log_dir)),
     };
-    let command = Advice { config, paths }.command(&format!("import {data}{log}"));
+    let command = DirAdvice { config, paths }.command(&format!("import {data}{log}"));
     Err(RunError::DataDirectory(
         format!(
             "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import \

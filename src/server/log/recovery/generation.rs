@@ -8,7 +8,7 @@ use output::cause::with_cause;
 use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
 use tree::tree::{Tree, TreeOptions};
 
-use super::ahead::Threads;
+use super::ahead::LoadThreads;
 use super::data_paths::DataPaths;
 use super::{load, replay};
 use crate::error::RunError;
@@ -17,7 +17,7 @@ use crate::serve::settings::tree_options;
 
 /// How long recovery took, and how many transactions it replayed.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Cost {
+pub struct RecoveryStats {
     /// Total time.
     pub took: Duration,
     /// Time spent reading the snapshot.
@@ -30,7 +30,7 @@ pub struct Cost {
 
 /// Options for loading a state and writing its log.
 #[derive(Clone, Debug)]
-pub struct Recipe {
+pub struct StoreOptions {
     /// The options for every generation's log, except for the directory. The salt is that of generation 0.
     pub log: LogOptions,
     /// The options for every tree.
@@ -38,20 +38,20 @@ pub struct Recipe {
     /// The seed for the trees' hashes.
     pub seed: u64,
     /// How many threads load a state.
-    pub threads: Threads,
+    pub threads: LoadThreads,
     /// The most log bytes that one read returns for a member that is catching up.
     pub part_max_bytes: usize,
 }
 
-impl Recipe {
+impl StoreOptions {
     /// Returns the options for a server with this configuration, whose log is written with `strategy`.
-    pub fn new(config: &Config, strategy: Strategy) -> Recipe {
+    pub fn new(config: &Config, strategy: Strategy) -> StoreOptions {
         let log = LogOptions { strategy, ..log_options(config) };
-        Recipe {
+        StoreOptions {
             log,
             tree: tree_options(&config.ensemble),
             seed: random::bits(),
-            threads: Threads::Two,
+            threads: LoadThreads::Two,
             part_max_bytes: READ_MAX_BYTES,
         }
     }
@@ -67,12 +67,16 @@ impl Recipe {
 ///
 /// # Errors
 /// If no tree can be built from it.
-pub async fn read<D: Disk>(disk: &D, paths: &DataPaths, recipe: &Recipe) -> Result<(Tree, Log<D>, Cost), RunError>
+pub async fn read<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    recipe: &StoreOptions,
+) -> Result<(Tree, Log<D>, RecoveryStats), RunError>
 where
     D::Map: Send,
 {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
-    let Recipe { tree: options, seed, threads, .. } = *recipe;
+    let StoreOptions { tree: options, seed, threads, .. } = *recipe;
     let began = Instant::now();
     let snapshots = Snapshots::open(disk.clone(), &paths.snapshots()).await.map_err(|error| fail(error.into()))?;
     let loaded = snapshots
@@ -98,14 +102,15 @@ where
     if let Some(cut) = &recovered.cut {
         tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
     }
-    let cost = Cost { took: began.elapsed(), snapshot_took, log_took: started.elapsed(), records: recovered.records };
+    let cost =
+        RecoveryStats { took: began.elapsed(), snapshot_took, log_took: started.elapsed(), records: recovered.records };
     Ok((tree, log, cost))
 }
 
 async fn open_log<D: Disk>(
     disk: &D,
     options: LogOptions,
-    threads: Threads,
+    threads: LoadThreads,
     tree: &mut Tree,
 ) -> Result<(Log<D>, storage::Recovered), RunError>
 where
@@ -142,7 +147,7 @@ fn log_options(config: &Config) -> LogOptions {
 struct Progress {
     what: &'static str,
     started: Instant,
-    told: Instant,
+    last_logged: Instant,
 }
 
 impl Progress {
@@ -150,14 +155,14 @@ impl Progress {
 
     fn new(what: &'static str) -> Progress {
         let now = Instant::now();
-        Progress { what, started: now, told: now }
+        Progress { what, started: now, last_logged: now }
     }
 
     fn at(&mut self, done: u64, total: u64) {
-        if self.told.elapsed() < Progress::EVERY || done == 0 {
+        if self.last_logged.elapsed() < Progress::EVERY || done == 0 {
             return;
         }
-        self.told = Instant::now();
+        self.last_logged = Instant::now();
         let seconds = self.started.elapsed().as_secs_f64();
         let rate = done as f64 / seconds;
         let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;

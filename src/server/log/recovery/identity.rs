@@ -22,7 +22,7 @@ const NO_MEMBER: u64 = u64::MAX;
 
 /// Identifies the log that belongs to the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogMark {
+pub struct LogId {
     /// The generation that the log belongs to.
     pub generation: u64,
     /// The log's random salt.
@@ -36,7 +36,7 @@ pub struct Identity {
     pub member: Option<Sid>,
     /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
     /// accepted its loss.
-    pub log: Option<LogMark>,
+    pub log: Option<LogId>,
     /// Standalone only: the log's last zxid at the last start. The log must never end earlier.
     pub reached: Zxid,
     /// Standalone only: zxids below this may belong to lost transactions, and are not reused.
@@ -52,7 +52,7 @@ impl Identity {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mark = self.log.unwrap_or(LogMark { generation: 0, salt: 0 });
+        let mark = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
         let mut bytes = vec![FORMAT, u8::from(self.log.is_some())];
         let member = self.member.map_or(NO_MEMBER, Sid::to_u64);
         for number in [member, mark.generation, mark.salt, self.reached.to_u64(), self.skip_to.to_u64()] {
@@ -72,7 +72,7 @@ impl Identity {
         let (member, generation, salt) = (next()?, next()?, next()?);
         Some(Identity {
             member: (member != NO_MEMBER).then(|| Sid::new(member)),
-            log: (*has_log != 0).then_some(LogMark { generation, salt }),
+            log: (*has_log != 0).then_some(LogId { generation, salt }),
             reached: Zxid::from_u64(next()?),
             skip_to: Zxid::from_u64(next()?),
             other_dir: PathBuf::from(str::from_utf8(path).ok()?),
@@ -81,28 +81,28 @@ impl Identity {
 }
 
 /// An identity and the file that stores it.
-pub struct Kept<D: Disk> {
+pub struct IdentityFile<D: Disk> {
     path: PathBuf,
     register: Option<Register<D>>,
     /// `None` if no identity has been saved yet.
     pub identity: Option<Identity>,
 }
 
-impl<D: Disk> Kept<D> {
+impl<D: Disk> IdentityFile<D> {
     /// Reads the identity at `path`. Does not create the file.
     ///
     /// # Errors
     /// If the file exists but cannot be read.
-    pub async fn open(disk: &D, path: PathBuf) -> Result<Kept<D>, RunError> {
+    pub async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
         if disk.map(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-            return Ok(Kept { path, register: None, identity: None });
+            return Ok(IdentityFile { path, register: None, identity: None });
         }
         let (register, value) = Register::open(disk, &path).await.map_err(|error| explain(error, &path))?;
         let identity = match value {
-            Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown(&path))?),
+            Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown_format(&path))?),
             None => None,
         };
-        Ok(Kept { path, register: Some(register), identity })
+        Ok(IdentityFile { path, register: Some(register), identity })
     }
 
     /// Saves the identity durably. Does nothing if it is unchanged.
@@ -124,7 +124,7 @@ impl<D: Disk> Kept<D> {
     }
 }
 
-fn unknown(path: &Path) -> RunError {
+fn unknown_format(path: &Path) -> RunError {
     RunError::DataDirectory(
         format!("{} was written by a newer version of Ringkeeper: use that version", path.display()).into(),
     )
@@ -152,7 +152,7 @@ mod tests {
     fn identity(path: &str) -> Identity {
         Identity {
             member: Some(Sid::new(3)),
-            log: Some(LogMark { generation: 2, salt: 0x0807_0605_0403_0201 }),
+            log: Some(LogId { generation: 2, salt: 0x0807_0605_0403_0201 }),
             reached: Zxid::from_u64(4),
             skip_to: Zxid::from_u64(5),
             other_dir: path.into(),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_these_bytes() {
+    fn an_identity_has_a_stable_encoding() {
         let bytes = identity("/b").encode();
         let numbers = [[3, 0, 0, 0, 0, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0], [1, 2, 3, 4, 5, 6, 7, 8]];
         assert_eq!(bytes[..2], [1, 1]);

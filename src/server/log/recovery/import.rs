@@ -12,22 +12,22 @@
 use std::path::Path;
 use std::{fs, io};
 
-use codec::java_dir::{Found, Unreadable};
+use codec::java_dir::{ImportedState, UnreadableData};
 use config::Config;
 use ids::{Epoch, Zxid};
 use storage::{Disk, OsDisk, Register, RegisterError, SnapshotError, SnapshotWriter, Snapshots};
 use tree::tree::{Tree, TreeOptions};
-use zab::origin::Origin;
+use zab::origin::DataOrigin;
 use zab::outbox::Epochs;
 use zab::restored::EPOCH_GAP;
 
 use super::data_paths::DataPaths;
 use super::epochs::EpochRecord;
-use super::identity::{Identity, Kept};
-use super::repair::unseen;
+use super::identity::{Identity, IdentityFile};
+use super::repair::first_unused_zxid;
 use super::{copy, fit, lock};
 use crate::error::RunError;
-use crate::replica::snapshots::{Body, metadata};
+use crate::replica::snapshots::{SnapshotBody, metadata};
 use crate::serve::settings::tree_options;
 
 /// Imports the state that `read` returns as the data of the server with this configuration. Neither ZooKeeper nor
@@ -37,8 +37,8 @@ use crate::serve::settings::tree_options;
 /// If the server already has data, the files cannot be read, or a directory cannot be used.
 pub async fn import(
     config: &Config,
-    read: impl FnOnce(TreeOptions) -> Result<Found, Unreadable>,
-) -> Result<Found, RunError> {
+    read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
+) -> Result<ImportedState, RunError> {
     let (disk, paths) = (OsDisk::new(), DataPaths::new(config));
     let _locks = lock(&paths, config)?;
     if !fit::check(&disk, config, &paths).await?.is_new {
@@ -49,8 +49,8 @@ pub async fn import(
         return Err(RunError::DataDirectory(text.into()));
     }
     let found = prepare(config, read).await?;
-    put(&disk, &paths.unfinished(), &paths.base).await.map_err(|error| {
-        RunError::DataDirectory(format!("cannot rename {}: {error}", paths.unfinished().display()).into())
+    replace_dir(&disk, &paths.import_dir(), &paths.base).await.map_err(|error| {
+        RunError::DataDirectory(format!("cannot rename {}: {error}", paths.import_dir().display()).into())
     })?;
     Ok(found)
 }
@@ -61,13 +61,13 @@ pub async fn import(
 /// If the files cannot be read, or the state cannot be written.
 pub async fn prepare(
     config: &Config,
-    read: impl FnOnce(TreeOptions) -> Result<Found, Unreadable>,
-) -> Result<Found, RunError> {
+    read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
+) -> Result<ImportedState, RunError> {
     let unfinished = begin(config)?;
     let options = TreeOptions { digest: true, ..tree_options(&config.ensemble) };
     let mut found = match read(options) {
         Ok(found) => found,
-        Err(Unreadable { path, problem }) => {
+        Err(UnreadableData { path, problem }) => {
             fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
             return Err(RunError::Recovery(format!("{}: {problem}. Nothing was changed", path.display()).into()));
         }
@@ -78,7 +78,7 @@ pub async fn prepare(
 
 /// Creates the empty temporary directory for a new state.
 pub(super) fn begin(config: &Config) -> Result<DataPaths, RunError> {
-    let unfinished = DataPaths::in_one(DataPaths::new(config).unfinished());
+    let unfinished = DataPaths::in_one(DataPaths::new(config).import_dir());
     // An interrupted import may have left one.
     if unfinished.base.exists() {
         fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
@@ -108,22 +108,25 @@ pub(super) async fn write(
     }
     write_snapshot(disk, paths, tree).await?;
     // Otherwise clients that have seen later zxids would be rejected until the server reaches those zxids again.
-    let skip_to = went_on.map_or(Zxid::ZERO, unseen);
+    let skip_to = went_on.map_or(Zxid::ZERO, first_unused_zxid);
     let Some(membership) = &config.membership else {
         let skip_to = went_on.map_or(Zxid::ZERO, |_| skip_to.max(after_later_elections(tree.last_zxid())));
-        return Kept::open(disk, paths.identity()).await?.save(disk, Identity { skip_to, ..Identity::default() }).await;
+        return IdentityFile::open(disk, paths.identity())
+            .await?
+            .save(disk, Identity { skip_to, ..Identity::default() })
+            .await;
     };
     let epochs = match went_on {
         // The version of a later member list is a zxid, and must be above that of the configured one.
         Some(_) => restored_epochs(tree, accepted.max(skip_to.epoch()).max(Zxid::from_u64(membership.version).epoch())),
         // ZooKeeper stores no ensemble id: the next leader provides it.
-        None => Epochs { accepted, current, origin: Origin::Unknown },
+        None => Epochs { accepted, current, origin: DataOrigin::Unknown },
     };
     let refused = |error: RegisterError| RunError::DataDirectory(error.into());
     let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
     register.save(&EpochRecord { epochs, generation: 0 }.encode()).await.map_err(refused)?;
     let identity = Identity { member: Some(membership.my_id), ..Identity::default() };
-    Kept::open(disk, paths.identity()).await?.save(disk, identity).await
+    IdentityFile::open(disk, paths.identity()).await?.save(disk, identity).await
 }
 
 /// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which has none.
@@ -149,7 +152,7 @@ async fn write_snapshot(disk: &OsDisk, paths: &DataPaths, tree: &mut Tree) -> Re
     };
     let dir = paths.snapshots();
     Snapshots::open(disk.clone(), &dir).await.map_err(refused)?;
-    let (head, mut body) = Body::begin(tree);
+    let (head, mut body) = SnapshotBody::begin(tree);
     let mut writer = SnapshotWriter::create(disk.clone(), &dir, head.zxid.to_u64()).await.map_err(refused)?;
     while let Some(bytes) = body.next_slice() {
         writer.write(bytes).await.map_err(refused)?;
@@ -158,7 +161,7 @@ async fn write_snapshot(disk: &OsDisk, paths: &DataPaths, tree: &mut Tree) -> Re
 }
 
 /// Renames `from` to `to`, replacing a directory that contains only locks.
-async fn put(disk: &OsDisk, from: &Path, to: &Path) -> io::Result<()> {
+async fn replace_dir(disk: &OsDisk, from: &Path, to: &Path) -> io::Result<()> {
     disk.sync_dir(from).await?;
     fs::remove_dir_all(to)?;
     fs::rename(from, to)?;

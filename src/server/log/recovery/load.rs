@@ -10,7 +10,7 @@ use tree::node_hashes::{NodeHasher, NodeHashes};
 use tree::stat::StatPersisted;
 use tree::tree::{Tree, TreeOptions};
 
-use super::ahead::{BATCH_BYTES, BATCH_ITEMS, Threads, ahead};
+use super::ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
 use crate::replica::snapshots::parse_metadata;
 
 /// Decoded items in order. Their paths and their data are concatenated in one buffer each.
@@ -43,7 +43,7 @@ pub fn load<M: DiskMap + Send>(
     reader: &mut SnapshotReader<M>,
     seed: u64,
     options: TreeOptions,
-    threads: Threads,
+    threads: LoadThreads,
     progress: impl FnMut(u64, u64) + Send,
 ) -> Result<Tree, LoadError> {
     let noted = parse_metadata(reader.metadata());
@@ -51,7 +51,7 @@ pub fn load<M: DiskMap + Send>(
     let mut loader = TreeLoader::new(seed, options, noted.map_or(0, |(_, nodes)| nodes));
     let hasher = loader.hasher();
     let mut loaded = Ok(());
-    ahead(
+    read_ahead(
         threads,
         |pass| decode(reader, hasher, progress, pass),
         |batch: &mut Batch| loaded = std::mem::replace(&mut loaded, Ok(())).and_then(|()| batch.load(&mut loader)),

@@ -14,14 +14,14 @@ use std::{fmt, fs};
 
 use config::Config;
 use ids::{Epoch, Zxid};
-use storage::{LogLook, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, look};
+use storage::{LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, look};
 use tree::tree::Tree;
 
-use super::advice::Advice;
+use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
-use super::fit::{self, Finding, Misfit};
-use super::generation::Recipe;
-use super::identity::{Identity, Kept};
+use super::fit::{self, DirCheck, DirMismatch};
+use super::generation::StoreOptions;
+use super::identity::{Identity, IdentityFile};
 use super::{load, lock};
 use crate::error::RunError;
 
@@ -30,7 +30,7 @@ const LOST_MAX: u64 = 1 << 31;
 
 /// What a repair did.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum RepairOutcome {
     /// The log was truncated.
     Cut {
         /// Where it was truncated, and the files that keep the removed part.
@@ -46,7 +46,7 @@ pub enum Outcome {
 
 /// Describes what is lost if the server continues with the remaining data.
 #[derive(Debug)]
-pub struct Loss {
+pub struct DataLoss {
     /// Whether the log or the data is lost, and how that was detected.
     pub reason: String,
     /// Which transactions are missing.
@@ -59,7 +59,7 @@ pub struct Loss {
     pub better: Option<String>,
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for DataLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "lost       {}", self.reason)?;
         writeln!(f, "missing    {}", self.missing)?;
@@ -78,7 +78,7 @@ impl fmt::Display for Loss {
 ///
 /// # Errors
 /// If there is no data, no repair is possible, the operator declines, or the directories cannot be used.
-pub async fn repair(config: &Config, agree: impl FnOnce(&Loss) -> bool) -> Result<Outcome, RunError> {
+pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> Result<RepairOutcome, RunError> {
     let disk = OsDisk::new();
     let first = DataPaths::new(config);
     let nothing = || {
@@ -90,22 +90,22 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&Loss) -> bool) -> Resul
         return Err(nothing());
     }
     let _locks = lock(&first, config)?;
-    let Finding { paths, mut kept, misfit, is_new } = fit::check(&disk, config, &first).await?;
-    let case = Case { disk: &disk, advice: Advice { config, paths: &paths } };
+    let DirCheck { paths, mut kept, misfit, is_new } = fit::check(&disk, config, &first).await?;
+    let case = DirRepair { disk: &disk, advice: DirAdvice { config, paths: &paths } };
     match &misfit {
         None if is_new => Err(nothing()),
-        Some(Misfit::LogGone) => {
+        Some(DirMismatch::LogGone) => {
             let from = case.newest_snapshot().await?;
             let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
             case.accept(&mut kept, &case.log_gone(from, reached.max(from)), Some(from), agree).await
         }
-        Some(Misfit::DataGone { .. }) => {
-            let has_log = fit::mark(&disk, &paths).await?.is_some();
+        Some(DirMismatch::DataGone { .. }) => {
+            let has_log = fit::log_id(&disk, &paths).await?.is_some();
             let last = look::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
-            let last = last.ok_or_else(|| RunError::DataDirectory(case.no_way_back().into()))?;
+            let last = last.ok_or_else(|| RunError::DataDirectory(case.unrecoverable_message().into()))?;
             case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree).await
         }
-        None | Some(Misfit::OlderCopy { .. }) => case.cut(&mut kept, agree).await,
+        None | Some(DirMismatch::OlderCopy { .. }) => case.cut(&mut kept, agree).await,
         Some(misfit) => Err(RunError::DataDirectory(case.advice.on(misfit).into())),
     }
 }
@@ -118,12 +118,12 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&Loss) -> bool) -> Resul
 /// The snapshots cannot be read.
 pub(super) async fn snapshot_of_copy(
     disk: &OsDisk,
-    advice: Advice<'_>,
-    kept: &Kept<OsDisk>,
+    advice: DirAdvice<'_>,
+    kept: &IdentityFile<OsDisk>,
 ) -> Result<Option<Tree>, RunError> {
     let dir = advice.paths.log();
-    let Ok(LogLook::Log(Some(sign))) = look::look(disk, &dir).await else { return Ok(None) };
-    let Some(tree) = (Case { disk, advice }).load_newest_snapshot().await? else { return Ok(None) };
+    let Ok(LogPresence::Log(Some(sign))) = look::inspect(disk, &dir).await else { return Ok(None) };
+    let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else { return Ok(None) };
     // An error means that the last segment is full, and the next one was not copied.
     let ends = look::last_seq(disk, &dir, sign.prev_seq).await.map_or(tree.last_zxid(), Zxid::from_u64);
     Ok(kept.identity.as_ref().is_none_or(|identity| ends >= identity.reached).then_some(tree))
@@ -133,28 +133,36 @@ pub(super) async fn snapshot_of_copy(
 ///
 /// # Errors
 /// The directories cannot be used.
-pub(super) async fn restart_log(disk: &OsDisk, advice: Advice<'_>, kept: &mut Kept<OsDisk>) -> Result<(), RunError> {
-    Case { disk, advice }.cut(kept, |_| false).await.map(drop)
+pub(super) async fn restart_log(
+    disk: &OsDisk,
+    advice: DirAdvice<'_>,
+    kept: &mut IdentityFile<OsDisk>,
+) -> Result<(), RunError> {
+    DirRepair { disk, advice }.cut(kept, |_| false).await.map(drop)
 }
 
-struct Case<'a> {
+struct DirRepair<'a> {
     disk: &'a OsDisk,
-    advice: Advice<'a>,
+    advice: DirAdvice<'a>,
 }
 
-impl Case<'_> {
+impl DirRepair<'_> {
     /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
-    async fn cut(&self, kept: &mut Kept<OsDisk>, agree: impl FnOnce(&Loss) -> bool) -> Result<Outcome, RunError> {
+    async fn cut(
+        &self,
+        kept: &mut IdentityFile<OsDisk>,
+        agree: impl FnOnce(&DataLoss) -> bool,
+    ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
         let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
         match look::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
-            Ok(ends) if self.is_alone() && ends < reached => {
+            Ok(ends) if self.is_standalone() && ends < reached => {
                 return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;
             }
             // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
             Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
-                self.go_on(kept, Some(from)).await?;
+                self.accept_remaining_data(kept, Some(from)).await?;
             }
             Err(OpenError::NoLog { .. }) => {
                 let text =
@@ -164,8 +172,8 @@ impl Case<'_> {
             Ok(_) | Err(_) => {}
         }
         // Keep the salt, so that the log keeps its identity however much is removed.
-        let mut options = Recipe::new(self.advice.config, Strategy::default()).log_at(paths);
-        options.salt = fit::mark(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
+        let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
+        options.salt = fit::log_id(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
         // Each round after the first sets one segment aside.
         let rounds_max = 1 + fs::read_dir(paths.log()).map_or(0, Iterator::count);
         let mut rounds = 0;
@@ -173,49 +181,50 @@ impl Case<'_> {
             rounds += 1;
             match storage::repair(self.disk, &options, from.to_u64()).await {
                 Ok(repaired) => break repaired,
-                Err(RepairError::Sound) => return Ok(Outcome::Sound),
+                Err(RepairError::NotDamaged) => return Ok(RepairOutcome::Sound),
                 // The remaining log ends before the snapshot.
                 Err(RepairError::Hopeless(error)) if error.ends_before_snapshot() && rounds < rounds_max => {}
                 Err(error) => return Err(RunError::Recovery(error.into())),
             }
         };
-        self.go_on(kept, Some(Zxid::from_u64(repaired.last_seq))).await?;
+        self.accept_remaining_data(kept, Some(Zxid::from_u64(repaired.last_seq))).await?;
         let next = kept.identity.as_ref().map(|identity| identity.skip_to).filter(|next| *next > Zxid::ZERO);
-        Ok(Outcome::Cut { repaired, next })
+        Ok(RepairOutcome::Cut { repaired, next })
     }
 
     async fn accept(
         &self,
-        kept: &mut Kept<OsDisk>,
-        loss: &Loss,
+        kept: &mut IdentityFile<OsDisk>,
+        loss: &DataLoss,
         last: Option<Zxid>,
-        agree: impl FnOnce(&Loss) -> bool,
-    ) -> Result<Outcome, RunError> {
+        agree: impl FnOnce(&DataLoss) -> bool,
+    ) -> Result<RepairOutcome, RunError> {
         if !agree(loss) {
             return Err(RunError::Recovery("nothing was changed".into()));
         }
-        self.go_on(kept, last).await?;
-        Ok(Outcome::Accepted)
+        self.accept_remaining_data(kept, last).await?;
+        Ok(RepairOutcome::Accepted)
     }
 
     /// Updates the identity so that the next start accepts the remaining data as complete.
     ///
     /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
-    async fn go_on(&self, kept: &mut Kept<OsDisk>, last: Option<Zxid>) -> Result<(), RunError> {
+    async fn accept_remaining_data(&self, kept: &mut IdentityFile<OsDisk>, last: Option<Zxid>) -> Result<(), RunError> {
         let known = kept.identity.clone().unwrap_or_default();
-        let skip_to = last.filter(|_| self.is_alone()).map_or(Zxid::ZERO, |last| unseen(last.max(known.reached)));
-        let log = fit::mark(self.disk, self.advice.paths).await?;
+        let skip_to =
+            last.filter(|_| self.is_standalone()).map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
+        let log = fit::log_id(self.disk, self.advice.paths).await?;
         let identity = Identity { log, reached: Zxid::ZERO, skip_to: skip_to.max(known.skip_to), ..known };
         kept.save(self.disk, identity).await
     }
 
-    fn is_alone(&self) -> bool {
+    fn is_standalone(&self) -> bool {
         self.advice.config.membership.is_none()
     }
 
-    fn log_gone(&self, from: Zxid, reached: Zxid) -> Loss {
+    fn log_gone(&self, from: Zxid, reached: Zxid) -> DataLoss {
         let local = &self.advice.config.local;
-        Loss {
+        DataLoss {
             reason: format!(
                 "the log of {}: no log was found in {}",
                 local.data_dir.display(),
@@ -231,9 +240,9 @@ impl Case<'_> {
         }
     }
 
-    fn data_gone(&self, last: Zxid) -> Loss {
+    fn data_gone(&self, last: Zxid) -> DataLoss {
         let local = &self.advice.config.local;
-        Loss {
+        DataLoss {
             reason: format!(
                 "the data directory that belongs to the log in {}: {} is empty",
                 local.data_log_dir.display(),
@@ -246,8 +255,8 @@ impl Case<'_> {
         }
     }
 
-    fn old_log(&self, ends: Zxid, reached: Zxid) -> Loss {
-        Loss {
+    fn old_log(&self, ends: Zxid, reached: Zxid) -> DataLoss {
+        DataLoss {
             reason: format!(
                 "the end of the log in {}: this log is an older copy",
                 self.advice.config.local.data_log_dir.display()
@@ -261,15 +270,16 @@ impl Case<'_> {
 
     fn clients(&self, last: Zxid) -> Option<String> {
         let text = "clients will see older data than before, and sessions created later have expired. New transactions";
-        self.is_alone()
-            .then(|| format!("{text} start at zxid {}, so that no zxid of a lost transaction is reused", unseen(last)))
+        self.is_standalone().then(|| {
+            format!("{text} start at zxid {}, so that no zxid of a lost transaction is reused", first_unused_zxid(last))
+        })
     }
 
     fn better(&self, alone: &str) -> Option<String> {
         Some(self.advice.fetch_from_others().unwrap_or_else(|| alone.to_owned()))
     }
 
-    fn no_way_back(&self) -> String {
+    fn unrecoverable_message(&self) -> String {
         let local = &self.advice.config.local;
         format!(
             "the log in {} does not reach back to the first transaction, so it cannot be used without a \
@@ -290,7 +300,7 @@ impl Case<'_> {
             return Ok(None);
         }
         let fail = |error: storage::SnapshotError| RunError::Recovery(error.into());
-        let recipe = Recipe::new(self.advice.config, Strategy::default());
+        let recipe = StoreOptions::new(self.advice.config, Strategy::default());
         let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots()).await.map_err(fail)?;
         let load = |reader: &mut _| load::load(reader, recipe.seed, recipe.tree, recipe.threads, |_, _| ());
         Ok(snapshots.load(|reader| load(reader)).map_err(fail)?.map(|loaded| loaded.state))
@@ -298,7 +308,7 @@ impl Case<'_> {
 }
 
 /// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
-pub(super) fn unseen(last: Zxid) -> Zxid {
+pub(super) fn first_unused_zxid(last: Zxid) -> Zxid {
     let epoch = (last.to_u64().saturating_add(LOST_MAX) >> 32) as u32;
     Zxid::new(Epoch::new(epoch.saturating_add(1)), 1)
 }
@@ -308,8 +318,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zxids_go_on_where_nobody_was() {
-        let after = |last| unseen(Zxid::from_u64(last)).to_u64();
+    fn zxids_continue_in_an_unused_epoch() {
+        let after = |last| first_unused_zxid(Zxid::from_u64(last)).to_u64();
         assert_eq!(after(0), 0x1_0000_0001);
         assert_eq!(after(0x1_2345), 0x1_0000_0001);
         assert_eq!(after(0x7_ffff_fff0), 0x9_0000_0001, "a nearly exhausted epoch may have rolled over since");

@@ -8,13 +8,13 @@ use std::fmt;
 
 use ids::Zxid;
 use proto::error::DecodeError;
-use storage::{Disk, DiskMap, Exam, Log, LogReader, OpenError, ReadError};
+use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
 use tree::effects::Effects;
 use tree::node_hashes::{NodeHasher, NodeHashes};
 use tree::tree::Tree;
 use tree::txn::Txn;
 
-use super::ahead::{BATCH_BYTES, BATCH_ITEMS, Threads, ahead};
+use super::ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
 
 /// Decoded transactions in order.
 #[derive(Default)]
@@ -54,7 +54,7 @@ struct Applier<'t> {
 
 impl<'t> Applier<'t> {
     fn new(tree: &'t mut Tree) -> Applier<'t> {
-        Applier { tree, effects: Effects::deaf(), mismatches: 0 }
+        Applier { tree, effects: Effects::without_changes(), mismatches: 0 }
     }
 
     fn apply(&mut self, batch: &mut Batch) {
@@ -77,13 +77,13 @@ impl<'t> Applier<'t> {
 pub fn replay<M: DiskMap + Send>(
     reader: LogReader<M>,
     tree: &mut Tree,
-    threads: Threads,
+    threads: LoadThreads,
     progress: impl FnMut(u64, u64) + Send,
-) -> Result<(Exam, u64), OpenError> {
+) -> Result<(LogScan, u64), OpenError> {
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
     let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
-    let exam = ahead(threads, read, |batch| applier.apply(batch)).map_err(|source| OpenError::Io {
+    let exam = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(|source| OpenError::Io {
         doing: "start a thread to read",
         path: "the log".into(),
         source,
@@ -162,7 +162,7 @@ fn decode<M: DiskMap>(
     hasher: NodeHasher,
     progress: impl FnMut(u64, u64),
     pass: &mut dyn FnMut(&mut Batch),
-) -> Result<Exam, OpenError> {
+) -> Result<LogScan, OpenError> {
     let mut batch = Batch::default();
     let visit = |_, entry: &[u8]| {
         // Pass a full batch on only now, because the reader has only just confirmed that its last entry was readable.

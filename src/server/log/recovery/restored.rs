@@ -10,12 +10,12 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use codec::java_dir::{Found, Unreadable};
+use codec::java_dir::{ImportedState, UnreadableData};
 use config::Config;
 use storage::lock::LOCK_NAME;
 use tree::tree::TreeOptions;
 
-use super::advice::aside;
+use super::advice::unused_sibling;
 use super::data_paths::DataPaths;
 use super::import::prepare;
 use super::lock;
@@ -35,8 +35,8 @@ pub(super) fn replaced(base: &Path) -> PathBuf {
 /// If the state cannot be read or written. The next start then uses the existing data.
 pub async fn restore(
     config: &Config,
-    read: impl FnOnce(TreeOptions) -> Result<Found, Unreadable>,
-) -> Result<Found, RunError> {
+    read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
+) -> Result<ImportedState, RunError> {
     let found = prepare(config, read).await?;
     commit(config)?;
     Ok(found)
@@ -51,7 +51,7 @@ pub fn is_pending(config: &Config) -> bool {
 pub(super) fn commit(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let target = restored(&paths);
-    let renamed = remove(&target).and_then(|()| fs::rename(paths.unfinished(), &target)).and_then(|()| sync(&target));
+    let renamed = remove(&target).and_then(|()| fs::rename(paths.import_dir(), &target)).and_then(|()| sync(&target));
     renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename to {}: {error}", target.display()).into()))
 }
 
@@ -59,7 +59,7 @@ pub(super) fn commit(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// If another server is running, or the directories cannot be renamed. A retry continues where this call stopped.
-pub fn take_place(config: &Config) -> Result<(), RunError> {
+pub fn activate(config: &Config) -> Result<(), RunError> {
     if is_pending(config) {
         finish(config)?;
         let old = replaced(&DataPaths::new(config).base);
@@ -79,7 +79,7 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
         return Ok(());
     }
     let _locks = lock(&paths, config)?;
-    let bases = if paths.are_two() { vec![&paths.log_base, &paths.base] } else { vec![&paths.base] };
+    let bases = if paths.has_separate_log_dir() { vec![&paths.log_base, &paths.base] } else { vec![&paths.base] };
     let put = bases.into_iter().try_for_each(|base| put_aside(base)).and_then(|()| {
         fs::rename(&new, &paths.base)?;
         sync(&new)
@@ -90,7 +90,7 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
 /// Renames the files that an earlier restore or `detach` has replaced, so that the next one does not remove them.
 pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
     for old in [&paths.base, &paths.log_base].map(|base| replaced(base)).iter().filter(|old| old.exists()) {
-        let renamed = fs::rename(old, aside(old)).and_then(|()| sync(old));
+        let renamed = fs::rename(old, unused_sibling(old)).and_then(|()| sync(old));
         renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename {}: {error}", old.display()).into()))?;
     }
     Ok(())

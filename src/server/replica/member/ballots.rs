@@ -18,10 +18,10 @@ use ids::{Millis, Sid};
 use proto::election::{Initial, InitialMessage, decode_notification, split_initial};
 use proto::frame::{self, Split};
 use zab::config::EnsembleConfig;
-use zab::switchboard::{DialTiming, ElectionConnId, Switchboard, SwitchboardAction};
+use zab::switchboard::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::vote::{Notification, PeerState};
 
-use super::connections::MUTE_MAX;
+use super::connections::UNIDENTIFIED_MAX;
 use crate::link::messages::{MemberPort, SocketId, ToLink};
 use crate::replica::Replica;
 use crate::task::clock::Now;
@@ -45,8 +45,8 @@ pub struct ElectionConnection {
 pub type ElectionConnections = BTreeMap<SocketId, ElectionConnection>;
 
 /// Creates the switchboard for this ensemble.
-pub fn switchboard(me: Sid, config: &EnsembleConfig, now: Millis) -> Switchboard {
-    let mut switchboard = Switchboard::new(me, DialTiming::default());
+pub fn switchboard(me: Sid, config: &EnsembleConfig, now: Millis) -> ElectionConnManager {
+    let mut switchboard = ElectionConnManager::new(me, DialTiming::default());
     let mut out = Vec::new();
     switchboard.on_config(config, None, now, &mut out);
     assert!(out.is_empty(), "the initial configuration causes no switchboard actions");
@@ -55,43 +55,43 @@ pub fn switchboard(me: Sid, config: &EnsembleConfig, now: Millis) -> Switchboard
 
 impl Replica {
     /// Sends a notification to a member.
-    pub(super) fn notify(&mut self, to: Sid, notification: Notification, now: Now) {
+    pub(super) fn send_notification(&mut self, to: Sid, notification: Notification, now: Now) {
         // A member that is stopping must not be elected.
         if self.member_mut().is_stopping {
             return;
         }
-        self.switch(now, |switchboard, clock, out| switchboard.on_send(to, notification, clock, out));
+        self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_send(to, notification, clock, out));
     }
 
     pub(super) fn connect_all(&mut self, now: Now) {
-        self.switch(now, |switchboard, clock, out| switchboard.connect_all(clock, out));
+        self.drive_switchboard(now, |switchboard, clock, out| switchboard.connect_all(clock, out));
     }
 
-    pub(super) fn tick_ballots(&mut self, now: Now) {
-        self.look_whether_looking(now);
-        self.drop_mute(now);
-        self.switch(now, |switchboard, clock, out| switchboard.on_tick(clock, out));
+    pub(super) fn tick_election_port(&mut self, now: Now) {
+        self.update_looking(now);
+        self.close_timed_out_connections(now);
+        self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_tick(clock, out));
     }
 
     /// Passes an input to the switchboard and executes the resulting actions.
-    pub(super) fn switch(
+    pub(super) fn drive_switchboard(
         &mut self,
         now: Now,
-        input: impl FnOnce(&mut Switchboard, Millis, &mut Vec<SwitchboardAction>),
+        input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>),
     ) {
         let member = self.member_mut();
         let mut out = Vec::new();
         let clock = member.now(now);
         input(&mut member.switchboard, clock, &mut out);
         for action in out {
-            self.act_on_switch(action, now);
+            self.run_switchboard_action(action, now);
         }
     }
 
-    fn act_on_switch(&mut self, action: SwitchboardAction, now: Now) {
+    fn run_switchboard_action(&mut self, action: ElectionConnAction, now: Now) {
         let member = self.member_mut();
         match action {
-            SwitchboardAction::Dial { sid, address } => {
+            ElectionConnAction::Dial { sid, address } => {
                 tracing::debug!(member = sid.to_u64(), "connecting to an election port");
                 let socket = member.connections.next_id();
                 let name = format!("{}:{}", address.host, address.port).into();
@@ -101,7 +101,7 @@ impl Replica {
                     dialled: Some(sid),
                     ..ElectionConnection::default()
                 };
-                member.ballots.insert(socket, ballot);
+                member.election_connections.insert(socket, ballot);
                 let timeout_ms = member.dial_timeout_ms;
                 member.link.post(ToLink::Dial {
                     socket,
@@ -111,112 +111,116 @@ impl Replica {
                     timeout_ms,
                 });
             }
-            SwitchboardAction::Introduce { conn } => {
+            ElectionConnAction::Introduce { conn } => {
                 let mut bytes = Vec::new();
                 encode_introduction(member.me, &member.own, &mut bytes);
-                member.send_ballot(conn, bytes);
+                member.send_election_bytes(conn, bytes);
             }
-            SwitchboardAction::Write { conn, notification } => {
+            ElectionConnAction::Write { conn, notification } => {
                 let mut bytes = Vec::new();
                 encode_notification(&notification, &mut bytes);
-                member.send_ballot(conn, bytes);
+                member.send_election_bytes(conn, bytes);
             }
-            SwitchboardAction::Close { conn } => {
-                if let Some(socket) = member.ballot_of(conn) {
-                    member.ballots.remove(&socket);
+            ElectionConnAction::Close { conn } => {
+                if let Some(socket) = member.election_socket(conn) {
+                    member.election_connections.remove(&socket);
                     member.link.post(ToLink::Close { socket, finish: true });
                 }
             }
-            SwitchboardAction::Reachability { sid, is_reachable } => {
+            ElectionConnAction::Reachability { sid, is_reachable } => {
                 tracing::debug!(member = sid.to_u64(), is_reachable, "election port reachability changed");
-                self.tell_peer(now, |peer, clock, out| peer.on_reachable(sid, is_reachable, clock, out));
+                self.drive_peer(now, |peer, clock, out| peer.on_reachable(sid, is_reachable, clock, out));
             }
         }
     }
 
     /// Handles an incoming connection on the election port.
-    pub(super) fn on_ballot_accepted(&mut self, socket: SocketId, name: Box<str>, now: Now) {
+    pub(super) fn on_election_accepted(&mut self, socket: SocketId, name: Box<str>, now: Now) {
         let member = self.member_mut();
         let ballot = ElectionConnection { name, owes_since: Some(member.now(now)), ..ElectionConnection::default() };
-        member.ballots.insert(socket, ballot);
+        member.election_connections.insert(socket, ballot);
         // Socket ids are in arrival order, so the first is the oldest.
-        let mut mute = member.ballots.iter().filter(|(_, ballot)| !ballot.is_introduced).map(|(socket, _)| *socket);
+        let mut mute =
+            member.election_connections.iter().filter(|(_, ballot)| !ballot.is_introduced).map(|(socket, _)| *socket);
         if let Some(oldest) = mute.next()
-            && mute.count() >= MUTE_MAX
+            && mute.count() >= UNIDENTIFIED_MAX
         {
-            self.close_ballot(oldest, now);
+            self.close_election_connection(oldest, now);
         }
     }
 
     /// Handles an established outgoing connection.
-    pub(super) fn on_ballot_opened(&mut self, socket: SocketId, now: Now) {
-        let ballot = self.member_mut().ballots.get_mut(&socket);
+    pub(super) fn on_election_opened(&mut self, socket: SocketId, now: Now) {
+        let ballot = self.member_mut().election_connections.get_mut(&socket);
         if let Some(ballot) = ballot
             && let Some(sid) = ballot.dialled.take()
         {
             let name = ballot.name.clone();
             self.member_mut().connections.unreached.on_reached(&name);
-            self.switch(now, |switchboard, clock, out| switchboard.on_dialled(sid, conn_of(socket), clock, out));
+            self.drive_switchboard(now, |switchboard, clock, out| {
+                switchboard.on_dialled(sid, conn_of(socket), clock, out)
+            });
         }
     }
 
     /// Called when all queued bytes of a connection have been sent.
-    pub(super) fn on_ballot_drained(&mut self, socket: SocketId, now: Now) {
-        self.switch(now, |switchboard, _, out| switchboard.on_written(conn_of(socket), out));
+    pub(super) fn on_election_drained(&mut self, socket: SocketId, now: Now) {
+        self.drive_switchboard(now, |switchboard, _, out| switchboard.on_written(conn_of(socket), out));
     }
 
     /// Handles a connection that was lost or could not be established.
-    pub(super) fn on_ballot_closed(&mut self, socket: SocketId, reason: &str, now: Now) {
-        let Some(ballot) = self.member_mut().ballots.remove(&socket) else { return };
+    pub(super) fn on_election_closed(&mut self, socket: SocketId, reason: &str, now: Now) {
+        let Some(ballot) = self.member_mut().election_connections.remove(&socket) else { return };
         tracing::debug!(peer = &*ballot.name, "an election connection was closed");
         match ballot.dialled {
             Some(sid) => {
-                self.tell_unreached(sid, MemberPort::Election, &ballot.name, reason, now);
-                self.switch(now, |switchboard, clock, out| switchboard.on_dial_failed(sid, clock, out));
+                self.log_unreachable(sid, MemberPort::Election, &ballot.name, reason, now);
+                self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_dial_failed(sid, clock, out));
             }
-            None => self.switch(now, |switchboard, clock, out| switchboard.on_closed(conn_of(socket), clock, out)),
+            None => self
+                .drive_switchboard(now, |switchboard, clock, out| switchboard.on_closed(conn_of(socket), clock, out)),
         }
     }
 
     /// Handles received bytes.
-    pub(super) fn on_ballot_bytes(&mut self, socket: SocketId, bytes: &Bytes, now: Now) {
+    pub(super) fn on_election_bytes(&mut self, socket: SocketId, bytes: &Bytes, now: Now) {
         let member = self.member_mut();
         member.link.post(ToLink::Taken { socket, len: bytes.len() });
-        let Some(ballot) = member.ballots.get_mut(&socket) else { return };
+        let Some(ballot) = member.election_connections.get_mut(&socket) else { return };
         ballot.received.extend_from_slice(bytes);
-        if let Err(problem) = self.hear_ballots(socket, now) {
-            if let Some(ballot) = self.member_mut().ballots.get(&socket) {
+        if let Err(problem) = self.read_election_messages(socket, now) {
+            if let Some(ballot) = self.member_mut().election_connections.get(&socket) {
                 tracing::error!(peer = &*ballot.name, "closing an election connection: {problem}");
             }
-            return self.close_ballot(socket, now);
+            return self.close_election_connection(socket, now);
         }
         let member = self.member_mut();
         let clock = member.now(now);
-        if let Some(ballot) = member.ballots.get_mut(&socket) {
+        if let Some(ballot) = member.election_connections.get_mut(&socket) {
             let is_owing = !ballot.is_introduced || !ballot.received.is_empty();
             ballot.owes_since = is_owing.then(|| ballot.owes_since.unwrap_or(clock));
         }
     }
 
     /// Closes a connection whose peer is silent or violates the protocol.
-    pub(super) fn close_ballot(&mut self, socket: SocketId, now: Now) {
+    pub(super) fn close_election_connection(&mut self, socket: SocketId, now: Now) {
         let member = self.member_mut();
-        let Some(ballot) = member.ballots.remove(&socket) else { return };
+        let Some(ballot) = member.election_connections.remove(&socket) else { return };
         tracing::debug!(peer = &*ballot.name, "closing an election connection");
         member.link.post(ToLink::Close { socket, finish: false });
-        self.switch(now, |switchboard, clock, out| switchboard.on_closed(conn_of(socket), clock, out));
+        self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_closed(conn_of(socket), clock, out));
     }
 
     /// Handles all complete messages in the connection's buffer.
-    fn hear_ballots(&mut self, socket: SocketId, now: Now) -> Result<(), String> {
-        while let Some(ballot) = self.member_mut().ballots.get_mut(&socket) {
+    fn read_election_messages(&mut self, socket: SocketId, now: Now) -> Result<(), String> {
+        while let Some(ballot) = self.member_mut().election_connections.get_mut(&socket) {
             if !ballot.is_introduced {
                 match split_initial(&ballot.received).map_err(|error| error.to_string())? {
                     Initial::Partial { .. } => return Ok(()),
                     Initial::Whole { message, len } => {
                         (ballot.is_introduced, ballot.owes_since) = (true, None);
                         drop(ballot.received.split_to(len));
-                        self.introduce(socket, message, now)?;
+                        self.on_initial_message(socket, message, now)?;
                     }
                 }
                 continue;
@@ -225,7 +229,7 @@ impl Replica {
                 Split::Frame { body_len } => {
                     let framed = ballot.received.split_to(frame::HEADER_LEN + body_len);
                     ballot.owes_since = None;
-                    self.hear(socket, &framed[frame::HEADER_LEN..], now);
+                    self.on_notification_frame(socket, &framed[frame::HEADER_LEN..], now);
                 }
                 Split::Partial { .. } => return Ok(()),
             }
@@ -233,16 +237,16 @@ impl Replica {
         Ok(())
     }
 
-    fn introduce(&mut self, socket: SocketId, message: InitialMessage, now: Now) -> Result<(), String> {
+    fn on_initial_message(&mut self, socket: SocketId, message: InitialMessage, now: Now) -> Result<(), String> {
         let id = message.sid;
         let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;
-        self.switch(now, |switchboard, clock, out| {
+        self.drive_switchboard(now, |switchboard, clock, out| {
             switchboard.on_accepted(conn_of(socket), sid, advertised, clock, out);
         });
         Ok(())
     }
 
-    fn hear(&mut self, socket: SocketId, body: &[u8], now: Now) {
+    fn on_notification_frame(&mut self, socket: SocketId, body: &[u8], now: Now) {
         let switchboard = &mut self.member_mut().switchboard;
         let Some(from) = switchboard.sid_of(conn_of(socket)) else { return };
         switchboard.on_heard(conn_of(socket));
@@ -250,28 +254,28 @@ impl Replica {
             return tracing::debug!(from = from.to_u64(), "ignoring an invalid notification");
         };
         tracing::debug!(from = from.to_u64(), state = ?notification.state, vote = ?notification.vote, round = notification.round, "received a notification");
-        self.tell_peer(now, |peer, clock, out| peer.on_notification(from, &notification, clock, out));
-        self.look_whether_looking(now);
+        self.drive_peer(now, |peer, clock, out| peer.on_notification(from, &notification, clock, out));
+        self.update_looking(now);
     }
 
     /// Tells the switchboard whether an election is running. It keeps its connections open while one is.
-    pub(super) fn look_whether_looking(&mut self, now: Now) {
+    pub(super) fn update_looking(&mut self, now: Now) {
         let member = self.member_mut();
         let is_looking = member.peer.election().state() == PeerState::Looking;
         if std::mem::replace(&mut member.is_looking, is_looking) != is_looking {
-            self.switch(now, |switchboard, clock, out| switchboard.on_looking(is_looking, clock, out));
+            self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_looking(is_looking, clock, out));
         }
     }
 }
 
 impl super::Member {
-    fn ballot_of(&self, conn: ElectionConnId) -> Option<SocketId> {
+    fn election_socket(&self, conn: ElectionConnId) -> Option<SocketId> {
         let socket = SocketId::from_u64(conn.0);
-        self.ballots.contains_key(&socket).then_some(socket)
+        self.election_connections.contains_key(&socket).then_some(socket)
     }
 
-    fn send_ballot(&mut self, conn: ElectionConnId, bytes: Vec<u8>) {
-        if let Some(socket) = self.ballot_of(conn) {
+    fn send_election_bytes(&mut self, conn: ElectionConnId, bytes: Vec<u8>) {
+        if let Some(socket) = self.election_socket(conn) {
             self.link.post(ToLink::Send { socket, bytes: bytes.into() });
         }
     }

@@ -16,7 +16,7 @@ use ids::Zxid;
 use proto::record::ReconfigRequest;
 use tree::code::Code;
 use tree::tree::{CONFIG, Tree};
-use zab::change::{Change, ChangeError};
+use zab::change::{ChangeError, MembershipChange};
 use zab::config::EnsembleConfig;
 
 use crate::link::messages::ToLink;
@@ -31,7 +31,7 @@ impl Replica {
     ///
     /// # Errors
     /// The error code for the client.
-    pub(in super::super) fn next_members(&mut self, request: &ReconfigRequest<'_>) -> Result<String, Code> {
+    pub(in super::super) fn next_config(&mut self, request: &ReconfigRequest<'_>) -> Result<String, Code> {
         if !self.settings.reconfig_enabled {
             return Err(Code::ReconfigDisabled);
         }
@@ -45,7 +45,7 @@ impl Replica {
         if request.cur_config_id != ANY_VERSION && request.cur_config_id != current.version().cast_signed() {
             return Err(Code::BadVersion);
         }
-        let change = Change {
+        let change = MembershipChange {
             joining: request.joining_servers.as_deref(),
             leaving: request.leaving_servers.as_deref(),
             members: request.new_members.as_deref(),
@@ -59,7 +59,7 @@ impl Replica {
     }
 
     /// Handles a change of the committed or the proposed configuration.
-    pub(super) fn follow_members(
+    pub(super) fn on_config_change(
         &mut self,
         committed: Arc<EnsembleConfig>,
         proposed: Option<Arc<EnsembleConfig>>,
@@ -67,13 +67,13 @@ impl Replica {
     ) {
         let member = self.member_mut();
         if committed.version() != member.config.version() {
-            member.tell_change(&committed);
+            member.log_config_change(&committed);
             member.config_text = committed.to_text().into();
             member.config = Arc::clone(&committed);
-            member.tell_hosts();
-            self.members_changed.ring();
+            member.send_hosts_to_link();
+            self.members_changed.notify();
         }
-        self.switch(now, |switchboard, clock, out| {
+        self.drive_switchboard(now, |switchboard, clock, out| {
             switchboard.on_config(&committed, proposed.as_deref(), clock, out);
         });
     }
@@ -86,20 +86,20 @@ fn refuse(error: &ChangeError) -> Code {
 
 impl super::Member {
     /// Returns the configuration text to save for the next start, and whether it includes this member's client address.
-    pub fn written_members(&self) -> (Arc<str>, bool) {
+    pub fn config_to_save(&self) -> (Arc<str>, bool) {
         let own = self.config.member(self.me);
         (Arc::clone(&self.config_text), own.is_some_and(|own| own.client.is_some()))
     }
 
     /// Sends the hosts of the current members to the link role.
-    pub fn tell_hosts(&self) {
+    pub fn send_hosts_to_link(&self) {
         let addresses = self.config.members().values().flat_map(|member| &member.addresses);
         let hosts = addresses.map(|address| address.host.clone()).collect();
         self.link.post(ToLink::Hosts(hosts));
     }
 
     /// Logs a configuration change.
-    fn tell_change(&self, next: &EnsembleConfig) {
+    fn log_config_change(&self, next: &EnsembleConfig) {
         let sids = |config: &EnsembleConfig| -> Vec<u64> { config.members().keys().map(|sid| sid.to_u64()).collect() };
         let version = Zxid::from_u64(next.version());
         tracing::info!(%version, members = ?sids(next), voters = next.voters().len(), "a new member list is in effect");
@@ -116,7 +116,7 @@ impl super::Member {
 }
 
 /// Returns the configuration stored in a recovered tree.
-pub fn seen_members(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
+pub fn config_in_tree(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
     let node = tree.get(CONFIG)?;
     let data = node.data()?;
     EnsembleConfig::parse(str::from_utf8(data.as_slice()).ok()?).ok().map(Arc::new)

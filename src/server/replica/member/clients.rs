@@ -7,13 +7,13 @@ use std::collections::{HashMap, VecDeque};
 use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
 
-use crate::mailbox::messages::{Asked, Origin};
+use crate::mailbox::messages::{ClientConn, ReplyTo};
 
 /// A connection that wants to resume a session, and waits for the leader to revalidate it.
 #[derive(Clone, Copy, Debug)]
 pub struct Attaching {
     /// The connection.
-    pub origin: Origin,
+    pub origin: ClientConn,
     /// The session timeout for this connection, in ms.
     pub timeout_ms: i32,
 }
@@ -22,7 +22,7 @@ pub struct Attaching {
 #[derive(Debug)]
 pub enum SyncWaiter {
     /// A client's request.
-    Client(Asked),
+    Client(ReplyTo),
     /// A backup, which receives the last applied zxid.
     Backup(oneshot::Sender<Zxid>),
 }
@@ -31,7 +31,7 @@ pub enum SyncWaiter {
 #[derive(Default)]
 pub struct Clients {
     /// Forwarded requests per session, oldest first. `None` if no client waits for the result.
-    forwarded: HashMap<SessionId, VecDeque<(Xid, Option<Asked>)>>,
+    forwarded: HashMap<SessionId, VecDeque<(Xid, Option<ReplyTo>)>>,
     /// Syncs forwarded to the leader, oldest first.
     pub forwarded_syncs: VecDeque<SyncWaiter>,
     /// Syncs that wait until the given zxid is announced.
@@ -53,12 +53,12 @@ impl Clients {
     }
 
     /// Records a forwarded request, whose reply goes to `asked`.
-    pub fn wait_for(&mut self, session: SessionId, cxid: Xid, asked: Option<Asked>) {
+    pub fn add_forwarded(&mut self, session: SessionId, cxid: Xid, asked: Option<ReplyTo>) {
         self.forwarded.entry(session).or_default().push_back((cxid, asked));
     }
 
     /// Whether any forwarded request is pending.
-    pub fn wait(&self) -> bool {
+    pub fn has_forwarded(&self) -> bool {
         !self.forwarded.is_empty()
     }
 
@@ -68,7 +68,7 @@ impl Clients {
     /// # Errors
     /// An earlier request of the session got no transaction, which violates the protocol. The client can no longer be
     /// answered in order.
-    pub fn take_forwarded(&mut self, session: SessionId, cxid: Xid) -> Result<Option<Asked>, Asked> {
+    pub fn take_forwarded(&mut self, session: SessionId, cxid: Xid) -> Result<Option<ReplyTo>, ReplyTo> {
         let Some(waiting) = self.forwarded.get_mut(&session) else { return Ok(None) };
         let Some(at) = waiting.iter().position(|(waiting, _)| *waiting == cxid) else { return Ok(None) };
         let (_, asked) = waiting.drain(..=at).next_back().expect("one was found");

@@ -18,7 +18,7 @@ use zab::message::LinkId;
 
 use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
-use crate::task::log_throttle::Troubles;
+use crate::task::log_throttle::LogThrottle;
 
 /// Payloads of at least this size are sent without copying.
 const SHARED_LEN_MIN: usize = 8 * 1024;
@@ -59,7 +59,7 @@ pub struct QuorumConnections {
     by_socket: HashMap<SocketId, QuorumConnection>,
     by_link: HashMap<LinkId, SocketId>,
     /// Throttles the logging of failed connection attempts, for both member ports.
-    pub unreached: Troubles,
+    pub unreached: LogThrottle,
     /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
     next: u64,
@@ -68,7 +68,7 @@ pub struct QuorumConnections {
 impl QuorumConnections {
     /// Creates an empty set of connections.
     pub fn new(limits: Limits) -> QuorumConnections {
-        let (by_socket, by_link, unreached) = (HashMap::new(), HashMap::new(), Troubles::of_members());
+        let (by_socket, by_link, unreached) = (HashMap::new(), HashMap::new(), LogThrottle::of_members());
         QuorumConnections { limits, by_socket, by_link, unreached, dirty: Vec::new(), next: 1 }
     }
 
@@ -120,7 +120,7 @@ impl QuorumConnections {
 
     /// Returns the incoming connections whose peers have not identified themselves, oldest first, with their accept
     /// times.
-    pub fn mute(&self) -> Vec<(Millis, SocketId)> {
+    pub fn unidentified(&self) -> Vec<(Millis, SocketId)> {
         let mute = self.by_socket.iter().filter_map(|(id, socket)| Some((socket.mute_since?, *id)));
         let mut mute: Vec<(Millis, SocketId)> = mute.collect();
         mute.sort_unstable();
@@ -239,4 +239,4 @@ impl QuorumConnection {
 
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
 /// connection is closed first.
-pub(super) const MUTE_MAX: usize = 64;
+pub(super) const UNIDENTIFIED_MAX: usize = 64;

@@ -9,24 +9,24 @@ use std::collections::BTreeMap;
 
 use ids::{Millis, Sid, Zxid};
 use zab::message::Packet;
-use zab::outbox::{News, Standing};
+use zab::outbox::{ServingState, ZabEvent};
 
 use super::Member;
 use crate::mailbox::messages::Mode;
 use crate::metrics::{Counter, Sizes, Summary};
 use crate::replica::Replica;
-use crate::serve::four_letter::facts::{EnsembleFacts, MemberFacts, MemberState};
+use crate::serve::four_letter::facts::{EnsembleStatus, LearnerStatus, MemberState};
 use crate::task::clock::Now;
 
 /// How long a member may be behind before it is reported as lagging, in ms.
 const LAGGING_AFTER_MS: i64 = 500;
 
 /// The interval between checks for changes, in ms.
-const LOOK_EVERY_MS: i64 = 100;
+const CHECK_INTERVAL_MS: i64 = 100;
 
 /// The last logged state of each member, and the monotonic start times of this member's current phases.
 #[derive(Debug, Default)]
-pub struct Record {
+pub struct MemberStats {
     states: BTreeMap<Sid, MemberState>,
     /// The learners being synced, and whether each gets a snapshot.
     syncing: BTreeMap<Sid, bool>,
@@ -39,10 +39,10 @@ pub struct Record {
     leads_since: Option<Millis>,
 }
 
-impl Record {
+impl MemberStats {
     /// Starts timing unavailability if the member has no leader.
-    pub(super) fn stand(&mut self, standing: Standing, now: Millis) {
-        if matches!(standing, Standing::Idle | Standing::Between) {
+    pub(super) fn stand(&mut self, standing: ServingState, now: Millis) {
+        if matches!(standing, ServingState::Idle | ServingState::HandingOver) {
             self.leads_since = None;
             self.idles_since.get_or_insert(now);
         }
@@ -55,8 +55,8 @@ fn ms_between(since: Millis, now: Millis) -> u64 {
 
 impl Member {
     /// Returns the status of every other member. Empty unless this member is the leader.
-    fn members(&self) -> Vec<MemberFacts> {
-        if !matches!(self.standing, Standing::Leading { .. }) {
+    fn members(&self) -> Vec<LearnerStatus> {
+        if !matches!(self.standing, ServingState::Leading { .. }) {
             return Vec::new();
         }
         let history = self.peer.history();
@@ -67,13 +67,13 @@ impl Member {
         // Include learners that are not members yet, so that an operator can see their progress before a reconfig.
         let joiners = self.peer.handlers().map(|(_, handler)| (handler.sid, handler.is_observer));
         let facts = listed.chain(joiners.filter(|(sid, _)| !members.contains_key(sid))).map(|(sid, is_observer)| {
-            let Some(handler) = handler_of(sid) else { return MemberFacts::down(sid, is_observer) };
+            let Some(handler) = handler_of(sid) else { return LearnerStatus::down(sid, is_observer) };
             // An observer sends no ACKs, so use the last zxid sent to it.
             let last = if is_observer { handler.sent } else { handler.acked.max(handler.last.min(handler.sent)) };
             let lag_zxids = lag(last, history.last());
             let lag_ms = handler.behind_ms(self.clock);
-            let is_behind = !handler.is_serving || handler.is_stopped() || lag_ms > LAGGING_AFTER_MS;
-            MemberFacts {
+            let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
+            LearnerStatus {
                 sid,
                 is_observer,
                 is_joining: !members.contains_key(&sid),
@@ -91,36 +91,36 @@ impl Member {
 
 impl Replica {
     /// Returns the ensemble status for `mntr`, or `None` on a standalone server.
-    pub(in super::super) fn ensemble_facts(&self, now: Millis) -> Option<EnsembleFacts> {
+    pub(in super::super) fn ensemble_facts(&self, now: Millis) -> Option<EnsembleStatus> {
         let member = self.member.as_ref()?;
-        Some(EnsembleFacts {
+        Some(EnsembleStatus {
             quorum_size: member.config.voters().len(),
             epoch: member.peer.epochs().current.to_u32(),
             leader: member.peer.leader(),
             suspicions: member.suspicions,
             left_behind: member.left_behind,
             pending_syncs: member.clients.syncs.len() + member.clients.forwarded_syncs.len(),
-            leads_for_ms: member.record.leads_since.map(|since| now.to_i64() - since.to_i64()),
+            leads_for_ms: member.stats.leads_since.map(|since| now.to_i64() - since.to_i64()),
             members: member.members(),
         })
     }
 
     /// Updates the metrics for a protocol event.
-    pub(super) fn note_news(&mut self, news: &News) {
+    pub(super) fn note_news(&mut self, news: &ZabEvent) {
         let Some(member) = self.member.as_mut() else { return };
-        let (record, now) = (&mut member.record, member.looked);
+        let (record, now) = (&mut member.stats, member.clock_read_at);
         match news {
-            News::Looking { .. } => {
+            ZabEvent::Looking { .. } => {
                 self.metrics.count(Counter::Looking, 1);
                 record.elects_since.get_or_insert(now);
                 record.idles_since.get_or_insert(now);
             }
-            News::Elected { .. } => {
+            ZabEvent::Elected { .. } => {
                 if let Some(since) = record.elects_since.take().filter(|_| !member.peer.is_observer()) {
-                    self.metrics.note(Summary::Election, ms_between(since, now));
+                    self.metrics.record(Summary::Election, ms_between(since, now));
                 }
             }
-            News::Syncing { learner, by, .. } => {
+            ZabEvent::Syncing { learner, by, .. } => {
                 let is_snap = *by == "SNAP";
                 record.syncing.insert(*learner, is_snap);
                 self.metrics.count(if is_snap { Counter::SnapSyncs } else { Counter::DiffSyncs }, 1);
@@ -132,8 +132,8 @@ impl Replica {
 
     /// Samples the number of syncs in progress. Called whenever one starts or ends.
     fn note_in_flight(&mut self, is_snap: bool) {
-        let count = self.member_mut().record.syncing.values().filter(|other| **other == is_snap).count();
-        self.metrics.note(if is_snap { Summary::SnapsInFlight } else { Summary::DiffsInFlight }, count as u64);
+        let count = self.member_mut().stats.syncing.values().filter(|other| **other == is_snap).count();
+        self.metrics.record(if is_snap { Summary::SnapsInFlight } else { Summary::DiffsInFlight }, count as u64);
     }
 
     /// Updates the metrics for a received packet.
@@ -141,7 +141,7 @@ impl Replica {
         let Some(member) = self.member.as_mut() else { return };
         match packet {
             Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. } => {
-                member.record.syncs_since = Some(member.looked);
+                member.stats.syncs_since = Some(member.clock_read_at);
             }
             Packet::Proposal { .. } => self.metrics.count(Counter::LearnerProposals, 1),
             _ => {}
@@ -151,7 +151,7 @@ impl Replica {
     /// Records the durations that end when the member starts serving clients.
     pub(super) fn note_serving(&mut self, mode: Mode) {
         let Some(member) = self.member.as_mut() else { return };
-        let (record, now) = (&mut member.record, member.looked);
+        let (record, now) = (&mut member.stats, member.clock_read_at);
         let idled = record.idles_since.take().map(|since| ms_between(since, now));
         let synced = record.syncs_since.take().map(|since| ms_between(since, now));
         record.leads_since = (mode == Mode::Leader).then_some(now);
@@ -164,30 +164,30 @@ impl Replica {
             _ => (None, synced.map(|ms| (Summary::FollowerSync, ms))),
         };
         let times = idled.map(|ms| (Summary::Unavailable, ms)).into_iter().chain(idle).chain(sync);
-        times.for_each(|(summary, ms)| self.metrics.note(summary, ms));
+        times.for_each(|(summary, ms)| self.metrics.record(summary, ms));
     }
 
     /// Samples how far each connected learner is behind.
-    pub(in super::super) fn note_lag(&mut self, members: &[MemberFacts]) {
+    pub(in super::super) fn note_lag(&mut self, members: &[LearnerStatus]) {
         for learner in members.iter().filter(|member| member.state != MemberState::Down) {
-            self.metrics.behind(learner.sid, learner.lag_zxids, learner.lag_ms.max(0).unsigned_abs());
+            self.metrics.record_learner_lag(learner.sid, learner.lag_zxids, learner.lag_ms.max(0).unsigned_abs());
         }
     }
 
     /// Logs the members whose state has changed since the last check.
-    pub(super) fn look_at_members(&mut self, now: Now) {
+    pub(super) fn log_member_changes(&mut self, now: Now) {
         let member = self.member_mut();
         let now_ms = now.monotonic.to_i64();
-        if now_ms - member.record.looked_ms < LOOK_EVERY_MS {
+        if now_ms - member.stats.looked_ms < CHECK_INTERVAL_MS {
             return;
         }
-        member.record.looked_ms = now_ms;
+        member.stats.looked_ms = now_ms;
         let facts = member.members();
         if facts.is_empty() {
-            member.record.states.clear();
+            member.stats.states.clear();
         }
         let mut synced = Vec::new();
-        member.record.syncing.retain(|sid, is_snap| {
+        member.stats.syncing.retain(|sid, is_snap| {
             let is_synced =
                 facts.iter().all(|facts| facts.sid != *sid || facts.is_serving || facts.state == MemberState::Down);
             if is_synced {
@@ -199,11 +199,11 @@ impl Replica {
         synced.into_iter().for_each(|is_snap| self.note_in_flight(is_snap));
         let member = self.member_mut();
         for facts in facts {
-            let before = member.record.states.insert(facts.sid, facts.state);
+            let before = member.stats.states.insert(facts.sid, facts.state);
             if before == Some(facts.state) {
                 continue;
             }
-            let MemberFacts { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } = facts;
+            let LearnerStatus { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } = facts;
             let sid = sid.to_u64();
             match state {
                 MemberState::Up => tracing::info!(member = sid, %last, "a member is up"),

@@ -13,10 +13,10 @@
 use codec::quorum::PeerPacket;
 use ids::SessionId;
 use zab::message::LinkId;
-use zab::outbox::Standing;
+use zab::outbox::ServingState;
 
-use crate::mailbox::messages::{Origin, ToServe};
-use crate::replica::{Holder, Replica};
+use crate::mailbox::messages::{ClientConn, ToServe};
+use crate::replica::{Replica, SessionOwner};
 use crate::task::clock::Now;
 
 impl Replica {
@@ -25,7 +25,7 @@ impl Replica {
     pub fn leave(&mut self, now: Now) {
         if self.member.is_some() && self.leads() {
             self.member_mut().is_stopping = true;
-            self.tell_peer(now, |peer, clock, out| peer.hand_over(true, clock, out));
+            self.drive_peer(now, |peer, clock, out| peer.hand_over(true, clock, out));
         }
     }
 
@@ -41,7 +41,7 @@ impl Replica {
 
     /// Keeps the local clients after the old leader has stepped down. All requests sent to it have been answered.
     pub(super) fn keep_clients(&mut self) {
-        self.owners.retain(|_, holder| matches!(holder, Holder::Here(_)));
+        self.owners.retain(|_, holder| matches!(holder, SessionOwner::Here(_)));
         self.expired.clear();
         let member = self.member.as_mut().expect("only members have leaders");
         member.opens_at = None;
@@ -56,7 +56,7 @@ impl Replica {
     /// Reports the sessions kept on this member to the new leader, before any of their requests.
     pub(super) fn claim_sessions(&mut self) {
         let member = self.member_mut();
-        let Standing::Learning { link, .. } = member.standing else { return };
+        let ServingState::Learning { link, .. } = member.standing else { return };
         if !member.clients.timeouts.is_empty() {
             member.clients.touched.clone_from(&member.clients.timeouts);
             let (last, touched) = (member.peer.history().last(), member.clients.take_touched());
@@ -67,7 +67,7 @@ impl Replica {
     /// Tells a Ringkeeper learner that one of its sessions has moved to another member.
     pub(in super::super) fn dismiss(&mut self, link: LinkId, session: SessionId) {
         let member = self.member_mut();
-        if member.is_of_our_kind(link) {
+        if member.is_ringkeeper(link) {
             member.connections.send(link, &PeerPacket::Dismiss { session });
         }
     }
@@ -75,15 +75,15 @@ impl Replica {
     /// Closes the local connection of a session that has moved to another member.
     pub(super) fn on_dismissed(&mut self, session: SessionId) {
         self.member_mut().clients.timeouts.remove(&session);
-        if let Some(Holder::Here(Origin { core, conn })) = self.owners.remove(&session) {
-            self.tell(core, ToServe::Kicked(conn));
+        if let Some(SessionOwner::Here(ClientConn { core, conn })) = self.owners.remove(&session) {
+            self.post_to_core(core, ToServe::Kicked(conn));
         }
     }
 }
 
 impl super::Member {
     /// Whether the learner on `link` is a Ringkeeper server.
-    pub(super) fn is_of_our_kind(&self, link: LinkId) -> bool {
+    pub(super) fn is_ringkeeper(&self, link: LinkId) -> bool {
         self.peer.handlers().any(|(other, handler)| other == link && handler.is_ringkeeper)
     }
 }

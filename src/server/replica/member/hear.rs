@@ -16,20 +16,20 @@
 use codec::quorum::{Direction, PeerPacket};
 use ids::{Millis, Sid};
 use zab::message::{LinkId, Packet};
-use zab::outbox::{CloseReason, Standing};
+use zab::outbox::{CloseReason, ServingState};
 
 use super::ballots::ElectionConnection;
-use super::connections::MUTE_MAX;
+use super::connections::UNIDENTIFIED_MAX;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::replica::Replica;
 use crate::task::clock::Now;
 
 /// How long a peer on the quorum port may take to identify itself, in ms. Also the timeout for completing a message on
 /// the election port, except the initial one, which uses `quorumCnxnTimeoutMs`. All these messages are short.
-pub(super) const MUTE_MAX_MS: i64 = 10_000;
+pub(super) const IDENTIFY_TIMEOUT_MS: i64 = 10_000;
 
 /// The minimum interval between unsolicited pongs, in ms. Well below any leader's timeout.
-const VOUCH_PAUSE_MS: i64 = 100;
+const KEEPALIVE_INTERVAL_MS: i64 = 100;
 
 impl Replica {
     /// Handles messages from the link role.
@@ -37,13 +37,13 @@ impl Replica {
         for message in messages {
             self.on_link_message(message, now);
         }
-        self.look_whether_looking(now);
+        self.update_looking(now);
     }
 
     fn on_link_message(&mut self, message: FromLink, now: Now) {
         match message {
             FromLink::Accepted { socket, member_port: MemberPort::Election, from } => {
-                self.on_ballot_accepted(socket, from.to_string().into(), now);
+                self.on_election_accepted(socket, from.to_string().into(), now);
             }
             FromLink::Accepted { socket, member_port: MemberPort::Quorum, from } => {
                 let member = self.member_mut();
@@ -52,13 +52,13 @@ impl Replica {
                 member.connections.add(socket, link, Direction::FromLearner, from.to_string().into());
                 let connection = member.connections.get_mut(socket).expect("just added");
                 (connection.has_stood, connection.mute_since) = (true, Some(clock));
-                let mute = member.connections.mute();
-                if mute.len() > MUTE_MAX {
-                    self.close_mute(mute[0].1, now);
+                let mute = member.connections.unidentified();
+                if mute.len() > UNIDENTIFIED_MAX {
+                    self.close_unidentified(mute[0].1, now);
                 }
             }
-            FromLink::Opened(socket) if self.member_mut().ballots.contains_key(&socket) => {
-                self.on_ballot_opened(socket, now)
+            FromLink::Opened(socket) if self.member_mut().election_connections.contains_key(&socket) => {
+                self.on_election_opened(socket, now)
             }
             FromLink::Opened(socket) => {
                 let connections = &mut self.member_mut().connections;
@@ -68,33 +68,33 @@ impl Replica {
                     connections.unreached.on_reached(&name);
                 }
                 if let Some(link) = self.link_of(socket) {
-                    self.tell_peer(now, |peer, clock, out| peer.on_connected(link, clock, out));
+                    self.drive_peer(now, |peer, clock, out| peer.on_connected(link, clock, out));
                 }
             }
             FromLink::Bytes(socket, bytes) => {
-                if self.member_mut().ballots.contains_key(&socket) {
-                    self.on_ballot_bytes(socket, &bytes, now);
+                if self.member_mut().election_connections.contains_key(&socket) {
+                    self.on_election_bytes(socket, &bytes, now);
                 } else if let Some(connection) = self.member_mut().connections.get_mut(socket) {
                     connection.receive(&bytes);
-                    self.hear_connection(socket, now);
+                    self.process_connection(socket, now);
                 }
             }
-            FromLink::Drained(socket) if self.member_mut().ballots.contains_key(&socket) => {
-                self.on_ballot_drained(socket, now);
+            FromLink::Drained(socket) if self.member_mut().election_connections.contains_key(&socket) => {
+                self.on_election_drained(socket, now);
             }
             FromLink::Drained(socket) => {
                 if let Some(link) = self.link_of(socket) {
                     self.on_link_drained(link, now);
                 }
             }
-            FromLink::Closed { socket, reason } if self.member_mut().ballots.contains_key(&socket) => {
-                self.on_ballot_closed(socket, &reason, now);
+            FromLink::Closed { socket, reason } if self.member_mut().election_connections.contains_key(&socket) => {
+                self.on_election_closed(socket, &reason, now);
             }
             FromLink::Closed { socket, reason } => {
                 if let Some(connection) = self.member_mut().connections.remove(socket) {
                     let peer = connection.sid.map(Sid::to_u64);
                     match connection.sid.filter(|_| !connection.has_stood) {
-                        Some(sid) => self.tell_unreached(sid, MemberPort::Quorum, &connection.name, &reason, now),
+                        Some(sid) => self.log_unreachable(sid, MemberPort::Quorum, &connection.name, &reason, now),
                         None => tracing::info!(
                             peer,
                             address = &*connection.name,
@@ -103,7 +103,7 @@ impl Replica {
                         ),
                     }
                     self.forget_transfers(connection.link);
-                    self.tell_peer(now, |peer, clock, out| peer.on_closed(connection.link, clock, out));
+                    self.drive_peer(now, |peer, clock, out| peer.on_closed(connection.link, clock, out));
                 }
             }
         }
@@ -114,7 +114,7 @@ impl Replica {
     }
 
     /// Logs a failed connection attempt, with throttling. Servers outside the current configuration are not logged.
-    pub(super) fn tell_unreached(&mut self, sid: Sid, member_port: MemberPort, address: &str, reason: &str, now: Now) {
+    pub(super) fn log_unreachable(&mut self, sid: Sid, member_port: MemberPort, address: &str, reason: &str, now: Now) {
         let member = self.member_mut();
         let clock = member.now(now);
         if member.config.member(sid).is_some() && member.connections.unreached.on_failed(address, reason, clock) {
@@ -128,48 +128,50 @@ impl Replica {
     }
 
     /// Closes connections whose peers did not identify themselves, or complete an election message, in time.
-    pub(super) fn drop_mute(&mut self, now: Now) {
+    pub(super) fn close_timed_out_connections(&mut self, now: Now) {
         let member = self.member_mut();
         let clock = member.now(now).to_i64();
         let is_late = |since: Millis, limit_ms: i64| clock - since.to_i64() > limit_ms;
-        let mute = member.connections.mute().into_iter().filter(|(since, _)| is_late(*since, MUTE_MAX_MS));
+        let mute =
+            member.connections.unidentified().into_iter().filter(|(since, _)| is_late(*since, IDENTIFY_TIMEOUT_MS));
         let late: Vec<SocketId> = mute.map(|(_, socket)| socket).collect();
         let hello_ms = member.hello_ms;
-        let patience_ms = |ballot: &ElectionConnection| if ballot.is_introduced { MUTE_MAX_MS } else { hello_ms };
+        let patience_ms =
+            |ballot: &ElectionConnection| if ballot.is_introduced { IDENTIFY_TIMEOUT_MS } else { hello_ms };
         let owes =
             |ballot: &ElectionConnection| ballot.owes_since.is_some_and(|since| is_late(since, patience_ms(ballot)));
         let ballots: Vec<SocketId> =
-            member.ballots.iter().filter(|(_, ballot)| owes(ballot)).map(|(socket, _)| *socket).collect();
+            member.election_connections.iter().filter(|(_, ballot)| owes(ballot)).map(|(socket, _)| *socket).collect();
         for socket in late {
-            self.close_mute(socket, now);
+            self.close_unidentified(socket, now);
         }
         for socket in ballots {
-            self.close_ballot(socket, now);
+            self.close_election_connection(socket, now);
         }
     }
 
     /// Closes an unidentified quorum connection. Logged only at debug level, because a peer that does this may do it
     /// often.
-    fn close_mute(&mut self, socket: SocketId, now: Now) {
+    fn close_unidentified(&mut self, socket: SocketId, now: Now) {
         let member = self.member_mut();
         let Some(connection) = member.connections.remove(socket) else { return };
         tracing::debug!(peer = &*connection.name, "closing a quorum connection: the peer did not identify itself");
         member.link.post(ToLink::Close { socket, finish: false });
-        self.tell_peer(now, |peer, clock, out| peer.on_closed(connection.link, clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.on_closed(connection.link, clock, out));
     }
 
     /// Retries the connections whose packets had to wait.
-    pub(super) fn hear_all(&mut self, now: Now) {
+    pub(super) fn retry_blocked(&mut self, now: Now) {
         for socket in std::mem::take(&mut self.member_mut().blocked) {
-            self.hear_connection(socket, now);
+            self.process_connection(socket, now);
         }
     }
 
     /// Handles the buffered input of a connection, until it is used up or must wait.
-    fn hear_connection(&mut self, id: SocketId, now: Now) {
+    fn process_connection(&mut self, id: SocketId, now: Now) {
         loop {
             if self.is_blocked(id) {
-                return self.hear_later(id, now);
+                return self.block_connection(id, now);
             }
             let member = self.member_mut();
             let Some(connection) = member.connections.get_mut(id) else { return };
@@ -179,7 +181,7 @@ impl Replica {
                 if bytes.is_empty() {
                     break;
                 }
-                if let Some(rest) = self.on_state_bytes(link, bytes, now)
+                if let Some(rest) = self.on_snapshot_bytes(link, bytes, now)
                     && let Some(connection) = self.member_mut().connections.get_mut(id)
                 {
                     connection.put_back(rest);
@@ -189,7 +191,7 @@ impl Replica {
             match connection.next_packet() {
                 Ok(Some(packet)) => self.on_peer_packet(id, link, packet, now),
                 Ok(None) => break,
-                Err(problem) => return self.cut_off(link, &problem, now),
+                Err(problem) => return self.disconnect_peer(link, &problem, now),
             }
         }
         let member = self.member_mut();
@@ -198,32 +200,32 @@ impl Replica {
             if len > 0 {
                 member.link.post(ToLink::Taken { socket: id, len });
                 if is_partial {
-                    self.vouch(id, now);
+                    self.keep_alive(id, now);
                 }
             }
         }
     }
 
-    fn hear_later(&mut self, id: SocketId, now: Now) {
+    fn block_connection(&mut self, id: SocketId, now: Now) {
         let member = self.member_mut();
         if !member.blocked.contains(&id) {
             member.blocked.push(id);
         }
-        self.vouch(id, now);
+        self.keep_alive(id, now);
     }
 
     /// Keeps a connection alive while its input cannot be handled. The peer is not treated as silent, and if it is our
     /// leader, it gets a pong.
-    fn vouch(&mut self, id: SocketId, now: Now) {
+    fn keep_alive(&mut self, id: SocketId, now: Now) {
         let Some(link) = self.link_of(id) else { return };
-        self.tell_peer(now, |peer, clock, _| peer.on_deaf(link, clock));
+        self.drive_peer(now, |peer, clock, _| peer.on_read_paused(link, clock));
         let member = self.member_mut();
-        if !matches!(member.standing, Standing::Learning { link: leader, .. } if leader == link) {
+        if !matches!(member.standing, ServingState::Learning { link: leader, .. } if leader == link) {
             return;
         }
         let (clock, last) = (member.now(now), member.peer.history().last());
         let Some(connection) = member.connections.get_mut(id) else { return };
-        if clock >= connection.vouched_at.plus(VOUCH_PAUSE_MS) {
+        if clock >= connection.vouched_at.plus(KEEPALIVE_INTERVAL_MS) {
             connection.vouched_at = clock;
             self.send(link, Packet::Pong { last });
         }
@@ -234,7 +236,7 @@ impl Replica {
         let Some(connection) = self.member_mut().connections.get_mut(id) else { return false };
         let (link, direction, is_raw) = (connection.link, connection.direction, connection.is_raw);
         if is_raw {
-            return !self.takes_state();
+            return !self.accepts_snapshot_bytes();
         }
         if !self.member_mut().peer.takes_packets(link) {
             return true;
@@ -252,7 +254,7 @@ impl Replica {
     }
 
     /// Disconnects a peer that sent an invalid packet.
-    fn cut_off(&mut self, link: LinkId, problem: &str, now: Now) {
+    fn disconnect_peer(&mut self, link: LinkId, problem: &str, now: Now) {
         let member = self.member_mut();
         let Some(socket) = member.connections.of(link) else { return };
         let Some(connection) = member.connections.remove(socket) else { return };
@@ -260,7 +262,7 @@ impl Replica {
         tracing::error!(peer, address = &*connection.name, "disconnecting a member that sent {problem}");
         member.link.post(ToLink::Close { socket, finish: false });
         self.forget_transfers(link);
-        self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
     }
 
     /// Closes a link at the protocol's request.
@@ -273,10 +275,10 @@ impl Replica {
             member.connections.flush(&member.link);
         }
         let connection = member.connections.remove(socket);
-        let is_told = member.is_told(reason);
+        let is_told = member.is_throttled(reason);
         member.suspicions += u64::from(matches!(reason, CloseReason::Silent { .. } | CloseReason::Stuck { .. }));
         if !is_told {
-            super::tell_closing(connection.and_then(|connection| connection.sid), reason);
+            super::log_close(connection.and_then(|connection| connection.sid), reason);
         }
         member.link.post(ToLink::Close { socket, finish });
         self.forget_transfers(link);
@@ -287,7 +289,7 @@ impl Replica {
         let member = self.member_mut();
         let address = member.config.member(to).and_then(|spec| spec.addresses.first()).cloned();
         let Some(address) = address else {
-            return self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
+            return self.drive_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
         };
         let socket = member.connections.next_id();
         let name = format!("{}:{}", address.host, address.quorum_port).into();
@@ -310,14 +312,14 @@ impl Replica {
             PeerPacket::Zab(packet) => self.on_zab_packet(id, link, packet, now),
             PeerPacket::Pong { last, touched } => {
                 self.on_touched(link, touched, now);
-                self.tell_peer(now, |peer, clock, out| peer.on_packet(link, Packet::Pong { last }, clock, out));
+                self.drive_peer(now, |peer, clock, out| peer.on_packet(link, Packet::Pong { last }, clock, out));
             }
-            PeerPacket::Request(request) if self.serves(link) => self.on_request(link, &request, now),
-            PeerPacket::Revalidate { session, timeout_ms } if self.serves(link) => {
+            PeerPacket::Request(request) if self.is_learner_serving(link) => self.on_request(link, &request, now),
+            PeerPacket::Revalidate { session, timeout_ms } if self.is_learner_serving(link) => {
                 self.on_revalidate(link, session, timeout_ms, now);
             }
             PeerPacket::Request(_) | PeerPacket::Revalidate { .. } => {
-                self.cut_off(link, "a request before it was up to date", now);
+                self.disconnect_peer(link, "a request before it was up to date", now);
             }
             PeerPacket::Revalidated { session, is_valid } => self.on_revalidated(session, is_valid),
             PeerPacket::Sync => self.on_synced(),
@@ -326,7 +328,7 @@ impl Replica {
     }
 
     /// Whether the learner on `link` is up to date, so that it may forward requests.
-    fn serves(&mut self, link: LinkId) -> bool {
+    fn is_learner_serving(&mut self, link: LinkId) -> bool {
         self.member_mut().peer.handlers().any(|(other, handler)| other == link && handler.is_serving)
     }
 
@@ -344,10 +346,10 @@ impl Replica {
                     txn.op.adopt_large_data();
                     self.member_mut().staged = Some(txn);
                 }
-                Err(error) => return self.cut_off(link, &format!("a malformed transaction: {error}"), now),
+                Err(error) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}"), now),
             }
         }
-        self.tell_peer(now, |peer, clock, out| peer.on_packet(link, packet, clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.on_packet(link, packet, clock, out));
         self.member_mut().staged = None;
     }
 }

@@ -12,24 +12,24 @@ use proto::error::DecodeError;
 use proto::opcode::OpCode;
 use proto::record as wire;
 use tree::code::Code;
-use tree::java::stops_java;
+use tree::java::crashes_java;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
 use zab::message::LinkId;
 
 use super::Member;
 use super::clients::SyncWaiter;
-use crate::mailbox::messages::{Asked, ToServe};
+use crate::mailbox::messages::{ReplyTo, ToServe};
 use crate::metrics::Counter;
-use crate::replica::{Holder, Order, Replica};
+use crate::replica::{Replica, RequestSource, SessionOwner};
 use crate::task::clock::Now;
 
 /// The minimum interval between warnings about writes rejected to protect Java members, in ms.
-const SPARED_EVERY_MS: i64 = 60_000;
+const JAVA_WARNING_INTERVAL_MS: i64 = 60_000;
 
 impl Member {
     /// Whether any learner is a ZooKeeper server, or any member is disconnected and could come back as one.
-    fn may_have_java_neighbours(&self) -> bool {
+    fn may_have_java_members(&self) -> bool {
         let is_ours = |sid: &Sid| self.peer.handlers().any(|(_, handler)| handler.sid == *sid && handler.is_ringkeeper);
         self.peer.handlers().any(|(_, handler)| !handler.is_ringkeeper)
             || self.config.members().keys().any(|sid| *sid != self.me && !is_ours(sid))
@@ -40,7 +40,7 @@ impl Replica {
     /// Starts ordering writes, once all committed transactions are applied. Every session gets its full timeout again.
     pub(super) fn begin_to_lead(&mut self) {
         assert!(self.outstanding.is_empty(), "a leader begins with everything applied");
-        let now = self.member_mut().looked;
+        let now = self.member_mut().clock_read_at;
         self.prep = tree::prep::Prep::new();
         self.sessions = SessionTracker::new(self.tick_ms);
         let sessions: Vec<(SessionId, i32)> = self.tree.borrow().sessions().collect();
@@ -55,7 +55,7 @@ impl Replica {
         for (session, _) in touched {
             self.sessions.touch(session, now.monotonic);
             let lives = self.sessions.state(session) == SessionState::Open;
-            if lives && *self.owners.entry(session).or_insert(Holder::There(link)) != Holder::There(link) {
+            if lives && *self.owners.entry(session).or_insert(SessionOwner::There(link)) != SessionOwner::There(link) {
                 self.dismiss(link, session);
             }
         }
@@ -66,7 +66,7 @@ impl Replica {
         self.metrics.count(Counter::Revalidations, 1);
         let is_valid = self.leads() && self.sessions.renew(session, timeout_ms, now.monotonic);
         if is_valid {
-            self.take_over(session, Holder::There(link));
+            self.change_owner(session, SessionOwner::There(link));
         }
         self.member_mut().connections.send(link, &PeerPacket::Revalidated { session, is_valid });
     }
@@ -75,12 +75,12 @@ impl Replica {
     pub(super) fn on_request(&mut self, link: LinkId, request: &ForwardedRequest, now: Now) {
         // Drop the request, because the learner is about to lose this leader. A Java learner cannot be paused, and
         // would keep a handover from finishing.
-        if !self.leads() || (self.is_paused() && !self.member_mut().is_of_our_kind(link)) {
+        if !self.leads() || (self.is_paused() && !self.member_mut().is_ringkeeper(link)) {
             return;
         }
         let session = request.session;
         match OpCode::from_wire(request.opcode) {
-            Some(OpCode::Sync) => self.tell_peer(now, |peer, _, out| peer.on_sync(link, out)),
+            Some(OpCode::Sync) => self.drive_peer(now, |peer, _, out| peer.on_sync(link, out)),
             Some(OpCode::CreateSession) => self.open_for(link, request, now),
             // ZooKeeper accepts a close from any member, so a late close can end a session that has moved. We reject
             // it.
@@ -100,7 +100,7 @@ impl Replica {
     /// Whether the session is owned by a member other than `link`. If it has no owner in this term yet, `link` becomes
     /// the owner.
     fn is_elsewhere(&mut self, session: SessionId, link: LinkId) -> bool {
-        *self.owners.entry(session).or_insert(Holder::There(link)) != Holder::There(link)
+        *self.owners.entry(session).or_insert(SessionOwner::There(link)) != SessionOwner::There(link)
     }
 
     fn open_for(&mut self, link: LinkId, request: &ForwardedRequest, now: Now) {
@@ -108,7 +108,7 @@ impl Replica {
             return self.refuse_forwarded(Code::MarshallingError, request, now);
         };
         self.sessions.track(request.session, timeout_ms, now.monotonic);
-        self.owners.insert(request.session, Holder::There(link));
+        self.owners.insert(request.session, SessionOwner::There(link));
         self.order_forwarded(&Request::CreateSession { timeout_ms }, request, now);
     }
 
@@ -146,7 +146,7 @@ impl Replica {
     }
 
     fn order_forwarded(&mut self, decoded: &Request<'_>, request: &ForwardedRequest, now: Now) {
-        let order = Order {
+        let order = RequestSource {
             asked: None,
             session: request.session,
             cxid: request.cxid,
@@ -157,13 +157,13 @@ impl Replica {
     }
 
     /// If `request` would permanently crash ZooKeeper members and the ensemble may have some, makes `prep` reject it.
-    pub(in super::super) fn look_at_neighbours(&mut self, request: &Request<'_>, now: Now) {
+    pub(in super::super) fn protect_java_members(&mut self, request: &Request<'_>, now: Now) {
         let Some(member) = &self.member else { return };
-        let Some(path) = stops_java(&self.tree.borrow(), request) else { return };
-        self.settings.spares_java = member.may_have_java_neighbours();
-        let is_told = |at: Millis| now.monotonic.to_i64() - at.to_i64() < SPARED_EVERY_MS;
-        if self.settings.spares_java && !self.spared_java_at.is_some_and(is_told) {
-            self.spared_java_at = Some(now.monotonic);
+        let Some(path) = crashes_java(&self.tree.borrow(), request) else { return };
+        self.settings.spares_java = member.may_have_java_members();
+        let is_told = |at: Millis| now.monotonic.to_i64() - at.to_i64() < JAVA_WARNING_INTERVAL_MS;
+        if self.settings.spares_java && !self.java_warning_at.is_some_and(is_told) {
+            self.java_warning_at = Some(now.monotonic);
             tracing::warn!(
                 path,
                 "rejecting a write that would permanently crash ZooKeeper members; it is allowed once all \
@@ -173,9 +173,9 @@ impl Replica {
     }
 
     /// Handles a local client's sync. It completes when all earlier proposals have been announced.
-    pub(in super::super) fn sync_here(&mut self, asked: Asked) {
+    pub(in super::super) fn sync_here(&mut self, asked: ReplyTo) {
         let upto = self.prepared;
-        self.tell_synced_behind(upto, SyncWaiter::Client(asked));
+        self.complete_sync_after(upto, SyncWaiter::Client(asked));
     }
 
     /// Starts a sync for a backup. The receiver gets the last applied zxid, or is cancelled if this member has or gets no leader.
@@ -190,7 +190,7 @@ impl Replica {
         let (sender, receiver) = oneshot::channel();
         let waiter = SyncWaiter::Backup(sender);
         if self.member.is_none() {
-            self.tell_synced(waiter);
+            self.complete_sync(waiter);
         } else if self.is_paused() {
             return None;
         } else if self.leads() {
@@ -200,35 +200,35 @@ impl Replica {
             if !member.config.verifier().is_quorum(|sid| sid == member.me || is_heard(sid)) {
                 return None;
             }
-            self.tell_synced_behind(self.prepared, waiter);
-        } else if self.stands() {
+            self.complete_sync_after(self.prepared, waiter);
+        } else if self.is_serving() {
             self.member_mut().forward_own_sync(waiter);
         }
         Some(receiver)
     }
 
     /// Answers a sync once everything up to `upto` has been announced.
-    pub(super) fn tell_synced_behind(&mut self, upto: Zxid, waiter: SyncWaiter) {
+    pub(super) fn complete_sync_after(&mut self, upto: Zxid, waiter: SyncWaiter) {
         if self.outstanding.is_empty() || upto <= self.announced {
-            return self.tell_synced(waiter);
+            return self.complete_sync(waiter);
         }
         self.member_mut().clients.syncs.push_back((upto, waiter));
     }
 
     /// Answers all syncs that are complete.
-    pub(in super::super) fn tell_all_synced(&mut self) {
+    pub(in super::super) fn complete_due_syncs(&mut self) {
         let announced = self.announced;
         while let Some(member) = self.member.as_mut()
             && let Some((_, waiter)) = member.clients.syncs.pop_front_if(|(upto, _)| *upto <= announced)
         {
-            self.tell_synced(waiter);
+            self.complete_sync(waiter);
         }
     }
 
-    fn tell_synced(&mut self, waiter: SyncWaiter) {
+    fn complete_sync(&mut self, waiter: SyncWaiter) {
         match waiter {
-            SyncWaiter::Client(Asked { origin, ticket }) => {
-                self.tell(origin.core, ToServe::Synced { conn: origin.conn, ticket });
+            SyncWaiter::Client(ReplyTo { origin, ticket }) => {
+                self.post_to_core(origin.core, ToServe::Synced { conn: origin.conn, ticket });
             }
             // The backup may have timed out.
             SyncWaiter::Backup(sender) => _ = sender.send(self.announced),

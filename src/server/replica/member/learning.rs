@@ -10,12 +10,12 @@ use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
 use proto::opcode::OpCode;
 use tree::acl::Identity;
-use zab::outbox::Standing;
+use zab::outbox::ServingState;
 
 use super::Member;
 use super::clients::{Attaching, Clients, SyncWaiter};
-use crate::mailbox::messages::{Asked, Origin, ToReplica, ToServe, Write};
-use crate::replica::{Holder, Replica};
+use crate::mailbox::messages::{ClientConn, ReplyTo, ToReplica, ToServe, Write};
+use crate::replica::{Replica, SessionOwner};
 
 impl Member {
     /// Discards all pending requests, because the client connections are being closed.
@@ -26,7 +26,7 @@ impl Member {
     }
 
     fn forward(&mut self, request: ForwardedRequest) {
-        let Standing::Learning { link, .. } = self.standing else { return };
+        let ServingState::Learning { link, .. } = self.standing else { return };
         self.connections.send(link, &PeerPacket::Request(request));
     }
 
@@ -41,13 +41,13 @@ impl Member {
 
     /// Whether this member is stopping after a handover, and its clients still wait for results from the new leader.
     pub(in super::super) fn awaits_leader(&self) -> bool {
-        self.is_stopping && self.clients.wait()
+        self.is_stopping && self.clients.has_forwarded()
     }
 
     /// Asks the leader to create a session: a new one that a client waits for, or a local one being upgraded.
-    pub(super) fn forward_session(&mut self, session: SessionId, timeout_ms: i32, asked: Option<Asked>) {
+    pub(super) fn forward_session(&mut self, session: SessionId, timeout_ms: i32, asked: Option<ReplyTo>) {
         self.clients.timeouts.insert(session, timeout_ms);
-        self.clients.wait_for(session, Xid::new(0), asked);
+        self.clients.add_forwarded(session, Xid::new(0), asked);
         let (opcode, body) = (OpCode::CreateSession.to_wire(), timeout_ms.to_be_bytes().to_vec().into());
         self.forward(ForwardedRequest { session, cxid: Xid::new(0), opcode, body, identities: None });
     }
@@ -56,39 +56,39 @@ impl Member {
 impl Replica {
     /// Forwards a client's request to the leader.
     pub(in super::super) fn forward(&mut self, message: ToReplica) {
-        if !self.stands() || !self.accepting {
+        if !self.is_serving() || !self.accepting {
             return; // The client's connection is being closed.
         }
         match message {
             ToReplica::Write(write) => self.forward_write(write),
             ToReplica::Open { asked, timeout_ms, seen } => {
                 if self.is_ahead(seen) {
-                    return self.tell(asked.origin.core, ToServe::Ahead { conn: asked.origin.conn, seen });
+                    return self.post_to_core(asked.origin.core, ToServe::Ahead { conn: asked.origin.conn, seen });
                 }
                 let session = self.new_session_id();
-                self.owners.insert(session, Holder::Here(asked.origin));
+                self.owners.insert(session, SessionOwner::Here(asked.origin));
                 self.member_mut().forward_session(session, timeout_ms, Some(asked));
             }
             ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right } => {
                 if self.is_ahead(seen) {
-                    return self.tell(origin.core, ToServe::Ahead { conn: origin.conn, seen });
+                    return self.post_to_core(origin.core, ToServe::Ahead { conn: origin.conn, seen });
                 }
                 if !is_password_right {
-                    return self.tell(origin.core, ToServe::Unknown { conn: origin.conn, session });
+                    return self.post_to_core(origin.core, ToServe::Unknown { conn: origin.conn, session });
                 }
-                self.take_from_connection(session);
+                self.evict_owner(session);
                 let member = self.member_mut();
-                let Standing::Learning { link, .. } = member.standing else { return };
+                let ServingState::Learning { link, .. } = member.standing else { return };
                 let waiting = member.clients.revalidating.entry(session).or_default();
                 waiting.push_back(Attaching { origin, timeout_ms });
                 member.connections.send(link, &PeerPacket::Revalidate { session, timeout_ms });
             }
             ToReplica::Close { asked, session, cxid } => {
-                if self.owners.get(&session) != Some(&Holder::Here(asked.origin)) {
-                    return self.tell(asked.origin.core, ToServe::Kicked(asked.origin.conn));
+                if self.owners.get(&session) != Some(&SessionOwner::Here(asked.origin)) {
+                    return self.post_to_core(asked.origin.core, ToServe::Kicked(asked.origin.conn));
                 }
                 let member = self.member_mut();
-                member.clients.wait_for(session, cxid, Some(asked));
+                member.clients.add_forwarded(session, cxid, Some(asked));
                 let opcode = OpCode::CloseSession.to_wire();
                 let body = bytes::Bytes::new();
                 member.forward(ForwardedRequest { session, cxid, opcode, body, identities: None });
@@ -102,7 +102,7 @@ impl Replica {
             }
             // Another local connection may own the session by now, and its activity must still be reported.
             ToReplica::Detach { origin, session } => {
-                if self.owners.get(&session) == Some(&Holder::Here(origin)) {
+                if self.owners.get(&session) == Some(&SessionOwner::Here(origin)) {
                     self.owners.remove(&session);
                     self.member_mut().clients.timeouts.remove(&session);
                 }
@@ -117,20 +117,20 @@ impl Replica {
     ///
     /// That connection's unread requests are older than those the client may have sent through another member. If they
     /// were forwarded after the revalidation, the leader would accept them out of order.
-    fn take_from_connection(&mut self, session: SessionId) {
+    fn evict_owner(&mut self, session: SessionId) {
         self.member_mut().clients.timeouts.remove(&session);
-        if let Some(Holder::Here(before)) = self.owners.remove(&session) {
-            self.tell(before.core, ToServe::Kicked(before.conn));
+        if let Some(SessionOwner::Here(before)) = self.owners.remove(&session) {
+            self.post_to_core(before.core, ToServe::Kicked(before.conn));
         }
     }
 
     fn forward_write(&mut self, write: Write) {
-        let Asked { origin, .. } = write.asked;
-        if self.owners.get(&write.session) != Some(&Holder::Here(origin)) {
-            return self.tell(origin.core, ToServe::Kicked(origin.conn));
+        let ReplyTo { origin, .. } = write.asked;
+        if self.owners.get(&write.session) != Some(&SessionOwner::Here(origin)) {
+            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
         }
         let member = self.member_mut();
-        member.clients.wait_for(write.session, write.cxid, Some(write.asked));
+        member.clients.add_forwarded(write.session, write.cxid, Some(write.asked));
         let identities: Vec<Identity> = write.identities.to_vec();
         member.forward(ForwardedRequest {
             session: write.session,
@@ -157,20 +157,20 @@ impl Replica {
         if waiting.is_empty() {
             member.clients.revalidating.remove(&session);
         }
-        let Origin { core, conn } = origin;
+        let ClientConn { core, conn } = origin;
         if !is_valid {
-            return self.tell(core, ToServe::Unknown { conn, session });
+            return self.post_to_core(core, ToServe::Unknown { conn, session });
         }
         member.clients.timeouts.insert(session, timeout_ms);
-        self.take_over(session, Holder::Here(origin));
-        self.tell(core, ToServe::Attached { conn, session });
+        self.change_owner(session, SessionOwner::Here(origin));
+        self.post_to_core(core, ToServe::Attached { conn, session });
     }
 
     /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been
     /// received.
     pub(super) fn on_synced(&mut self) {
         if let Some(waiter) = self.member_mut().clients.forwarded_syncs.pop_front() {
-            self.tell_synced_behind(self.committed, waiter);
+            self.complete_sync_after(self.committed, waiter);
         }
     }
 }

@@ -20,17 +20,17 @@ use tree::code::Code;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
 
-use crate::mailbox::messages::{Asked, ToReplica, ToServe, Write};
+use crate::mailbox::messages::{ReplyTo, ToReplica, ToServe, Write};
 use crate::metrics::Counter;
-use crate::replica::{Holder, Order, Replica};
+use crate::replica::{Replica, RequestSource, SessionOwner};
 use crate::task::clock::Now;
 
 /// How long a leader remembers a closed global session, in ms. A lagging learner may still forward its writes, which
 /// must not be mistaken for those of a local session.
-const ENDED_MS: i64 = 600_000;
+const CLOSED_RETENTION_MS: i64 = 600_000;
 
 /// A member's local sessions, and the recently closed global ones.
-pub struct Locals {
+pub struct LocalSessionState {
     rule: LocalSessions,
     tick_ms: i64,
     tracker: SessionTracker,
@@ -39,14 +39,14 @@ pub struct Locals {
     is_ended: HashSet<SessionId>,
 }
 
-impl Locals {
+impl LocalSessionState {
     /// Creates an empty set.
-    pub fn new(rule: LocalSessions, tick_ms: i64) -> Locals {
+    pub fn new(rule: LocalSessions, tick_ms: i64) -> LocalSessionState {
         let (ended, is_ended) = (VecDeque::new(), HashSet::new());
-        Locals { rule, tick_ms, tracker: SessionTracker::new(tick_ms), ended, is_ended }
+        LocalSessionState { rule, tick_ms, tracker: SessionTracker::new(tick_ms), ended, is_ended }
     }
 
-    fn are_made(&self) -> bool {
+    fn are_enabled(&self) -> bool {
         self.rule != LocalSessions::Never
     }
 
@@ -56,21 +56,21 @@ impl Locals {
 
     /// Called when read-only mode ends. Its sessions are kept only if local sessions are enabled.
     pub fn end_read_only(&mut self) {
-        if !self.are_made() {
+        if !self.are_enabled() {
             self.tracker = SessionTracker::new(self.tick_ms);
         }
     }
 
     /// Records that a global session was closed.
-    fn bury(&mut self, session: SessionId, now: Millis) {
-        if self.are_made() && self.is_ended.insert(session) {
+    fn record_closed(&mut self, session: SessionId, now: Millis) {
+        if self.are_enabled() && self.is_ended.insert(session) {
             self.ended.push_back((now, session));
         }
     }
 
     fn forget_ended(&mut self, now: Millis) {
         while let Some((since, session)) = self.ended.front().copied()
-            && now.to_i64() - since.to_i64() > ENDED_MS
+            && now.to_i64() - since.to_i64() > CLOSED_RETENTION_MS
         {
             self.ended.pop_front();
             self.is_ended.remove(&session);
@@ -81,7 +81,7 @@ impl Locals {
     /// that created it.
     fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
         let maker = session.to_i64().to_be_bytes()[0];
-        self.are_made() && u64::from(maker) != me.to_u64() & 0xff && !self.is_ended.contains(&session)
+        self.are_enabled() && u64::from(maker) != me.to_u64() & 0xff && !self.is_ended.contains(&session)
     }
 }
 
@@ -90,20 +90,21 @@ impl Replica {
     /// path.
     pub(in super::super) fn handle_as_local(&mut self, message: ToReplica, now: Now) -> Option<ToReplica> {
         let is_read_only = self.is_read_only();
-        if self.member.as_ref().is_none_or(|member| !member.locals.are_made() || !self.stands()) && !is_read_only {
+        if self.member.as_ref().is_none_or(|member| !member.locals.are_enabled() || !self.is_serving()) && !is_read_only
+        {
             return Some(message);
         }
         match message {
             ToReplica::Open { asked, timeout_ms, seen } => {
-                let Asked { origin, .. } = asked;
+                let ReplyTo { origin, .. } = asked;
                 if self.is_ahead(seen) {
-                    self.tell(origin.core, ToServe::Ahead { conn: origin.conn, seen });
+                    self.post_to_core(origin.core, ToServe::Ahead { conn: origin.conn, seen });
                     return None;
                 }
                 let session = self.new_session_id();
                 self.member_mut().locals.tracker.track(session, timeout_ms, now.monotonic);
-                self.owners.insert(session, Holder::Here(origin));
-                self.tell(origin.core, ToServe::Attached { conn: origin.conn, session });
+                self.owners.insert(session, SessionOwner::Here(origin));
+                self.post_to_core(origin.core, ToServe::Attached { conn: origin.conn, session });
             }
             ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right }
                 if is_read_only || self.is_local(session) =>
@@ -133,13 +134,13 @@ impl Replica {
     /// Returns the tracker of local sessions, or `None` if they are disabled.
     pub(in super::super) fn local_sessions(&self) -> Option<&SessionTracker> {
         let member = self.member.as_ref()?;
-        (member.locals.are_made() || member.read_only.is_serving()).then_some(&member.locals.tracker)
+        (member.locals.are_enabled() || member.read_only.is_serving()).then_some(&member.locals.tracker)
     }
 
     /// Returns the session state that `prep` needs for an admitted request. A session that the leader does not track is
     /// local to some server.
     pub(in super::super) fn state_in_order(&self, session: SessionId) -> SessionState {
-        let has_locals = self.member.as_ref().is_some_and(|member| member.locals.are_made());
+        let has_locals = self.member.as_ref().is_some_and(|member| member.locals.are_enabled());
         if has_locals && self.sessions.state(session) == SessionState::Unknown {
             SessionState::Local
         } else {
@@ -154,20 +155,20 @@ impl Replica {
             && self.member.as_ref().is_some_and(|member| is_possible(member))
     }
 
-    fn close_local(&mut self, asked: Asked, session: SessionId) {
-        let Asked { origin, ticket } = asked;
-        if self.owners.get(&session) != Some(&Holder::Here(origin)) {
-            return self.tell(origin.core, ToServe::Kicked(origin.conn));
+    fn close_local(&mut self, asked: ReplyTo, session: SessionId) {
+        let ReplyTo { origin, ticket } = asked;
+        if self.owners.get(&session) != Some(&SessionOwner::Here(origin)) {
+            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
         }
         self.member_mut().locals.tracker.remove(session);
         self.owners.remove(&session);
-        self.tell(origin.core, ToServe::Closed { conn: origin.conn, ticket });
+        self.post_to_core(origin.core, ToServe::Closed { conn: origin.conn, ticket });
     }
 
     /// Checks a write of a local session, and returns it unless it is rejected. Creating an ephemeral requires a global
     /// session.
     fn write_of_local(&mut self, write: Write, now: Now) -> Option<ToReplica> {
-        let is_owner = self.owners.get(&write.session) == Some(&Holder::Here(write.asked.origin));
+        let is_owner = self.owners.get(&write.session) == Some(&SessionOwner::Here(write.asked.origin));
         let is_refused_anyway = self.leads() && self.refuses_writes();
         if is_owner && !is_refused_anyway && asks_for_ephemeral(&write) {
             match self.member_mut().locals.rule {
@@ -191,7 +192,7 @@ impl Replica {
         tracing::debug!(%session, "upgrading a local session to create an ephemeral");
         if self.leads() {
             self.sessions.track(session, timeout_ms, now.monotonic);
-            return self.order(&Request::CreateSession { timeout_ms }, &Order::by_server(session), now);
+            return self.order(&Request::CreateSession { timeout_ms }, &RequestSource::by_server(session), now);
         }
         self.member_mut().forward_session(session, timeout_ms, None);
     }
@@ -201,7 +202,7 @@ impl Replica {
         self.sessions.remove(session);
         self.owners.remove(&session);
         if let Some(member) = &mut self.member {
-            member.locals.bury(session, now.monotonic);
+            member.locals.record_closed(session, now.monotonic);
         }
     }
 
@@ -215,8 +216,8 @@ impl Replica {
         self.metrics.count(Counter::StaleSessionsExpired, due.len() as u64);
         for session in due {
             tracing::info!(%session, "local session expired");
-            if let Some(Holder::Here(owner)) = self.owners.remove(&session) {
-                self.tell(owner.core, ToServe::Kicked(owner.conn));
+            if let Some(SessionOwner::Here(owner)) = self.owners.remove(&session) {
+                self.post_to_core(owner.core, ToServe::Kicked(owner.conn));
             }
         }
     }
@@ -235,17 +236,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_that_has_ended_passes_for_nobodys_local_one() {
+    fn a_closed_session_is_not_mistaken_for_a_local_one() {
         let (me, now) = (Sid::new(1), Millis::new(0));
-        let mut locals = Locals::new(LocalSessions::Always, 500);
+        let mut locals = LocalSessionState::new(LocalSessions::Always, 500);
         let [mine, anothers] = [SessionId::new(0x0100_0000_0000_0007), SessionId::new(0x0200_0000_0000_0007)];
         assert!(locals.may_be_elsewhere(anothers, me) && !locals.may_be_elsewhere(mine, me));
-        locals.bury(anothers, now);
-        locals.forget_ended(now.plus(ENDED_MS));
+        locals.record_closed(anothers, now);
+        locals.forget_ended(now.plus(CLOSED_RETENTION_MS));
         assert!(!locals.may_be_elsewhere(anothers, me), "its writes would be applied after its close");
-        locals.forget_ended(now.plus(ENDED_MS + 1));
+        locals.forget_ended(now.plus(CLOSED_RETENTION_MS + 1));
         assert!(locals.is_ended.is_empty() && locals.ended.is_empty());
-        let never = Locals::new(LocalSessions::Never, 500);
+        let never = LocalSessionState::new(LocalSessions::Never, 500);
         assert!(!never.may_be_elsewhere(anothers, me));
     }
 }

@@ -39,26 +39,26 @@ use zab::election::ElectionSettings;
 use zab::electorate::ConfigReader;
 use zab::message::{LinkId, Packet};
 use zab::origin::EnsembleId;
-use zab::outbox::{Action, Epochs, News, Outbox, Standing};
-use zab::peer::{Peer, Start};
-use zab::settings::Limits;
-use zab::switchboard::Switchboard;
+use zab::outbox::{Action, Epochs, Outbox, ServingState, ZabEvent};
+use zab::peer::{Peer, PeerInit};
+use zab::settings::ZabLimits;
+use zab::switchboard::ElectionConnManager;
 
 use super::Replica;
-use crate::executor::shared::Room;
+use crate::executor::shared::LogRoom;
 use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Committed, FromLog, Mode, Stages, ToLog, ToServe};
-use crate::process::signals::{Reason, Stop};
+use crate::mailbox::messages::{Committed, FromLog, Mode, StageTimes, ToLog, ToServe};
+use crate::process::signals::{Stop, StopReason};
 use crate::task::clock::Now;
-pub use change::seen_members;
+pub use change::config_in_tree;
 use clients::Clients;
 use connections::QuorumConnections;
-use news::{refusal, tell, tell_closing};
+use news::{log_close, log_event, refusal};
 
 /// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
 /// listening, so that time must not count as silence of its peers.
-const ATTENTION_MS: i64 = 100;
+const CLOCK_STEP_MAX_MS: i64 = 100;
 
 /// The zxid counter at which a leader starts a new epoch, long before the counter overflows.
 pub const ROLL_OVER_AT: u32 = 0xf000_0000;
@@ -76,7 +76,7 @@ pub struct MemberParts {
     /// Election timeouts.
     pub election: ElectionSettings,
     /// Timeouts and limits for leading and following.
-    pub limits: Limits,
+    pub limits: ZabLimits,
     /// The epochs recovered from disk.
     pub epochs: Epochs,
     /// The maximum packet size: `jute.maxbuffer` plus overhead.
@@ -111,11 +111,11 @@ pub struct Member {
     config_text: Arc<str>,
     /// The wall clock at the last reading, in ms since 1970.
     wall: Millis,
-    switchboard: Switchboard,
+    switchboard: ElectionConnManager,
     todo: VecDeque<Action>,
     link: Outlet<ToLink>,
     connections: QuorumConnections,
-    ballots: ballots::ElectionConnections,
+    election_connections: ballots::ElectionConnections,
     /// Connections whose next packet cannot be handled yet.
     blocked: Vec<SocketId>,
     /// The election state last reported to the switchboard.
@@ -124,19 +124,19 @@ pub struct Member {
     hello_ms: i64,
     first_counter: u32,
     stop: Stop,
-    standing: Standing,
+    standing: ServingState,
     /// Whether client requests are held during a leadership handover.
     is_paused: bool,
     /// The zxid that must be applied before clients are served. Set from joining an epoch until then.
     opens_at: Option<Zxid>,
     /// The protocol's clock, and the monotonic time at which it was last advanced.
     clock: Millis,
-    looked: Millis,
+    clock_read_at: Millis,
     pub(super) clients: Clients,
-    locals: local::Locals,
+    locals: local::LocalSessionState,
     read_only: read_only::ReadOnly,
-    to_learners: sending::ToLearners,
-    receiving: Option<receiving::Receiving>,
+    to_learners: sending::LearnerTransfers,
+    receiving: Option<receiving::IncomingSnapshot>,
     /// Messages for the log that wait until no snapshot is being written.
     deferred: VecDeque<ToLog>,
     /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
@@ -147,8 +147,8 @@ pub struct Member {
     /// The number of learners that this leader dropped for lagging.
     left_behind: u64,
     /// When the warning about too many concurrent observer syncs was last logged.
-    crowd_told_at: Option<Millis>,
-    record: facts::Record,
+    sync_limit_logged_at: Option<Millis>,
+    stats: facts::MemberStats,
 }
 
 impl Member {
@@ -157,10 +157,10 @@ impl Member {
         let MemberParts {
             me, config, election, limits, epochs, packet_limits, first_counter, new_id, may_begin, ..
         } = parts;
-        let locals = local::Locals::new(parts.local_sessions, limits.tick_ms);
+        let locals = local::LocalSessionState::new(parts.local_sessions, limits.tick_ms);
         let read_only = read_only::ReadOnly::new(parts.read_only_after_ms);
         let reader: Option<ConfigReader> = parts.is_dynamic.then_some(read_config);
-        let start = Start {
+        let start = PeerInit {
             me,
             config: Arc::clone(&config),
             seen,
@@ -185,30 +185,30 @@ impl Member {
             todo: VecDeque::new(),
             link: parts.link,
             connections: QuorumConnections::new(packet_limits),
-            ballots: ballots::ElectionConnections::new(),
+            election_connections: ballots::ElectionConnections::new(),
             blocked: Vec::new(),
             is_looking: false,
             dial_timeout_ms: parts.dial_timeout_ms,
             hello_ms: limits.hello_ms,
             first_counter,
             stop: parts.stop,
-            standing: Standing::Idle,
+            standing: ServingState::Idle,
             is_paused: false,
             opens_at: None,
             clock: now,
-            looked: now,
+            clock_read_at: now,
             clients: Clients::default(),
             locals,
             read_only,
-            to_learners: sending::ToLearners::default(),
+            to_learners: sending::LearnerTransfers::default(),
             receiving: None,
             deferred: VecDeque::new(),
             staged: None,
             is_stopping: false,
             suspicions: 0,
             left_behind: 0,
-            crowd_told_at: None,
-            record: facts::Record::default(),
+            sync_limit_logged_at: None,
+            stats: facts::MemberStats::default(),
         }
     }
 
@@ -218,7 +218,7 @@ impl Member {
     }
 
     /// Returns whether the member is leading, learning, or without a leader.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> ServingState {
         self.standing
     }
 
@@ -229,9 +229,9 @@ impl Member {
 
     /// Advances and returns the protocol's clock, which counts only time in which this member was running.
     fn now(&mut self, now: Now) -> Millis {
-        let passed = now.monotonic.to_i64() - self.looked.to_i64();
-        (self.looked, self.wall) = (now.monotonic, now.wall);
-        self.clock = self.clock.plus(passed.clamp(0, ATTENTION_MS));
+        let passed = now.monotonic.to_i64() - self.clock_read_at.to_i64();
+        (self.clock_read_at, self.wall) = (now.monotonic, now.wall);
+        self.clock = self.clock.plus(passed.clamp(0, CLOCK_STEP_MAX_MS));
         self.clock
     }
 }
@@ -246,7 +246,7 @@ impl Replica {
     }
 
     /// Passes an input to the Zab peer and executes the resulting actions.
-    fn tell_peer(&mut self, now: Now, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
+    fn drive_peer(&mut self, now: Now, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
         let member = self.member_mut();
         let mut out = Outbox::new();
         let clock = member.now(now);
@@ -255,18 +255,18 @@ impl Replica {
         for action in out.into_iter().rev() {
             member.todo.push_front(action);
         }
-        self.carry_out(now);
+        self.run_actions(now);
     }
 
-    fn carry_out(&mut self, now: Now) {
+    fn run_actions(&mut self, now: Now) {
         while let Some(action) = self.member_mut().todo.pop_front() {
-            self.act(action, now);
+            self.run_action(action, now);
         }
     }
 
-    fn act(&mut self, action: Action, now: Now) {
+    fn run_action(&mut self, action: Action, now: Now) {
         match action {
-            Action::Notify { to, notification } => self.notify(to, *notification, now),
+            Action::Notify { to, notification } => self.send_notification(to, *notification, now),
             Action::ConnectAll => self.connect_all(now),
             Action::Connect { to, link } => self.dial_leader(to, link, now),
             Action::Send { link, packet } => self.send(link, packet),
@@ -274,22 +274,22 @@ impl Replica {
             Action::Append { zxid, entry } => self.append_entry(zxid, entry, now),
             Action::SaveEpochs { epochs, adopt } => self.save_epochs(epochs, adopt),
             Action::Truncate { last } => self.truncate(last),
-            Action::ReceiveSnapshot { link, last } => self.receive_state(link, last, now),
+            Action::ReceiveSnapshot { link, last } => self.receive_snapshot(link, last, now),
             Action::Reload => self.reload(),
             Action::LookUp { link, zxid } => self.log.post(ToLog::Locate { link, zxid }),
             Action::SendHistory { link, after, upto, as_inform } => self.send_history(link, after, upto, as_inform),
-            Action::SendSnapshot { link } => self.send_state(link, now),
-            Action::Members { committed, proposed } => self.follow_members(committed, proposed, now),
+            Action::SendSnapshot { link } => self.send_snapshot(link, now),
+            Action::Members { committed, proposed } => self.on_config_change(committed, proposed, now),
             Action::Deliver { upto } => self.committed = self.committed.max(upto),
             Action::Pause => self.member_mut().is_paused = true,
             Action::Refuse { leader, ours, theirs } => self.refuse_to_join(refusal(leader, ours, theirs)),
             Action::KeepRestoredData { leader } => self.refuse_to_join(news::restored_data_refusal(leader)),
             Action::KeepOldData { leader } => self.refuse_to_join(news::old_data_refusal(leader)),
-            Action::Stand(standing) => self.stand(standing),
+            Action::Stand(standing) => self.set_standing(standing),
             Action::Tell(news) => {
                 self.note_news(&news);
-                tell(&news);
-                if let News::Elected { .. } = news {
+                log_event(&news);
+                if let ZabEvent::Elected { .. } = news {
                     self.end_read_only();
                 }
             }
@@ -297,7 +297,7 @@ impl Replica {
     }
 
     fn refuse_to_join(&mut self, reason: String) {
-        self.member_mut().stop.set(Reason::DataDirectory(reason));
+        self.member_mut().stop.set(StopReason::DataDirectory(reason));
     }
 
     fn send(&mut self, link: LinkId, packet: Packet) {
@@ -328,7 +328,7 @@ impl Replica {
     /// Proposes this leader's next transaction.
     pub(super) fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Now) {
         self.metrics.proposed(entry.len());
-        self.tell_peer(now, |peer, clock, out| peer.propose(zxid, entry, clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.propose(zxid, entry, clock, out));
     }
 
     /// Queues a transaction from the leader until it commits.
@@ -337,7 +337,7 @@ impl Replica {
             txn,
             hashes: None,
             asked: None,
-            stages: Stages::new(now.instant),
+            stages: StageTimes::new(now.instant),
         }));
     }
 
@@ -346,26 +346,26 @@ impl Replica {
         match report {
             FromLog::Durable { upto, .. } => {
                 if upto <= self.member_mut().peer.history().last() {
-                    self.tell_peer(now, |peer, clock, out| peer.on_durable(upto, clock, out));
+                    self.drive_peer(now, |peer, clock, out| peer.on_durable(upto, clock, out));
                 }
                 self.snapshot_control.set_durable(upto);
             }
-            FromLog::Room => self.hear_all(now),
+            FromLog::Room => self.retry_blocked(now),
             FromLog::Saved { snapshot_dir } => self.on_saved(snapshot_dir, now),
             FromLog::Truncated { kept, tree } => self.on_truncated(kept, tree, now),
             FromLog::Located { link, located } => {
-                self.tell_peer(now, |peer, _, out| peer.on_located(link, located, out));
+                self.drive_peer(now, |peer, _, out| peer.on_located(link, located, out));
             }
             FromLog::Read { link, entries } => self.on_read(link, entries, now),
             FromLog::StateReady { is_ready } => self.on_state_ready(is_ready, now),
             FromLog::Reloaded { tree } => self.on_reloaded(*tree, now),
             FromLog::Failed => {}
         }
-        self.hear_all(now);
+        self.retry_blocked(now);
     }
 
     /// Returns how long the member may sleep before its next tick, unless `alarm` is notified.
-    pub fn member_pause(&mut self, now: Now) -> Duration {
+    pub fn time_to_next_tick(&mut self, now: Now) -> Duration {
         let member = self.member_mut();
         let clock = member.now(now);
         Duration::from_millis(member.peer.pause_ms(clock).unsigned_abs())
@@ -373,15 +373,15 @@ impl Replica {
 
     /// Runs the member's timers. Call this after [`time_to_next_tick`](Replica::time_to_next_tick) has elapsed.
     pub fn on_member_tick(&mut self, now: Now) {
-        self.tick_ballots(now);
-        self.tell_peer(now, |peer, clock, out| peer.on_tick(clock, out));
-        self.look_whether_read_only();
-        self.go_on_with_state(now);
-        self.hear_all(now);
-        self.look_at_members(now);
+        self.tick_election_port(now);
+        self.drive_peer(now, |peer, clock, out| peer.on_tick(clock, out));
+        self.start_read_only_if_due();
+        self.advance_transfers(now);
+        self.retry_blocked(now);
+        self.log_member_changes(now);
         if self.leads() && !self.is_paused() && self.prepared.counter() >= ROLL_OVER_AT {
             tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
-            self.tell_peer(now, |peer, clock, out| peer.hand_over(false, clock, out));
+            self.drive_peer(now, |peer, clock, out| peer.hand_over(false, clock, out));
         }
     }
 
@@ -392,29 +392,29 @@ impl Replica {
         member.peer.flush(&mut out);
         member.todo.extend(out);
         // A flush produces only packets and log reads.
-        self.carry_out(now);
+        self.run_actions(now);
         let member = self.member_mut();
         member.connections.flush(&member.link);
         member.link.dispatch();
     }
 
     /// Handles a change of this member's standing. Clients are served once all committed transactions are applied.
-    fn stand(&mut self, standing: Standing) {
-        self.alarm.ring();
+    fn set_standing(&mut self, standing: ServingState) {
+        self.alarm.notify();
         let member = self.member_mut();
         let before = std::mem::replace(&mut member.standing, standing);
-        member.record.stand(standing, member.looked);
+        member.stats.stand(standing, member.clock_read_at);
         match standing {
-            Standing::Idle if before == Standing::Idle => {}
-            Standing::Idle => {
+            ServingState::Idle if before == ServingState::Idle => {}
+            ServingState::Idle => {
                 member.forget_clients();
                 self.owners.clear();
                 self.held.clear();
                 self.expired.clear();
-                self.tell_all(|| ToServe::Stands { mode: Mode::Idle, config: None });
+                self.post_to_all_cores(|| ToServe::Stands { mode: Mode::Idle, config: None });
             }
-            Standing::Between => self.keep_clients(),
-            Standing::Leading { .. } | Standing::Learning { .. } => {
+            ServingState::HandingOver => self.keep_clients(),
+            ServingState::Leading { .. } | ServingState::Learning { .. } => {
                 member.opens_at = Some(member.peer.history().committed());
                 self.open_if_applied();
             }
@@ -432,14 +432,14 @@ impl Replica {
         member.opens_at = None;
         member.is_paused = false;
         let mode = match member.standing {
-            Standing::Idle | Standing::Between => return,
-            Standing::Leading { epoch } => {
+            ServingState::Idle | ServingState::HandingOver => return,
+            ServingState::Leading { epoch } => {
                 self.prepared = Zxid::new(epoch, member.first_counter);
                 self.begin_to_lead();
                 Mode::Leader
             }
-            Standing::Learning { .. } if member.peer.is_observer() => Mode::Observer,
-            Standing::Learning { .. } => Mode::Follower,
+            ServingState::Learning { .. } if member.peer.is_observer() => Mode::Observer,
+            ServingState::Learning { .. } => Mode::Follower,
         };
         self.note_serving(mode);
         self.claim_sessions();
@@ -455,16 +455,16 @@ impl Replica {
             let (text, time) = (Arc::clone(&self.member_mut().config_text), self.member_mut().wall.to_i64());
             self.tree.borrow_mut().set_config(&text, version, time);
         }
-        self.tell_all(|| ToServe::Stands { mode, config: config.clone() });
+        self.post_to_all_cores(|| ToServe::Stands { mode, config: config.clone() });
     }
 
-    fn tell_all(&self, message: impl Fn() -> ToServe) {
+    fn post_to_all_cores(&self, message: impl Fn() -> ToServe) {
         self.serve.iter().for_each(|core| core.post(message()));
     }
 
     /// Whether the server accepts client requests: it is standalone, or in sync with a leader.
-    pub(super) fn stands(&self) -> bool {
-        let is_serving = |standing| matches!(standing, Standing::Leading { .. } | Standing::Learning { .. });
+    pub(super) fn is_serving(&self) -> bool {
+        let is_serving = |standing| matches!(standing, ServingState::Leading { .. } | ServingState::Learning { .. });
         self.member.as_ref().is_none_or(|member| is_serving(member.standing) && member.opens_at.is_none())
     }
 
@@ -472,20 +472,20 @@ impl Replica {
     pub(super) fn leads(&self) -> bool {
         self.member
             .as_ref()
-            .is_none_or(|member| matches!(member.standing, Standing::Leading { .. }) && member.opens_at.is_none())
+            .is_none_or(|member| matches!(member.standing, ServingState::Leading { .. }) && member.opens_at.is_none())
     }
 
     /// Leaves the ensemble for shutdown. If leadership could not be handed over, it ends here.
     pub fn resign(&mut self, now: Now) {
         if self.member.is_some() {
             self.member_mut().is_stopping = true;
-            self.tell_peer(now, |peer, clock, out| peer.resign(clock, out));
+            self.drive_peer(now, |peer, clock, out| peer.resign(clock, out));
         }
     }
 
     /// Whether the log has room for the leader's proposals.
     fn has_log_room(&self) -> bool {
-        self.log.room() == Room::Free && !self.log.is_full()
+        self.log.room() == LogRoom::Free && !self.log.is_full()
     }
 }
 

@@ -2,25 +2,25 @@
 
 use ids::{Millis, Sid};
 use zab::origin::EnsembleId;
-use zab::outbox::{CloseReason, News};
+use zab::outbox::{CloseReason, ZabEvent};
 use zab::sync::SyncKind;
 
 use super::Member;
 
 /// The minimum interval between warnings about too many concurrent syncs, in ms. A rejected observer retries several
 /// times a second.
-const CROWD_EVERY_MS: i64 = 10_000;
+const SYNC_LIMIT_WARNING_INTERVAL_MS: i64 = 10_000;
 
 impl Member {
     /// Whether the log message for this close reason should be suppressed, because it was logged recently.
-    pub(super) fn is_told(&mut self, reason: &CloseReason) -> bool {
+    pub(super) fn is_throttled(&mut self, reason: &CloseReason) -> bool {
         if !matches!(reason, CloseReason::Crowded { .. }) {
             return false;
         }
-        let is_recent = |at: Millis| self.clock < at.plus(CROWD_EVERY_MS);
-        let is_told = self.crowd_told_at.is_some_and(is_recent);
+        let is_recent = |at: Millis| self.clock < at.plus(SYNC_LIMIT_WARNING_INTERVAL_MS);
+        let is_told = self.sync_limit_logged_at.is_some_and(is_recent);
         if !is_told {
-            self.crowd_told_at = Some(self.clock);
+            self.sync_limit_logged_at = Some(self.clock);
         }
         is_told
     }
@@ -63,65 +63,65 @@ pub(super) fn restored_data_refusal(leader: Sid) -> String {
 }
 
 /// Logs a protocol event.
-pub(super) fn tell(news: &News) {
+pub(super) fn log_event(news: &ZabEvent) {
     match news {
-        News::Looking { last, epoch } => tracing::info!(%last, epoch = epoch.to_u32(), "looking for a leader"),
-        News::Abstains { because: Some(owner) } => tracing::warn!(
+        ZabEvent::Looking { last, epoch } => tracing::info!(%last, epoch = epoch.to_u32(), "looking for a leader"),
+        ZabEvent::Abstains { because: Some(owner) } => tracing::warn!(
             owner = owner.to_u64(),
             "this member has no data but another member does, so it does not vote and waits for a quorum of \
                  members with data. If no more of them will return, create an empty file called initialize in this \
                  member's dataDir and restart it"
         ),
-        News::Abstains { because: None } => tracing::warn!(
+        ZabEvent::Abstains { because: None } => tracing::warn!(
             "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty file called \
              initialize in this member's dataDir and restart it"
         ),
-        News::Foreign { member } => tracing::error!(
+        ZabEvent::Foreign { member } => tracing::error!(
             member = member.to_u64(),
             "a member has the data of another ensemble: neither votes for the other, and one of them will have to stop. \
              After a restore, check that all members were restored to the same zxid from the same backup"
         ),
-        News::Excluded { member } => tracing::error!(
+        ZabEvent::Excluded { member } => tracing::error!(
             member = member.to_u64(),
             "a member has data from before this ensemble was restored, and is not admitted. To let it join, stop it, move \
              version-2 out of its dataDir and dataLogDir, and start it again"
         ),
-        News::WaitsForEarlierMembers { late } => tracing::warn!(
+        ZabEvent::WaitsForEarlierMembers { late } => tracing::warn!(
             late = late.to_u64(),
             "there is no leader: the restored ensemble has already run, and the late member has not joined it since its own \
              restore, so it may lack acknowledged writes and does not vote. Start the other members. If they are lost for good, \
              stop the late member, move version-2 out of its dataDir and dataLogDir, create an empty file called initialize in \
              its dataDir, and start it: writes that only the lost members had are then lost"
         ),
-        News::AdvancesRestoredState { leader } => tracing::warn!(
+        ZabEvent::AdvancesRestoredState { leader } => tracing::warn!(
             leader = leader.to_u64(),
             "this member was restored to a state that its ensemble was already restored to, and is being advanced to the \
              leader's later state. To return the ensemble to the restored state, stop all members before restoring any"
         ),
-        News::Elected { leader } => tracing::info!(leader = leader.to_u64(), "a leader is elected"),
-        News::EpochBegins { epoch } => {
+        ZabEvent::Elected { leader } => tracing::info!(leader = leader.to_u64(), "a leader is elected"),
+        ZabEvent::EpochBegins { epoch } => {
             tracing::info!(epoch = epoch.to_u32(), "a quorum has accepted the new epoch")
         }
-        News::Syncing { learner, from, by } => {
+        ZabEvent::Syncing { learner, from, by } => {
             tracing::info!(learner = learner.to_u64(), %from, by, "bringing a learner up to date");
         }
-        News::Synced { learner } => tracing::info!(learner = learner.to_u64(), "a learner is up to date"),
-        News::Lagging { learner, at } => {
+        ZabEvent::Synced { learner } => tracing::info!(learner = learner.to_u64(), "a learner is up to date"),
+        ZabEvent::Lagging { learner, at } => {
             tracing::warn!(learner = learner.to_u64(), %at, "a learner cannot keep up; sending to it at its own pace");
         }
-        News::Resigns { reason } => tracing::warn!(reason, "giving up leadership"),
-        News::HandsOver { successor } => tracing::info!(successor = successor.to_u64(), "handing leadership over"),
-        News::LeftLeader { leader, reason } => {
+        ZabEvent::Resigns { reason } => tracing::warn!(reason, "giving up leadership"),
+        ZabEvent::HandsOver { successor } => tracing::info!(successor = successor.to_u64(), "handing leadership over"),
+        ZabEvent::LeftLeader { leader, reason } => {
             tracing::warn!(leader = leader.to_u64(), reason, "leaving the leader");
         }
     }
 }
 
 /// Logs why a link is closed.
-pub(super) fn tell_closing(sid: Option<Sid>, reason: &CloseReason) {
+pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
     let peer = sid.map(Sid::to_u64);
     match reason {
-        CloseReason::PartEnded | CloseReason::HandedOver => {
+        CloseReason::TermEnded | CloseReason::HandedOver => {
             tracing::debug!(peer, "closing a link: this member's role has changed")
         }
         CloseReason::OutOfTurn { packet, stage } => {

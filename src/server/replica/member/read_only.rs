@@ -46,7 +46,7 @@ impl Replica {
     }
 
     /// Starts read-only mode if there has been no leader for long enough.
-    pub(super) fn look_whether_read_only(&mut self) {
+    pub(super) fn start_read_only_if_due(&mut self) {
         let member = self.member_mut();
         if member.peer.is_looking() && member.read_only.is_due(member.clock) && !member.is_stopping {
             member.read_only.is_serving = true;
@@ -63,7 +63,7 @@ impl Replica {
             tracing::info!("leaving read-only mode: a leader was elected");
             member.locals.end_read_only();
             self.owners.clear();
-            self.tell_all(|| ToServe::Stands { mode: Mode::Idle, config: None });
+            self.post_to_all_cores(|| ToServe::Stands { mode: Mode::Idle, config: None });
         }
     }
 }

@@ -10,19 +10,19 @@ use bytes::Bytes;
 use codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
 use ids::{Millis, Zxid};
 use output::cause::with_cause;
-use tree::loader::{Source, TreeLoader};
+use tree::loader::{SnapshotSource, TreeLoader};
 use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
 use zab::message::LinkId;
 use zab::outbox::CloseReason;
 
-use super::state::PIECE_PATIENCE_MS;
+use super::state::PIECE_TIMEOUT_MS;
 use crate::mailbox::messages::ToLog;
 use crate::replica::{Replica, snapshots};
 use crate::task::clock::Now;
 
 /// A snapshot being received.
-pub struct Receiving {
+pub struct IncomingSnapshot {
     link: LinkId,
     zxid: Zxid,
     decoder: Decoder,
@@ -37,14 +37,14 @@ pub struct Receiving {
 
 impl Replica {
     /// Starts receiving a snapshot on `link`.
-    pub(super) fn receive_state(&mut self, link: LinkId, zxid: Zxid, now: Now) {
+    pub(super) fn receive_snapshot(&mut self, link: LinkId, zxid: Zxid, now: Now) {
         tracing::info!(%zxid, "receiving a snapshot from the leader");
         let (heard_at, options) = (self.member_mut().now(now), self.tree.borrow().options());
-        let receiving = Receiving {
+        let receiving = IncomingSnapshot {
             link,
             zxid,
             decoder: Decoder::new(),
-            loader: Some(TreeLoader::of(Source::Leader, self.tree.borrow().seed(), options, 0)),
+            loader: Some(TreeLoader::with_source(SnapshotSource::Leader, self.tree.borrow().seed(), options, 0)),
             passed: 0,
             tree: None,
             heard_at,
@@ -58,13 +58,13 @@ impl Replica {
     }
 
     /// Handles bytes of the snapshot stream. Returns any bytes that follow its end.
-    pub(super) fn on_state_bytes(&mut self, link: LinkId, bytes: Bytes, now: Now) -> Option<Bytes> {
+    pub(super) fn on_snapshot_bytes(&mut self, link: LinkId, bytes: Bytes, now: Now) -> Option<Bytes> {
         let member = self.member_mut();
         let clock = member.now(now);
         let receiving = member.receiving.as_mut().filter(|receiving| receiving.link == link)?;
         receiving.heard_at = clock;
         match receiving.take(&bytes) {
-            Ok(Taken { body, rest, is_whole }) => {
+            Ok(DecodedPiece { body, rest, is_whole }) => {
                 let metadata = is_whole.then(|| receiving.finish());
                 if !body.is_empty() {
                     self.defer_to_log(ToLog::State(body));
@@ -77,14 +77,14 @@ impl Replica {
             Err(error) => {
                 tracing::error!("cannot decode the leader's snapshot: {error}");
                 self.member_mut().receiving = None;
-                self.tell_peer(now, |peer, clock, out| peer.on_snapshot(None, clock, out));
+                self.drive_peer(now, |peer, clock, out| peer.on_snapshot(None, clock, out));
                 None
             }
         }
     }
 
     /// Whether more of the snapshot can be accepted, because the log keeps up with it.
-    pub(super) fn takes_state(&mut self) -> bool {
+    pub(super) fn accepts_snapshot_bytes(&mut self) -> bool {
         let is_full = self.log.is_full();
         let member = self.member_mut();
         let is_open = member.receiving.as_ref().is_some_and(|receiving| receiving.tree.is_none());
@@ -104,13 +104,13 @@ impl Replica {
             self.outstanding.clear();
             self.replace_tree(tree);
         }
-        self.tell_peer(now, |peer, clock, out| peer.on_snapshot(last, clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.on_snapshot(last, clock, out));
     }
 
     /// Closes the link if the snapshot has stalled. A connection can fail silently, and Zab does not time out the
     /// leader during a transfer.
     pub(super) fn leave_silent_leader(&mut self, now: Now) {
-        let takes_more = self.takes_state();
+        let takes_more = self.accepts_snapshot_bytes();
         let member = self.member_mut();
         let clock = member.now(now);
         let Some(receiving) = &mut member.receiving else { return };
@@ -118,33 +118,33 @@ impl Replica {
             receiving.heard_at = clock;
         }
         let (link, for_ms) = (receiving.link, clock.to_i64() - receiving.heard_at.to_i64());
-        if for_ms > PIECE_PATIENCE_MS {
+        if for_ms > PIECE_TIMEOUT_MS {
             self.close_link(link, &CloseReason::Silent { for_ms });
-            self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
+            self.drive_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
         }
     }
 
     /// Reports a failed transfer to Zab if the link closed before the snapshot was complete.
-    pub(super) fn forget_lost_state(&mut self, now: Now) {
+    pub(super) fn abort_lost_snapshot(&mut self, now: Now) {
         let member = self.member_mut();
         let Some(receiving) = &member.receiving else { return };
         if receiving.tree.is_none() && member.connections.of(receiving.link).is_none() {
             member.receiving = None;
-            self.tell_peer(now, |peer, clock, out| peer.on_snapshot(None, clock, out));
+            self.drive_peer(now, |peer, clock, out| peer.on_snapshot(None, clock, out));
         }
     }
 }
 
 /// The result of decoding a piece of the snapshot stream.
-struct Taken {
+struct DecodedPiece {
     body: Bytes,
     rest: Option<Bytes>,
     is_whole: bool,
 }
 
-impl Receiving {
-    fn take(&mut self, bytes: &Bytes) -> Result<Taken, String> {
-        let nothing = |rest| Taken { body: Bytes::new(), rest, is_whole: false };
+impl IncomingSnapshot {
+    fn take(&mut self, bytes: &Bytes) -> Result<DecodedPiece, String> {
+        let nothing = |rest| DecodedPiece { body: Bytes::new(), rest, is_whole: false };
         if self.tree.is_some() {
             return Ok(nothing(Some(bytes.clone())));
         }
@@ -153,14 +153,14 @@ impl Receiving {
             self.decoder.push(bytes);
         }
         if !self.decoder.is_done() {
-            return Ok(Taken { body, rest: None, is_whole: false });
+            return Ok(DecodedPiece { body, rest: None, is_whole: false });
         }
         let behind = self.decoder.rest();
         match check_signature(behind).map_err(|error| with_cause(&error))? {
-            None => Ok(Taken { body, rest: None, is_whole: false }),
+            None => Ok(DecodedPiece { body, rest: None, is_whole: false }),
             Some(len) => {
                 let rest = Bytes::copy_from_slice(&behind[len..]);
-                Ok(Taken { body, rest: Some(rest).filter(|rest| !rest.is_empty()), is_whole: true })
+                Ok(DecodedPiece { body, rest: Some(rest).filter(|rest| !rest.is_empty()), is_whole: true })
             }
         }
     }

@@ -15,7 +15,7 @@ use tree::snapshot::SnapshotHead;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
-use super::state::PIECE_PATIENCE_MS;
+use super::state::PIECE_TIMEOUT_MS;
 use crate::mailbox::messages::ToLog;
 use crate::replica::{Replica, snapshots};
 use crate::task::clock::Now;
@@ -28,15 +28,15 @@ const PIECE_BYTES: usize = 512 * 1024;
 
 /// The leader's transfers to its learners.
 #[derive(Default)]
-pub struct ToLearners {
-    state: Option<Sending>,
+pub struct LearnerTransfers {
+    state: Option<OutgoingSnapshot>,
     /// Learners that wait for a snapshot.
     waiting: VecDeque<LinkId>,
     /// Log reads in progress, by learner.
-    reading: HashMap<LinkId, Reading>,
+    reading: HashMap<LinkId, LogTransfer>,
 }
 
-struct Sending {
+struct OutgoingSnapshot {
     link: LinkId,
     head: SnapshotHead,
     encoder: Encoder,
@@ -47,7 +47,7 @@ struct Sending {
 }
 
 #[derive(Clone, Copy)]
-struct Reading {
+struct LogTransfer {
     upto: Zxid,
     as_inform: bool,
     /// The zxid after which to continue, once the entries already read have been sent.
@@ -56,9 +56,9 @@ struct Reading {
 
 impl Replica {
     /// Queues a snapshot transfer to a learner.
-    pub(super) fn send_state(&mut self, link: LinkId, now: Now) {
+    pub(super) fn send_snapshot(&mut self, link: LinkId, now: Now) {
         self.member_mut().to_learners.waiting.push_back(link);
-        self.go_on_with_state(now);
+        self.advance_transfers(now);
     }
 
     pub(super) fn drop_stuck_learner(&mut self, now: Now) {
@@ -66,9 +66,9 @@ impl Replica {
         let clock = member.now(now).to_i64();
         let Some(sending) = &member.to_learners.state else { return };
         let (link, for_ms) = (sending.link, clock - sending.sent_at.to_i64());
-        if sending.is_waiting && for_ms > PIECE_PATIENCE_MS {
+        if sending.is_waiting && for_ms > PIECE_TIMEOUT_MS {
             self.close_link(link, &CloseReason::Stuck { for_ms });
-            self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
+            self.drive_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
         }
     }
 
@@ -89,7 +89,7 @@ impl Replica {
             member.connections.send(link, &PeerPacket::Zab(Packet::Snap { last: head.zxid }));
             let encoder = Encoder::new(head.sessions);
             let sent_at = member.now(now);
-            member.to_learners.state = Some(Sending { link, head, encoder, is_waiting: false, sent_at });
+            member.to_learners.state = Some(OutgoingSnapshot { link, head, encoder, is_waiting: false, sent_at });
             return self.send_piece(now);
         }
         self.snapshot_control.give_back();
@@ -119,8 +119,8 @@ impl Replica {
         if is_done {
             let SnapshotHead { zxid, nodes, .. } = sending.head;
             tracing::info!(%zxid, znodes = nodes, "a snapshot was sent to a learner");
-            self.tell_peer(now, |peer, _, out| peer.on_snapshot_sent(link, zxid, out));
-            return self.go_on_with_state(now);
+            self.drive_peer(now, |peer, _, out| peer.on_snapshot_sent(link, zxid, out));
+            return self.advance_transfers(now);
         }
         sending.is_waiting = true;
         sending.sent_at = self.member_mut().now(now);
@@ -140,7 +140,7 @@ impl Replica {
             let upto = reading.upto;
             return self.log.post(ToLog::Read { link, after, upto });
         }
-        self.tell_peer(now, |peer, _, out| peer.on_drained(link, out));
+        self.drive_peer(now, |peer, _, out| peer.on_drained(link, out));
     }
 
     /// Cancels the transfers on a closed link.
@@ -160,18 +160,18 @@ impl Replica {
     }
 
     pub(super) fn send_history(&mut self, link: LinkId, after: Zxid, upto: Zxid, as_inform: bool) {
-        self.member_mut().to_learners.reading.insert(link, Reading { upto, as_inform, next: None });
+        self.member_mut().to_learners.reading.insert(link, LogTransfer { upto, as_inform, next: None });
         self.log.post(ToLog::Read { link, after, upto });
     }
 
     pub(super) fn on_read(&mut self, link: LinkId, entries: Option<Vec<(Zxid, Bytes)>>, now: Now) {
         let member = self.member_mut();
-        let Some(Reading { upto, as_inform, .. }) = member.to_learners.reading.get(&link).copied() else { return };
+        let Some(LogTransfer { upto, as_inform, .. }) = member.to_learners.reading.get(&link).copied() else { return };
         let Some(entries) = entries.filter(|entries| !entries.is_empty()) else {
             // The entries were purged in the meantime. The learner will reconnect and get a snapshot.
             tracing::warn!("the log no longer has the entries that a learner needs; it must reconnect");
             self.close_link(link, &CloseReason::SyncFailed);
-            return self.tell_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
+            return self.drive_peer(now, |peer, clock, out| peer.on_closed(link, clock, out));
         };
         let (last, _) = entries.last().expect("the entries are not empty");
         let last = *last;
@@ -184,10 +184,10 @@ impl Replica {
             }
         }
         if last < upto {
-            member.to_learners.reading.insert(link, Reading { upto, as_inform, next: Some(last) });
+            member.to_learners.reading.insert(link, LogTransfer { upto, as_inform, next: Some(last) });
         } else {
             member.to_learners.reading.remove(&link);
         }
-        self.tell_peer(now, |peer, _, out| peer.on_history_sent(link, last, out));
+        self.drive_peer(now, |peer, _, out| peer.on_history_sent(link, last, out));
     }
 }

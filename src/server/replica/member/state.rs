@@ -18,7 +18,7 @@ use crate::task::clock::Now;
 ///
 /// A stalled learner must be dropped, because only one snapshot is sent at a time, and changes made during it are kept
 /// in memory. A leader that sends nothing for this long is considered lost.
-pub const PIECE_PATIENCE_MS: i64 = 10_000;
+pub const PIECE_TIMEOUT_MS: i64 = 10_000;
 
 impl Replica {
     /// Posts a command that replaces the state on disk. Any snapshot being written is abandoned first.
@@ -49,7 +49,7 @@ impl Replica {
             *self.snapshot_dir.borrow_mut() = dir;
         }
         self.snapshot_control.allow();
-        self.tell_peer(now, |peer, clock, out| peer.on_saved(clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.on_saved(clock, out));
     }
 
     pub(super) fn truncate(&mut self, last: Zxid) {
@@ -75,7 +75,7 @@ impl Replica {
                 ),
             }
         }
-        self.tell_peer(now, |peer, clock, out| peer.on_truncated(kept, clock, out));
+        self.drive_peer(now, |peer, clock, out| peer.on_truncated(kept, clock, out));
     }
 
     pub(super) fn reload(&mut self) {
@@ -85,25 +85,25 @@ impl Replica {
 
     pub(super) fn on_reloaded(&mut self, tree: Tree, now: Now) {
         self.snapshot_control.allow();
-        let (last, seen) = (tree.last_zxid(), super::seen_members(&tree));
+        let (last, seen) = (tree.last_zxid(), super::config_in_tree(&tree));
         tracing::info!(zxid = %last, "reloaded the state from disk");
         self.outstanding.clear();
         self.replace_tree(tree);
-        self.tell_peer(now, |peer, clock, out| {
-            peer.on_seen(seen, clock, out);
+        self.drive_peer(now, |peer, clock, out| {
+            peer.on_config_reloaded(seen, clock, out);
             peer.on_reloaded(last, clock, out);
         });
     }
 
     /// Replaces the tree here and on every serving core. No clients may be served at this time.
     pub(super) fn replace_tree(&mut self, tree: Tree) {
-        assert!(!self.stands() && !self.is_read_only(), "clients would see the state change under them");
+        assert!(!self.is_serving() && !self.is_read_only(), "clients would see the state change under them");
         let zxid = tree.last_zxid();
         self.stop_sending();
         self.snapshot_control.set_durable(zxid);
         (self.prepared, self.durable, self.committed, self.announced) = (zxid, zxid, zxid, zxid);
         self.prep = tree::prep::Prep::new();
-        self.spread_tree(tree);
+        self.distribute_tree(tree);
     }
 
     /// Posts a message to the log after any deferred ones, such as `BeginState`.
@@ -113,11 +113,11 @@ impl Replica {
     }
 
     /// Posts deferred commands, checks transfers for timeouts, and starts the next transfer.
-    pub(super) fn go_on_with_state(&mut self, now: Now) {
+    pub(super) fn advance_transfers(&mut self, now: Now) {
         self.post_deferred();
         self.drop_stuck_learner(now);
         self.leave_silent_leader(now);
-        self.forget_lost_state(now);
+        self.abort_lost_snapshot(now);
         self.begin_sending(now);
     }
 }

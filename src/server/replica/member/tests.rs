@@ -18,7 +18,7 @@ use tree::txn::TxnOp;
 use super::*;
 use crate::executor::shared::Shared;
 use crate::link::messages::{FromLink, MemberPort};
-use crate::mailbox::messages::{Asked, ConnId, Origin, ToReplica, Write};
+use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, ToReplica, Write};
 use crate::mailbox::{Inlet, near};
 use crate::replica::ReplicaParts;
 use crate::replica::log_port::LogPort;
@@ -28,7 +28,7 @@ const HELLO_MS: i64 = 300;
 const ALONE: &str = "server.1=a:1:2\nversion=0";
 const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
 
-struct Bench {
+struct Harness {
     replica: Replica,
     to_serve: Inlet<ToServe>,
     to_log: Inlet<ToLog>,
@@ -39,14 +39,14 @@ struct Bench {
     tickets: u32,
 }
 
-const ORIGIN: Origin = Origin { core: 0, conn: ConnId { slot: 0, generation: 1 } };
+const ORIGIN: ClientConn = ClientConn { core: 0, conn: ConnId { slot: 0, generation: 1 } };
 
-impl Bench {
-    fn new(config: &str, local_sessions: LocalSessions, read_only_after_ms: Option<i64>) -> Bench {
+impl Harness {
+    fn new(config: &str, local_sessions: LocalSessions, read_only_after_ms: Option<i64>) -> Harness {
         let ((serve, to_serve), (log, to_log), (link, to_link)) =
             (near(Rc::default()), near(Rc::default()), near(Rc::default()));
         let shared = Arc::new(Shared::new(1, 0));
-        let limits = Limits { tick_ms: TICK_MS, hello_ms: HELLO_MS, ..Limits::default() };
+        let limits = ZabLimits { tick_ms: TICK_MS, hello_ms: HELLO_MS, ..ZabLimits::default() };
         let member = MemberParts {
             me: Sid::new(1),
             is_dynamic: false,
@@ -81,7 +81,7 @@ impl Bench {
             member: Some(member),
         };
         let replica = Replica::new(parts, Millis::new(0));
-        Bench { replica, to_serve, to_log, _to_link: to_link, now_ms: 0, synced_bytes: 0, tickets: 0 }
+        Harness { replica, to_serve, to_log, _to_link: to_link, now_ms: 0, synced_bytes: 0, tickets: 0 }
     }
 
     fn now(&self) -> Now {
@@ -125,9 +125,9 @@ impl Bench {
         while self.replica.announce(now) {}
     }
 
-    fn ask(&mut self, message: impl FnOnce(Asked) -> ToReplica) -> Vec<ToServe> {
+    fn ask(&mut self, message: impl FnOnce(ReplyTo) -> ToReplica) -> Vec<ToServe> {
         self.tickets += 1;
-        let message = message(Asked { origin: ORIGIN, ticket: self.tickets });
+        let message = message(ReplyTo { origin: ORIGIN, ticket: self.tickets });
         self.replica.handle(message, self.now());
         self.settle();
         std::iter::from_fn(|| self.to_serve.pop()).collect()
@@ -179,8 +179,8 @@ fn ops(told: &[ToServe]) -> Vec<&TxnOp> {
     committed.collect()
 }
 
-fn leader(local_sessions: LocalSessions) -> Bench {
-    let mut bench = Bench::new(ALONE, local_sessions, None);
+fn leader(local_sessions: LocalSessions) -> Harness {
+    let mut bench = Harness::new(ALONE, local_sessions, None);
     let told = bench.pass(1000);
     assert!(told.iter().any(|message| matches!(message, ToServe::Stands { mode: Mode::Leader, .. })), "{told:?}");
     bench
@@ -205,7 +205,7 @@ fn a_local_session_comes_and_goes_without_a_transaction() {
 }
 
 #[test]
-fn the_first_ephemeral_makes_a_session_everybodys() {
+fn the_first_ephemeral_upgrades_a_local_session() {
     let mut bench = leader(LocalSessions::UntilEphemeral);
     let session = bench.open();
     let told = bench.create(session, "/e", 1);
@@ -219,8 +219,8 @@ fn the_first_ephemeral_makes_a_session_everybodys() {
 }
 
 #[test]
-fn without_a_leader_the_last_state_is_there_to_be_read() {
-    let mut bench = Bench::new(THREE, LocalSessions::Never, Some(2000));
+fn without_a_leader_the_last_state_is_served_read_only() {
+    let mut bench = Harness::new(THREE, LocalSessions::Never, Some(2000));
     assert!(bench.pass(1900).is_empty());
     let told = bench.pass(200);
     assert!(matches!(&told[..], [ToServe::Stands { mode: Mode::ReadOnly, config: Some(_) }]), "{told:?}");
@@ -233,10 +233,10 @@ fn without_a_leader_the_last_state_is_there_to_be_read() {
     };
     let told = bench.ask(attach(ORIGIN, false));
     assert!(matches!(told[..], [ToServe::Unknown { .. }]), "{told:?}");
-    let other = Origin { core: 0, conn: ConnId { slot: 1, generation: 1 } };
+    let other = ClientConn { core: 0, conn: ConnId { slot: 1, generation: 1 } };
     let told = bench.ask(attach(other, true));
     assert!(matches!(told[..], [ToServe::Kicked(_), ToServe::Attached { .. }]), "{told:?}");
-    bench.replica.act(Action::Tell(News::Elected { leader: Sid::new(2) }), bench.now());
+    bench.replica.run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }), bench.now());
     bench.settle();
     let told: Vec<ToServe> = std::iter::from_fn(|| bench.to_serve.pop()).collect();
     assert!(matches!(told[..], [ToServe::Stands { mode: Mode::Idle, .. }]), "{told:?}");
@@ -248,21 +248,21 @@ const SESSION: SessionId = SessionId::new(0x0200_0000_0000_0001);
 const TIMEOUT_MS: i32 = 1000;
 
 /// Returns a follower of member 2. The test acts as the leader.
-fn follower() -> Bench {
-    let mut bench = Bench::new(THREE, LocalSessions::Never, None);
+fn follower() -> Harness {
+    let mut bench = Harness::new(THREE, LocalSessions::Never, None);
     let (leader, link) = (Sid::new(2), LinkId(9));
     let member = bench.replica.member_mut();
-    member.standing = Standing::Learning { leader, link };
+    member.standing = ServingState::Learning { leader, link };
     let socket = member.connections.next_id();
     member.connections.add(socket, link, Direction::FromLeader, "leader".into());
     bench
 }
 
-fn conn(slot: u32) -> Origin {
-    Origin { core: 0, conn: ConnId { slot, generation: 1 } }
+fn conn(slot: u32) -> ClientConn {
+    ClientConn { core: 0, conn: ConnId { slot, generation: 1 } }
 }
 
-impl Bench {
+impl Harness {
     fn attach(&mut self, slot: u32) -> Vec<ToServe> {
         let (origin, session, seen) = (conn(slot), SESSION, Zxid::ZERO);
         let (timeout_ms, is_password_right) = (TIMEOUT_MS, true);
@@ -271,7 +271,7 @@ impl Bench {
 
     fn write(&mut self, slot: u32, cxid: i32) {
         self.ask(|asked| {
-            let (cxid, identities, asked) = (Xid::new(cxid), Arc::from([]), Asked { origin: conn(slot), ..asked });
+            let (cxid, identities, asked) = (Xid::new(cxid), Arc::from([]), ReplyTo { origin: conn(slot), ..asked });
             ToReplica::Write(Write {
                 asked,
                 session: SESSION,
@@ -321,7 +321,7 @@ fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
 /// Regression test. A late `Detach` of the old connection removed the session's timeout. The member then stopped
 /// reporting the session to the leader, and it expired while in use.
 #[test]
-fn a_session_is_heard_of_though_its_connection_before_ends_later() {
+fn a_late_detach_does_not_stop_session_heartbeats() {
     let mut bench = follower();
     for slot in [1, 2] {
         bench.attach(slot);
@@ -352,8 +352,8 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
 
 /// The election port uses `quorumCnxnTimeoutMs`. The quorum port has its own timeout.
 #[test]
-fn who_says_nothing_at_the_election_port_has_to_go_in_time() {
-    let mut bench = Bench::new(THREE, LocalSessions::Never, None);
+fn silent_connections_time_out_on_both_ports() {
+    let mut bench = Harness::new(THREE, LocalSessions::Never, None);
     let (ballot, learner) = (SocketId::accepted(1), SocketId::accepted(2));
     let from = ([127, 0, 0, 1], 9).into();
     let accepted = [(ballot, MemberPort::Election), (learner, MemberPort::Quorum)]
@@ -363,9 +363,9 @@ fn who_says_nothing_at_the_election_port_has_to_go_in_time() {
     let mut stand = |ms| {
         bench.pass(ms);
         let member = bench.replica.member_mut();
-        (member.ballots.contains_key(&ballot), member.connections.get_mut(learner).is_some())
+        (member.election_connections.contains_key(&ballot), member.connections.get_mut(learner).is_some())
     };
     assert_eq!(stand(HELLO_MS), (true, true));
     assert_eq!(stand(10), (false, true));
-    assert_eq!(stand(hear::MUTE_MAX_MS), (false, false));
+    assert_eq!(stand(hear::IDENTIFY_TIMEOUT_MS), (false, false));
 }

@@ -17,13 +17,13 @@ use tree::request::{CreateKind, Request};
 use tree::txn::{Txn, TxnOp};
 
 use super::java_address;
-use crate::mailbox::messages::{Asked, ConnId};
-use crate::security::audit::{Batch, Event, OWN_USER, Outcome};
+use crate::mailbox::messages::{ConnId, ReplyTo};
+use crate::security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
 use crate::serve::Frontend;
 
 /// A write whose outcome is not known yet.
 #[derive(Debug)]
-struct Underway {
+struct PendingWrite {
     session: SessionId,
     identities: Arc<[Identity]>,
     ip: String,
@@ -34,8 +34,8 @@ struct Underway {
 /// The audit state of one core.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
-    underway: HashMap<(ConnId, u32), Underway>,
-    batch: Batch,
+    pending: HashMap<(ConnId, u32), PendingWrite>,
+    batch: AuditBatch,
 }
 
 impl Auditor {
@@ -46,13 +46,13 @@ impl Auditor {
 
     /// Returns the number of pending writes.
     #[cfg(test)]
-    pub(crate) fn underway(&self) -> usize {
-        self.underway.len()
+    pub(crate) fn pending_count(&self) -> usize {
+        self.pending.len()
     }
 
     /// Drops all pending writes. The server has lost its leader, so their outcome will never be reported.
     pub(crate) fn forget_all(&mut self) {
-        self.underway.clear();
+        self.pending.clear();
     }
 }
 
@@ -70,10 +70,10 @@ fn node_type(kind: CreateKind, flags: i32) -> &'static str {
 }
 
 /// The operation, path, node type and ACL of a request, as far as it has them.
-type Named = (&'static str, Option<String>, Option<&'static str>, Option<String>);
+type AuditFields = (&'static str, Option<String>, Option<&'static str>, Option<String>);
 
 /// Returns the audit fields of a request, or `None` if it is not audited.
-fn named(request: &Request<'_>) -> Option<Named> {
+fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
     let text = |path: Option<&str>| path.map(str::to_owned);
     Some(match request {
         Request::Create(create) => ("create", text(create.path), Some(node_type(create.kind, create.flags)), None),
@@ -91,7 +91,7 @@ fn named(request: &Request<'_>) -> Option<Named> {
     })
 }
 
-impl Underway {
+impl PendingWrite {
     /// Returns the client's user names, separated by commas.
     fn users(&self, settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
         let names = self.identities.iter().filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
@@ -101,38 +101,38 @@ impl Underway {
     }
 
     /// Calls `say` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
-    fn tell(&self, txn: Option<(&Txn, &OpResult<'_>)>, say: &mut dyn FnMut(Named, Outcome)) {
+    fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, say: &mut dyn FnMut(AuditFields, AuditOutcome)) {
         let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body) else { return };
         let request = codec::request::to_tree(&decoded);
         let reconfig = || Some(("reconfig", None, None, None));
         let asked = match (&request, self.op) {
-            (Some(request), _) => named(request),
+            (Some(request), _) => audit_fields(request),
             (None, OpCode::Reconfig) => reconfig(),
             (None, _) => None,
         };
         let Some(asked) = asked else { return };
-        let done = txn.filter(|(_, result)| is_done(result));
+        let done = txn.filter(|(_, result)| is_success(result));
         match (done, &request) {
-            (None, _) => say(asked, Outcome::Failure),
+            (None, _) => say(asked, AuditOutcome::Failure),
             (Some((txn, _)), Some(Request::Multi(parts))) => {
                 let TxnOp::Multi(ops) = &txn.op else { return };
                 for (op, part) in ops.iter().zip(parts) {
-                    let Some((operation, _, node_type, _)) = named(part) else { continue };
+                    let Some((operation, _, node_type, _)) = audit_fields(part) else { continue };
                     // ZooKeeper leaves these out.
                     if operation != "setAcl" {
-                        say((operation, op.path().map(str::to_owned), node_type, None), Outcome::Success);
+                        say((operation, op.path().map(str::to_owned), node_type, None), AuditOutcome::Success);
                     }
                 }
             }
             (Some((txn, _)), _) => {
                 let (operation, path, node_type, acl) = asked;
-                say((operation, txn.op.path().map(str::to_owned).or(path), node_type, acl), Outcome::Success);
+                say((operation, txn.op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success);
             }
         }
     }
 }
 
-fn is_done(result: &OpResult<'_>) -> bool {
+fn is_success(result: &OpResult<'_>) -> bool {
     match result {
         OpResult::Error(_) => false,
         OpResult::Multi(parts) => !parts.iter().any(|part| matches!(part, OpResult::Error(_))),
@@ -142,29 +142,29 @@ fn is_done(result: &OpResult<'_>) -> bool {
 
 impl Frontend {
     /// Remembers a write that is forwarded to the replica.
-    pub(crate) fn remember_for_audit(&mut self, asked: Asked, op: OpCode, body: &Bytes) {
+    pub(crate) fn remember_for_audit(&mut self, asked: ReplyTo, op: OpCode, body: &Bytes) {
         if self.settings.audit.is_none() {
             return;
         }
         let Some(conn) = self.conn(asked.origin.conn) else { return };
-        let underway = Underway {
+        let underway = PendingWrite {
             session: conn.session,
             identities: Arc::clone(&conn.identities),
             ip: java_address(conn.link.peer_addr().ip()),
             op,
             body: body.clone(),
         };
-        self.audit.underway.insert((asked.origin.conn, asked.ticket), underway);
+        self.audit.pending.insert((asked.origin.conn, asked.ticket), underway);
     }
 
     /// Logs the outcome of a write by one of this core's clients.
     pub(crate) fn audit(&mut self, id: ConnId, ticket: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
         let Some(settings) = &self.settings.audit else { return };
-        let Some(underway) = self.audit.underway.remove(&(id, ticket)) else { return };
+        let Some(underway) = self.audit.pending.remove(&(id, ticket)) else { return };
         let users = underway.users(settings, &self.settings.schemes);
         let batch = &mut self.audit.batch;
-        underway.tell(txn, &mut |(operation, znode, znode_type, acl), outcome| {
-            let event = Event {
+        underway.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
+            let event = AuditEvent {
                 session: Some(underway.session),
                 user: &users,
                 ip: Some(&underway.ip),
@@ -183,7 +183,7 @@ impl Frontend {
         let Some(settings) = self.settings.audit.as_ref().filter(|_| self.core == 0) else { return };
         let tree = self.tree.borrow();
         for path in tree.ephemerals_of(session, "") {
-            let event = Event {
+            let event = AuditEvent {
                 session: Some(session),
                 user: &OWN_USER,
                 ip: None,
@@ -191,7 +191,7 @@ impl Frontend {
                 znode: Some(&path),
                 znode_type: None,
                 acl: None,
-                outcome: Outcome::Success,
+                outcome: AuditOutcome::Success,
             };
             self.audit.batch.add(settings, &event);
         }

@@ -15,11 +15,11 @@ use sasl::digest_md5::{CLIENTS, Exchange};
 use sasl::gssapi;
 use tree::acl::Identity;
 
-const TWICE: &str = "SASL authentication cannot be repeated on the same connection";
+const ALREADY_ATTEMPTED: &str = "SASL authentication cannot be repeated on the same connection";
 
 /// The state of a connection's SASL exchange.
 #[derive(Debug, Default)]
-pub enum Login {
+pub enum SaslState {
     /// No exchange has started.
     #[default]
     Fresh,
@@ -28,14 +28,14 @@ pub enum Login {
     /// A Kerberos exchange is in progress.
     Ticket(gssapi::Exchange),
     /// The client's token is being verified on the Kerberos thread.
-    Away,
+    Verifying,
     /// The exchange has ended. Another one requires a new connection, as in ZooKeeper.
-    Over,
+    Finished,
 }
 
 /// The outcome of one SASL packet.
 #[derive(Debug)]
-pub enum Step {
+pub enum SaslStep {
     /// Continue by sending this token.
     Said(Option<Vec<u8>>),
     /// The client is authenticated.
@@ -51,38 +51,40 @@ pub enum Step {
     Judge(gssapi::Exchange, PathBuf),
 }
 
-impl Login {
+impl SaslState {
     /// Processes one token from the client.
-    pub fn step(&mut self, settings: &Sasl, token: &[u8]) -> Step {
+    pub fn step(&mut self, settings: &Sasl, token: &[u8]) -> SaslStep {
         if let Some(keytab) = &settings.keytab {
-            return match mem::replace(self, Login::Away) {
-                Login::Fresh => Step::Judge(gssapi::Exchange::default(), keytab.clone()),
-                Login::Ticket(exchange) => Step::Judge(exchange, keytab.clone()),
-                Login::Asked(_) | Login::Away | Login::Over => {
-                    *self = Login::Over;
-                    Step::Failed(TWICE.to_owned())
+            return match mem::replace(self, SaslState::Verifying) {
+                SaslState::Fresh => SaslStep::Judge(gssapi::Exchange::default(), keytab.clone()),
+                SaslState::Ticket(exchange) => SaslStep::Judge(exchange, keytab.clone()),
+                SaslState::Asked(_) | SaslState::Verifying | SaslState::Finished => {
+                    *self = SaslState::Finished;
+                    SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
                 }
             };
         }
         // If no users are configured, ZooKeeper answers every packet with success and no token.
-        let Some(users) = &settings.users else { return Step::Said(None) };
-        match mem::replace(self, Login::Over) {
-            Login::Fresh => {
+        let Some(users) = &settings.users else { return SaslStep::Said(None) };
+        match mem::replace(self, SaslState::Finished) {
+            SaslState::Fresh => {
                 let exchange = Exchange::new(CLIENTS, random::nonce());
                 let challenge = exchange.challenge();
-                *self = Login::Asked(exchange);
-                Step::Said(Some(challenge.into_bytes()))
+                *self = SaslState::Asked(exchange);
+                SaslStep::Said(Some(challenge.into_bytes()))
             }
-            Login::Asked(exchange) => {
-                let known = exchange.judge(token, |user| users.get(user).map(|password| password.reveal()));
+            SaslState::Asked(exchange) => {
+                let known = exchange.verify(token, |user| users.get(user).map(|password| password.reveal()));
                 match known.and_then(|known| Some((settings.names.identity(&known.user)?, known.token))) {
-                    Some((user, token)) => Step::Known { user, token: Some(token.into_bytes()) },
-                    None => {
-                        Step::Failed("unknown user, wrong password, or a mechanism other than DIGEST-MD5".to_owned())
-                    }
+                    Some((user, token)) => SaslStep::Known { user, token: Some(token.into_bytes()) },
+                    None => SaslStep::Failed(
+                        "unknown user, wrong password, or a mechanism other than DIGEST-MD5".to_owned(),
+                    ),
                 }
             }
-            Login::Ticket(_) | Login::Away | Login::Over => Step::Failed(TWICE.to_owned()),
+            SaslState::Ticket(_) | SaslState::Verifying | SaslState::Finished => {
+                SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
+            }
         }
     }
 }
@@ -102,17 +104,17 @@ mod tests {
     #[test]
     fn an_exchange_has_two_steps_and_no_third() {
         let settings = Sasl { users: Some([("bob".into(), Secret::new("b"))].into()), ..Sasl::default() };
-        let mut login = Login::default();
-        let Step::Said(Some(challenge)) = login.step(&settings, b"whatever") else { panic!("no challenge") };
-        let mut other = Login::default();
+        let mut login = SaslState::default();
+        let SaslStep::Said(Some(challenge)) = login.step(&settings, b"whatever") else { panic!("no challenge") };
+        let mut other = SaslState::default();
         assert!(
-            !matches!(other.step(&settings, b""), Step::Said(Some(same)) if same == challenge),
+            !matches!(other.step(&settings, b""), SaslStep::Said(Some(same)) if same == challenge),
             "each challenge is different"
         );
-        assert!(matches!(login.step(&settings, b"username=\"bob\""), Step::Failed(_)));
-        assert!(matches!(login.step(&settings, b""), Step::Failed(_)));
+        assert!(matches!(login.step(&settings, b"username=\"bob\""), SaslStep::Failed(_)));
+        assert!(matches!(login.step(&settings, b""), SaslStep::Failed(_)));
         // No users are configured.
-        assert!(matches!(Login::default().step(&Sasl::default(), b""), Step::Said(None)));
+        assert!(matches!(SaslState::default().step(&Sasl::default(), b""), SaslStep::Said(None)));
     }
 
     #[test]

@@ -6,19 +6,19 @@
 
 use std::path::PathBuf;
 
-use config::kerberos::principal::Names;
+use config::kerberos::principal::PrincipalMapping;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use runtime::blocking::ThreadPool;
-use sasl::gssapi::{Answer, Exchange};
+use sasl::gssapi::{Exchange, GssStep};
 
-use super::login::{Login, Step};
-use crate::serve::connection::Question;
-use crate::serve::{Frontend, Next};
+use super::login::{SaslState, SaslStep};
+use crate::serve::connection::RequestContext;
+use crate::serve::{Frontend, ReaderAction};
 
 /// A client's token to verify.
-pub struct Task {
+pub struct VerifyRequest {
     /// The request to reply to.
-    pub question: Question,
+    pub question: RequestContext,
     /// The state of the client's exchange.
     pub exchange: Exchange,
     /// The token that the client sent.
@@ -26,38 +26,38 @@ pub struct Task {
     /// The keytab that decrypts tickets.
     pub keytab: PathBuf,
     /// The rules that map principals to user names.
-    pub names: Names,
+    pub names: PrincipalMapping,
 }
 
 /// The result of verifying a token.
-pub struct Judged {
-    question: Question,
+pub struct VerifyResult {
+    question: RequestContext,
     /// `None` if the exchange has ended.
     exchange: Option<Exchange>,
-    step: Step,
+    step: SaslStep,
 }
 
 /// One core's verification thread, which starts with the first ticket.
-pub struct Tickets {
+pub struct KerberosVerifier {
     pool: ThreadPool,
-    answers: UnboundedSender<Judged>,
+    answers: UnboundedSender<VerifyResult>,
     /// The receiver of results, which the core's task takes.
-    pub judged: Option<UnboundedReceiver<Judged>>,
+    pub judged: Option<UnboundedReceiver<VerifyResult>>,
 }
 
-impl Default for Tickets {
-    fn default() -> Tickets {
+impl Default for KerberosVerifier {
+    fn default() -> KerberosVerifier {
         let (answers, judged) = unbounded();
-        Tickets { pool: ThreadPool::serial("tickets"), answers, judged: Some(judged) }
+        KerberosVerifier { pool: ThreadPool::serial("tickets"), answers, judged: Some(judged) }
     }
 }
 
-impl Tickets {
+impl KerberosVerifier {
     /// Submits a token for verification.
-    pub fn judge(&mut self, task: Task) {
+    pub fn submit(&mut self, task: VerifyRequest) {
         let answers = self.answers.clone();
         // The send fails only if the executor has already stopped.
-        if let Err(error) = self.pool.spawn(move || drop(answers.unbounded_send(judge(task)))) {
+        if let Err(error) = self.pool.spawn(move || drop(answers.unbounded_send(verify(task)))) {
             // The client gets no response, and times out.
             tracing::error!("Kerberos authentication is unavailable: {error}");
         }
@@ -66,30 +66,30 @@ impl Tickets {
 
 impl Frontend {
     /// Handles the result of a verification.
-    pub fn on_ticket(&mut self, judged: Judged) {
-        let Judged { question, exchange, step } = judged;
+    pub fn on_ticket(&mut self, judged: VerifyResult) {
+        let VerifyResult { question, exchange, step } = judged;
         let Some(conn) = self.conn(question.conn) else { return };
-        conn.login = exchange.map_or(Login::Over, Login::Ticket);
+        conn.login = exchange.map_or(SaslState::Finished, SaslState::Ticket);
         let next = self.answer_login(question, step);
         if let Some(conn) = self.conn(question.conn) {
-            conn.resume.ring();
+            conn.resume.notify();
         }
         debug_assert!(
-            next.is_none_or(|next| next == Next::Finish),
+            next.is_none_or(|next| next == ReaderAction::Finish),
             "the reader task can derive its next action from the connection's phase"
         );
     }
 }
 
-fn judge(task: Task) -> Judged {
-    let Task { question, mut exchange, token, keytab, names } = task;
+fn verify(task: VerifyRequest) -> VerifyResult {
+    let VerifyRequest { question, mut exchange, token, keytab, names } = task;
     let (step, goes_on) = match exchange.step(&keytab, &token) {
-        Ok(Answer::Said(token)) => (Step::Said(Some(token)), true),
-        Ok(Answer::Known(principal)) => match names.identity(&principal) {
-            Some(user) => (Step::Known { user, token: None }, false),
-            None => (Step::Failed(format!("{principal} is not a valid Kerberos principal name")), false),
+        Ok(GssStep::Said(token)) => (SaslStep::Said(Some(token)), true),
+        Ok(GssStep::Known(principal)) => match names.identity(&principal) {
+            Some(user) => (SaslStep::Known { user, token: None }, false),
+            None => (SaslStep::Failed(format!("{principal} is not a valid Kerberos principal name")), false),
         },
-        Err(error) => (Step::Failed(error.to_string()), false),
+        Err(error) => (SaslStep::Failed(error.to_string()), false),
     };
-    Judged { question, exchange: goes_on.then_some(exchange), step }
+    VerifyResult { question, exchange: goes_on.then_some(exchange), step }
 }

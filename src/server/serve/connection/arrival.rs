@@ -6,23 +6,23 @@ use crate::mailbox::Weigh;
 
 /// An accepted connection that is not yet being served.
 #[derive(Debug)]
-pub struct Arrival {
+pub struct IncomingConnection {
     /// The connection.
     pub accepted: Accepted,
     /// `None` on a port without TLS.
-    pub greeting: Option<Greeting>,
+    pub greeting: Option<PortTlsMode>,
 }
 
 /// Whether a port with TLS also accepts plaintext.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Greeting {
+pub enum PortTlsMode {
     /// The client may use TLS or plaintext.
-    Either,
+    Optional,
     /// The client must use TLS.
-    Tls,
+    Required,
 }
 
-impl Weigh for Arrival {
+impl Weigh for IncomingConnection {
     fn weight_bytes(&self) -> usize {
         0
     }

@@ -14,37 +14,37 @@ use proto::opcode::OpCode;
 use proto::record::{ConnectRequest, ConnectResponse};
 use tree::session::{is_password, password};
 
-use super::{Phase, Question};
+use super::{Phase, RequestContext};
 use crate::mailbox::messages::{ConnId, Mode, ToReplica};
 use crate::metrics::Counter;
 use crate::serve::queue::{Entry, Wait};
-use crate::serve::{Frontend, Next};
+use crate::serve::{Frontend, ReaderAction};
 use crate::task::clock::Now;
 
 impl Frontend {
-    pub(crate) fn handshake(&mut self, id: ConnId, frame: &[u8], now: Now) -> Option<Next> {
+    pub(crate) fn handshake(&mut self, id: ConnId, frame: &[u8], now: Now) -> Option<ReaderAction> {
         let Ok(request) = decode::<ConnectRequest<'_>>(frame) else {
             let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
-            self.tell_of_stranger(id, len.to_be_bytes(), now);
-            return Some(Next::Close);
+            self.log_wrong_protocol(id, len.to_be_bytes(), now);
+            return Some(ReaderAction::Close);
         };
         self.metrics.count(Counter::ConnectionRequest, 1);
-        if !self.takes_clients() {
+        if !self.serves_clients() {
             let reason =
                 if self.mode == Mode::Idle { "it has no leader" } else { "it is the leader, and leaderServes=no" };
             tracing::debug!(peer = ?self.peer(id), reason, "closing a connection: this member is not serving clients");
-            return Some(Next::Close);
+            return Some(ReaderAction::Close);
         }
         if self.mode == Mode::ReadOnly && !self.may_read_only(&request) {
             tracing::info!(peer = ?self.peer(id), "closing a connection: this member is read-only, and the client needs a read-write session");
-            return Some(Next::Close);
+            return Some(ReaderAction::Close);
         }
         if self.throttle_handshake(request.session_id != 0, now) {
-            return Some(Next::Close);
+            return Some(ReaderAction::Close);
         }
         let timeout_ms =
             request.timeout_ms.clamp(self.settings.session_timeout_min_ms, self.settings.session_timeout_max_ms);
-        let asked = self.ask(id)?;
+        let asked = self.next_request_id(id)?;
         let conn = self.conn(id)?;
         conn.timeout_ms = timeout_ms;
         conn.knows_read_only = request.read_only.is_some();
@@ -67,7 +67,7 @@ impl Frontend {
             let is_password_right = request.password.is_some_and(|presented| is_password(session, presented));
             self.to_replica.post(ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right });
         }
-        Some(Next::Wait)
+        Some(ReaderAction::Wait)
     }
 
     /// Returns whether a member without a leader accepts a client. The client must allow read-only mode and must not
@@ -96,7 +96,7 @@ impl Frontend {
     }
 
     /// Closes the connection of a client that has seen a later zxid. It must find a more up-to-date server.
-    pub(crate) fn ahead(&mut self, id: ConnId, seen: Zxid) {
+    pub(crate) fn reject_client_ahead(&mut self, id: ConnId, seen: Zxid) {
         let applied = self.tree.borrow().last_zxid();
         let Some(conn) = self.conn(id) else { return };
         tracing::warn!(peer = %conn.link.peer_addr(), %seen, %applied, "refusing a client that has seen a later state than this server; it must try another");
@@ -104,12 +104,12 @@ impl Frontend {
     }
 
     /// Sends the ConnectResponse and starts serving the session.
-    pub(crate) fn established(&mut self, question: Question, session: SessionId, now: Now) {
+    pub(crate) fn established(&mut self, question: RequestContext, session: SessionId, now: Now) {
         let is_read_only = self.mode == Mode::ReadOnly;
         let Some(conn) = self.conn(question.conn) else { return };
         conn.phase = Phase::Serving;
         conn.session = session;
-        conn.resume.ring();
+        conn.resume.notify();
         let secret = password(conn.session);
         let response = ConnectResponse {
             protocol_version: 0,
@@ -122,7 +122,7 @@ impl Frontend {
         self.respond(question, &response, now);
     }
 
-    fn respond(&mut self, question: Question, response: &ConnectResponse<'_>, now: Now) {
+    fn respond(&mut self, question: RequestContext, response: &ConnectResponse<'_>, now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let mut outbox = link.outbox();
         let mut frame = outbox.frame();

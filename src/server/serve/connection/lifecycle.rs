@@ -9,7 +9,7 @@ use ids::SessionId;
 
 use super::client_link::ClientLink;
 use super::{Conn, Phase};
-use crate::executor::shared::{ConnectionLimits, Crowded};
+use crate::executor::shared::{ConnectionLimits, LimitReached};
 use crate::mailbox::messages::{ConnId, Mode, ToReplica};
 use crate::metrics::Counter;
 use crate::security::audit;
@@ -24,7 +24,7 @@ impl Frontend {
         let address = link.peer_addr().ip();
         let limits =
             ConnectionLimits { per_address: self.settings.max_client_cnxns, total: self.settings.max_cnxns as usize };
-        if let Err(Crowded { from_address, total }) = self.shared.enter(address, limits) {
+        if let Err(LimitReached { from_address, total }) = self.shared.enter(address, limits) {
             self.metrics.count(Counter::ConnectionRejected, 1);
             tracing::warn!(%address, from_address, total, "connection refused: maxClientCnxns or maxCnxns reached");
             return None;
@@ -52,7 +52,7 @@ impl Frontend {
         if place.conn.is_none() {
             return;
         }
-        self.leave_line(id);
+        self.leave_wait_queue(id);
         let Some(conn) = self.slots[id.slot as usize].conn.take() else { return };
         // Neither side had started an orderly close.
         if matches!(conn.phase, Phase::Handshake | Phase::Serving) && !conn.link.is_closed() {
@@ -82,7 +82,7 @@ impl Frontend {
             && let Some(conn) = self.conn(id)
         {
             conn.link.close();
-            conn.resume.ring();
+            conn.resume.notify();
             if conn.phase != Phase::Finished {
                 conn.phase = Phase::Closing;
             }
@@ -102,7 +102,7 @@ impl Frontend {
         if let Some(conn) = self.conn(id) {
             conn.link.close();
             conn.phase = Phase::Closing;
-            conn.resume.ring();
+            conn.resume.notify();
         }
     }
 
@@ -112,13 +112,13 @@ impl Frontend {
             && conn.phase == Phase::Handshake
         {
             conn.link.close();
-            conn.resume.ring();
+            conn.resume.notify();
             self.metrics.count(Counter::SessionlessExpired, 1);
         }
     }
 
     /// Returns whether clients are served. They are not without a leader, or on a leader with `leaderServes=no`.
-    pub(crate) fn takes_clients(&self) -> bool {
+    pub(crate) fn serves_clients(&self) -> bool {
         match self.mode {
             Mode::Idle => false,
             Mode::Leader => self.settings.config.membership.as_ref().is_none_or(|membership| membership.leader_serves),
@@ -128,14 +128,14 @@ impl Frontend {
 
     /// Sets the server's mode. If the new mode does not serve clients, closes their connections so that they try
     /// another member.
-    pub(crate) fn stand(&mut self, mode: Mode) {
+    pub(crate) fn set_mode(&mut self, mode: Mode) {
         let is_new = self.mode != mode;
         self.mode = mode;
         if is_new {
-            self.stands_since = clock::monotonic();
-            self.tell_mode();
+            self.mode_since = clock::monotonic();
+            self.log_mode();
         }
-        if self.takes_clients() {
+        if self.serves_clients() {
             return;
         }
         self.audit.forget_all();
@@ -153,11 +153,11 @@ impl Frontend {
     /// Marks the client port as open, and makes this core the one that logs mode changes.
     pub fn open(&mut self) {
         self.is_open = true;
-        self.tell_mode();
+        self.log_mode();
         self.settings.audit.iter().for_each(audit::start);
     }
 
-    fn tell_mode(&self) {
+    fn log_mode(&self) {
         if self.is_open && self.mode != Mode::Idle {
             tracing::info!(mode = self.mode.name(), "serving clients");
         }
@@ -168,7 +168,7 @@ impl Frontend {
         for place in &mut self.slots {
             if let Some(conn) = &mut place.conn {
                 conn.link.close();
-                conn.resume.ring();
+                conn.resume.notify();
             }
         }
     }

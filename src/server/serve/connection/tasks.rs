@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use config::{Config, Local};
+use config::{Config, LocalSettings};
 use futures_lite::StreamExt as _;
 use glommio::timer::sleep;
 use ids::Millis;
@@ -27,9 +27,9 @@ use net::listener::{ListenAddress, ListenOptions, Listener};
 use runtime::blocking::ThreadPool;
 use tree::code::Code;
 
-use super::arrival::{Arrival, Greeting};
+use super::arrival::{IncomingConnection, PortTlsMode};
 use super::client_link::ClientLink;
-use super::tls::{Greeter, Refusal};
+use super::tls::{ClientTlsAcceptor, TlsRejection};
 use crate::error::RunError;
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
@@ -37,22 +37,22 @@ use crate::mailbox::messages::ConnId;
 use crate::mailbox::{Inlet, Outlet};
 use crate::process::memory;
 use crate::process::reload::Reloads;
-use crate::serve::Next;
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
-use crate::serve::inspect::browse::{Shown, Wish, browse};
-use crate::serve::inspect::survey::SURVEY_MAX;
-use crate::serve::limits::budget::LOOK_PAUSE;
+use crate::serve::ReaderAction;
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::inspect::browse::{NodeQuery, NodeView, browse};
+use crate::serve::inspect::survey::STATUS_QUERY_TIMEOUT;
+use crate::serve::limits::budget::CHECK_INTERVAL;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
-use crate::task::request_channel::Desk;
+use crate::task::request_channel::RequestChannel;
 
 /// How long a client has to read its last reply and close its side.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to retry binding a port that is in use, and the pause between attempts.
-const TAKEN_PORT_PATIENCE: Duration = Duration::from_secs(2);
-const TAKEN_PORT_PAUSE: Duration = Duration::from_millis(20);
+const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+const BIND_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long accepting pauses when a core's hand-over channel is full. The kernel's backlog holds new connections
 /// meanwhile.
@@ -62,7 +62,7 @@ const HAND_OVER_PAUSE: Duration = Duration::from_millis(1);
 type Handshaking = RefCell<VecDeque<(Millis, ConnId)>>;
 
 /// A listening socket for clients, and its TLS mode (`None` for plaintext only).
-pub type Door = (Listener, Option<Greeting>);
+pub type ClientListener = (Listener, Option<PortTlsMode>);
 
 impl ClientLink for Connection {
     fn peer_addr(&self) -> SocketAddr {
@@ -70,7 +70,7 @@ impl ClientLink for Connection {
     }
 
     fn is_sealed(&self) -> bool {
-        self.is_sealed()
+        self.is_tls()
     }
 
     fn outbox(&self) -> RefMut<'_, ReplyBuffer> {
@@ -90,7 +90,7 @@ impl ClientLink for Connection {
             if self.flush().await.is_err() {
                 self.close();
             }
-            resume.ring();
+            resume.notify();
         })
         .detach();
     }
@@ -117,7 +117,7 @@ pub struct Connections {
     pool: Rc<Pool>,
     handshaking: Handshaking,
     /// `None` without TLS.
-    greeter: Option<Greeter>,
+    tls_acceptor: Option<ClientTlsAcceptor>,
 }
 
 impl Connections {
@@ -127,16 +127,20 @@ impl Connections {
         shared: Arc<Shared>,
         number: u16,
         pool: Rc<Pool>,
-        greeter: Option<Greeter>,
+        greeter: Option<ClientTlsAcceptor>,
     ) -> Connections {
-        Connections { roles, shared, number, pool, handshaking: Handshaking::default(), greeter }
+        Connections { roles, shared, number, pool, handshaking: Handshaking::default(), tls_acceptor: greeter }
     }
 
     /// Accepts connections until a listening socket fails. Runs on core 0; `others` are the serving cores from 1 on.
     ///
     /// # Errors
     /// If a listening socket fails.
-    pub async fn accept(self: Rc<Self>, doors: Vec<Door>, others: Vec<Outlet<Arrival>>) -> io::Result<()> {
+    pub async fn accept(
+        self: Rc<Self>,
+        doors: Vec<ClientListener>,
+        others: Vec<Outlet<IncomingConnection>>,
+    ) -> io::Result<()> {
         assert_eq!(self.number, 0, "the first serving core accepts");
         // Poll all sockets in one task, so that cancelling it stops them all.
         let mut accepting: Vec<_> = doors.iter().map(|door| Box::pin(self.accept_from(door, &others))).collect();
@@ -147,13 +151,17 @@ impl Connections {
         .await
     }
 
-    async fn accept_from(self: &Rc<Self>, door: &Door, others: &[Outlet<Arrival>]) -> io::Result<()> {
+    async fn accept_from(
+        self: &Rc<Self>,
+        door: &ClientListener,
+        others: &[Outlet<IncomingConnection>],
+    ) -> io::Result<()> {
         let (listener, greeting) = door;
         loop {
-            let accepted = Arrival { accepted: listener.accept_any().await?, greeting: *greeting };
+            let accepted = IncomingConnection { accepted: listener.accept_any().await?, greeting: *greeting };
             let core = self.shared.assign();
             if core == self.number {
-                self.welcome(accepted);
+                self.start_serving(accepted);
                 continue;
             }
             let other = &others[usize::from(core) - 1];
@@ -166,13 +174,13 @@ impl Connections {
     }
 
     /// Serves the connections that the accepting core hands to this one.
-    pub async fn take_over(self: Rc<Self>, inlet: Inlet<Arrival>) {
+    pub async fn take_over(self: Rc<Self>, inlet: Inlet<IncomingConnection>) {
         while let Some(arrivals) = inlet.receive().await {
-            arrivals.into_iter().for_each(|arrival| self.welcome(arrival));
+            arrivals.into_iter().for_each(|arrival| self.start_serving(arrival));
         }
     }
 
-    fn welcome(self: &Rc<Self>, Arrival { accepted, greeting }: Arrival) {
+    fn start_serving(self: &Rc<Self>, IncomingConnection { accepted, greeting }: IncomingConnection) {
         let Ok(link) = accepted.bind(&self.pool) else {
             return self.shared.unassign(self.number);
         };
@@ -182,7 +190,7 @@ impl Connections {
             return self.shared.unassign(self.number);
         };
         self.handshaking.borrow_mut().push_back((now.monotonic, id));
-        if greeting != Some(Greeting::Tls) {
+        if greeting != Some(PortTlsMode::Required) {
             self.shared.count_plain(link.peer_addr().ip());
         }
         match greeting {
@@ -190,38 +198,38 @@ impl Connections {
                 glommio::spawn_local(serve(Rc::clone(&self.roles), link, id, resume, ReceiveBuffer::new(&self.pool)))
                     .detach()
             }
-            Some(greeting) => glommio::spawn_local(Rc::clone(self).serve_greeted(link, id, resume, greeting)).detach(),
+            Some(greeting) => glommio::spawn_local(Rc::clone(self).serve_tls(link, id, resume, greeting)).detach(),
         };
     }
 
     /// Serves a connection on a port that requires or allows TLS.
-    async fn serve_greeted(self: Rc<Self>, link: Rc<Connection>, id: ConnId, resume: Rc<Notify>, greeting: Greeting) {
+    async fn serve_tls(self: Rc<Self>, link: Rc<Connection>, id: ConnId, resume: Rc<Notify>, greeting: PortTlsMode) {
         let mut inbox = ReceiveBuffer::new(&self.pool);
         // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
-        if let Err(refusal) = Box::pin(self.greet(&link, id, &mut inbox, greeting)).await {
-            self.roles.frontend().tell_refused(id, &refusal);
-            if let Refusal::Told(_) = refusal {
-                link.finish(&mut inbox, FAREWELL).await;
+        if let Err(refusal) = Box::pin(self.tls_handshake(&link, id, &mut inbox, greeting)).await {
+            self.roles.frontend().report_tls_rejection(id, &refusal);
+            if let TlsRejection::Told(_) = refusal {
+                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
             }
             return self.roles.serve(Now::read(), |frontend| frontend.disconnect(id));
         }
         serve(Rc::clone(&self.roles), link, id, resume, inbox).await;
     }
 
-    async fn greet(
+    async fn tls_handshake(
         &self,
         link: &Connection,
         id: ConnId,
         inbox: &mut ReceiveBuffer,
-        greeting: Greeting,
-    ) -> Result<(), Refusal> {
-        let greeter = self.greeter.as_ref().expect("only a port with TLS has a TLS mode");
-        if greeter.drops_early() && !self.roles.frontend().takes_clients() {
-            return Err(Refusal::Gone);
+        greeting: PortTlsMode,
+    ) -> Result<(), TlsRejection> {
+        let greeter = self.tls_acceptor.as_ref().expect("only a port with TLS has a TLS mode");
+        if greeter.drops_early() && !self.roles.frontend().serves_clients() {
+            return Err(TlsRejection::Gone);
         }
-        greeter.greet(link, inbox, greeting, &self.shared).await?;
+        greeter.accept(link, inbox, greeting, &self.shared).await?;
         match link.peer_certificates().as_deref() {
-            Some([own, ..]) => self.roles.frontend().show_certificate(id, own, greeter.checks_addresses()),
+            Some([own, ..]) => self.roles.frontend().authenticate_certificate(id, own, greeter.checks_addresses()),
             _ => Ok(()),
         }
     }
@@ -251,16 +259,16 @@ async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<No
         let now = Now::read();
         let next = roles.serve(now, |frontend| frontend.on_bytes(id, &mut inbox, now));
         match next {
-            Next::Receive => match link.receive(&mut inbox).await {
+            ReaderAction::Receive => match link.receive(&mut inbox).await {
                 Ok(0) | Err(_) => break,
                 Ok(_) => roles.frontend().prefetch_received(&inbox),
             },
-            Next::Wait => resume.wait().await,
-            Next::Finish => {
-                link.finish(&mut inbox, FAREWELL).await;
+            ReaderAction::Wait => resume.wait().await,
+            ReaderAction::Finish => {
+                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
                 break;
             }
-            Next::Close => break,
+            ReaderAction::Close => break,
         }
     }
     roles.serve(Now::read(), |frontend| frontend.disconnect(id));
@@ -276,19 +284,19 @@ pub async fn step_long_answers(roles: Rc<Roles>) {
             if !roles.serve(now, |frontend| frontend.step_long_answers(now)) {
                 break;
             }
-            crate::task::clock::let_others_go().await;
+            crate::task::clock::yield_to_others().await;
         }
     }
 }
 
 /// Periodically checks paused and stalled connections, and returns free memory to the OS.
-pub async fn look_after(roles: Rc<Roles>) {
+pub async fn check_connections(roles: Rc<Roles>) {
     let pool = ThreadPool::serial("memory");
     loop {
-        sleep(LOOK_PAUSE).await;
+        sleep(CHECK_INTERVAL).await;
         let now = Now::read();
-        roles.serve(now, |frontend| frontend.look_after(now));
-        let is_calm = roles.frontend().has_memory_to_give_back(now);
+        roles.serve(now, |frontend| frontend.check_connections(now));
+        let is_calm = roles.frontend().should_release_memory(now);
         if is_calm {
             // If no thread can be started, the allocator keeps the memory for reuse.
             drop(pool.run(memory::release).await);
@@ -302,14 +310,14 @@ pub async fn flush_rest(roles: Rc<Roles>) {
     loop {
         work.wait().await;
         while roles.frontend().has_unsent() {
-            crate::task::clock::let_others_go().await;
+            crate::task::clock::yield_to_others().await;
             roles.settle(Now::read());
         }
     }
 }
 
 /// Returns the listen backlog to request. The kernel may cap it.
-pub fn accept_queue(local: &Local) -> u32 {
+pub fn accept_queue(local: &LocalSettings) -> u32 {
     local.listen_backlog.unwrap_or(ListenOptions::default().backlog.unsigned_abs())
 }
 
@@ -318,29 +326,34 @@ pub fn accept_queue(local: &Local) -> u32 {
 ///
 /// # Errors
 /// If a port cannot be bound.
-pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<Door>, RunError> {
+pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<ClientListener>, RunError> {
     let local = &config.local;
     let mut doors = Vec::new();
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
     if local.client_port != 0 || secure.is_none() {
-        let greeting = local.tls.as_ref().filter(|tls| tls.is_plain_port_shared).map(|_| Greeting::Either);
+        let greeting = local.tls.as_ref().filter(|tls| tls.is_plain_port_shared).map(|_| PortTlsMode::Optional);
         let listeners = listen_at(local, &local.client_addresses, local.client_port, pool).await?;
         doors.extend(listeners.into_iter().map(|listener| (listener, greeting)));
     }
     if let Some((addresses, port)) = secure {
         let listeners = listen_at(local, addresses, *port, pool).await?;
-        doors.extend(listeners.into_iter().map(|listener| (listener, Some(Greeting::Tls))));
+        doors.extend(listeners.into_iter().map(|listener| (listener, Some(PortTlsMode::Required))));
     }
     Ok(doors)
 }
 
-async fn listen_at(local: &Local, addresses: &[IpAddr], port: u16, pool: &Rc<Pool>) -> Result<Vec<Listener>, RunError> {
+async fn listen_at(
+    local: &LocalSettings,
+    addresses: &[IpAddr],
+    port: u16,
+    pool: &Rc<Pool>,
+) -> Result<Vec<Listener>, RunError> {
     let at: Vec<SocketAddr> = addresses.iter().map(|address| SocketAddr::new(*address, port)).collect();
     let options = ListenOptions {
         backlog: i32::try_from(accept_queue(local)).unwrap_or(i32::MAX),
         connection: ConnectionOptions { keepalive: local.client_tcp_keep_alive },
     };
-    let give_up = Instant::now() + TAKEN_PORT_PATIENCE;
+    let give_up = Instant::now() + BIND_RETRY_TIMEOUT;
     let bound = loop {
         let bound = match &at[..] {
             [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
@@ -348,7 +361,7 @@ async fn listen_at(local: &Local, addresses: &[IpAddr], port: u16, pool: &Rc<Poo
         };
         match bound {
             Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < give_up => {
-                sleep(TAKEN_PORT_PAUSE).await;
+                sleep(BIND_RETRY_PAUSE).await;
             }
             bound => break bound,
         }
@@ -361,15 +374,15 @@ async fn listen_at(local: &Local, addresses: &[IpAddr], port: u16, pool: &Rc<Poo
 }
 
 /// Serves status queries from other threads.
-pub async fn answer_desk(roles: Rc<Roles>, desk: Desk<Word, Report>) {
+pub async fn serve_status_queries(roles: Rc<Roles>, desk: RequestChannel<FourLetterCommand, StatusReport>) {
     loop {
         let (question, now) = (desk.next().await, Now::read());
-        roles.serve(now, |frontend| frontend.survey_for_thread(question.asked, question.answer, now));
+        roles.serve(now, |frontend| frontend.query_status_for_thread(question.asked, question.answer, now));
     }
 }
 
 /// Serves node queries from other threads, concurrently.
-pub async fn show_nodes(roles: Rc<Roles>, desk: Desk<Wish, Result<Shown, Code>>) {
+pub async fn serve_node_queries(roles: Rc<Roles>, desk: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
     loop {
         let question = desk.next().await;
         glommio::spawn_local(browse(Rc::clone(&roles), question.asked, question.answer)).detach();
@@ -377,7 +390,7 @@ pub async fn show_nodes(roles: Rc<Roles>, desk: Desk<Wish, Result<Shown, Code>>)
 }
 
 /// Applies reloaded settings.
-pub async fn hear_reloads(roles: Rc<Roles>, reloads: Reloads) {
+pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
     let mut seen = 0;
     loop {
         let config = reloads.next(&mut seen).await;
@@ -386,24 +399,24 @@ pub async fn hear_reloads(roles: Rc<Roles>, reloads: Reloads) {
 }
 
 /// Times out status queries that wait for an unresponsive core.
-pub async fn watch_surveys(roles: Rc<Roles>) {
+pub async fn time_out_status_queries(roles: Rc<Roles>) {
     let work = Rc::clone(&roles.frontend().survey_work);
     loop {
         work.wait().await;
         loop {
             // With one executor, every query completes in the turn that started it.
-            if !roles.serve(Now::read(), |frontend| frontend.has_surveys()) {
+            if !roles.serve(Now::read(), |frontend| frontend.has_status_queries()) {
                 break;
             }
-            sleep(SURVEY_MAX / 4).await;
+            sleep(STATUS_QUERY_TIMEOUT / 4).await;
             let now = Now::read();
-            roles.serve(now, |frontend| frontend.expire_surveys(now));
+            roles.serve(now, |frontend| frontend.expire_status_queries(now));
         }
     }
 }
 
 /// Sends clients the results of their Kerberos ticket verification.
-pub async fn hear_tickets(roles: Rc<Roles>) {
+pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
     let Some(mut judged) = roles.frontend().tickets.judged.take() else { return };
     while let Some(judged) = judged.next().await {
         let now = Now::read();

@@ -13,7 +13,7 @@ use rustls::pki_types::CertificateDer;
 use tls::{name, verify};
 use tree::acl::Identity;
 
-use super::arrival::Greeting;
+use super::arrival::PortTlsMode;
 use crate::executor::shared::Shared;
 use crate::mailbox::messages::ConnId;
 use crate::metrics::Counter;
@@ -23,55 +23,57 @@ use crate::task::clock;
 
 /// Why a connection was rejected during the TLS handshake.
 #[derive(Debug)]
-pub enum Refusal {
+pub enum TlsRejection {
     /// The peer disconnected, or the server dropped the connection.
     Gone,
     /// Too many handshakes are in progress.
-    Crowded,
+    TooManyHandshakes,
     /// A problem that the operator of the client or server can fix. The reason is logged.
     Told(String),
 }
 
 /// Performs TLS handshakes on the client ports.
 #[derive(Debug)]
-pub struct Greeter {
+pub struct ClientTlsAcceptor {
     tls: ClientTls,
     certificates: Certificates,
     handshakes: Handshakes,
 }
 
-impl Greeter {
+impl ClientTlsAcceptor {
     /// Creates an acceptor from the configuration.
-    pub fn new(tls: ClientTls, certificates: Certificates) -> Greeter {
-        Greeter { tls, certificates, handshakes: Handshakes::default() }
+    pub fn new(tls: ClientTls, certificates: Certificates) -> ClientTlsAcceptor {
+        ClientTlsAcceptor { tls, certificates, handshakes: Handshakes::default() }
     }
 
     /// Performs the TLS handshake if the client starts one or the port requires it. Plaintext bytes are left in
     /// `inbox`.
-    pub async fn greet(
+    pub async fn accept(
         &self,
         link: &Connection,
         inbox: &mut ReceiveBuffer,
-        greeting: Greeting,
+        greeting: PortTlsMode,
         shared: &Shared,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), TlsRejection> {
         if matches!(link.receive(inbox).await, Ok(0) | Err(_)) {
-            return Err(Refusal::Gone);
+            return Err(TlsRejection::Gone);
         }
         if inbox.bytes().first() != Some(&FIRST_BYTE) {
             let text = "the client sent plaintext, but secureClientPort requires TLS";
-            return if greeting == Greeting::Either { Ok(()) } else { Err(Refusal::Told(text.into())) };
+            return if greeting == PortTlsMode::Optional { Ok(()) } else { Err(TlsRejection::Told(text.into())) };
         }
-        let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else { return Err(Refusal::Crowded) };
+        let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else {
+            return Err(TlsRejection::TooManyHandshakes);
+        };
         let session = Session::server(self.certificates.server(inbox.bytes()))
-            .map_err(|error| Refusal::Told(error.to_string()))?;
+            .map_err(|error| TlsRejection::Told(error.to_string()))?;
         let secured = self.handshakes.secure(link, session, inbox.take_all()).await;
         secured.map_err(|error| match error.get_ref().and_then(|error| error.downcast_ref()) {
-            Some(error) => Refusal::Told(verify::explain(error, "ssl.")),
-            None if error.kind() == io::ErrorKind::Other => Refusal::Told(error.to_string()),
-            None => Refusal::Gone,
+            Some(error) => TlsRejection::Told(verify::explain(error, "ssl.")),
+            None if error.kind() == io::ErrorKind::Other => TlsRejection::Told(error.to_string()),
+            None => TlsRejection::Gone,
         })?;
-        self.certificates.check(link.peer_certificates()).await.map_err(Refusal::Told)
+        self.certificates.check(link.peer_certificates()).await.map_err(TlsRejection::Told)
     }
 
     /// Returns whether connections are dropped before the handshake while clients are not served.
@@ -87,46 +89,46 @@ impl Greeter {
 
 impl Frontend {
     /// Adds the identities from a client's verified certificate. Fails if the client must be rejected.
-    pub fn show_certificate(
+    pub fn authenticate_certificate(
         &mut self,
         id: ConnId,
         certificate: &CertificateDer<'_>,
         has_to_fit: bool,
-    ) -> Result<(), Refusal> {
-        let Some(address) = self.peer(id).map(|peer| peer.ip()) else { return Err(Refusal::Gone) };
+    ) -> Result<(), TlsRejection> {
+        let Some(address) = self.peer(id).map(|peer| peer.ip()) else { return Err(TlsRejection::Gone) };
         if has_to_fit && !name::is_for(certificate, &address.to_string()) {
             let text =
                 "the certificate does not match the client's address, which ssl.clientHostnameVerification requires";
-            return Err(Refusal::Told(text.into()));
+            return Err(TlsRejection::Told(text.into()));
         }
         let Some(subject) = name::of(certificate) else {
-            return Err(Refusal::Told("the certificate cannot be parsed".into()));
+            return Err(TlsRejection::Told("the certificate cannot be parsed".into()));
         };
         let is_super = self.settings.auth.x509_super.as_deref() == Some(&*subject);
         let own = [Identity::new("x509", &subject)].into_iter();
         let identities = own.chain(is_super.then(|| Identity::new("super", &subject))).collect();
         tracing::debug!(peer = %address, subject, is_super, "client authenticated with a certificate");
-        let conn = self.conn(id).ok_or(Refusal::Gone)?;
+        let conn = self.conn(id).ok_or(TlsRejection::Gone)?;
         match conn.add_identities(identities) {
             true => Ok(()),
-            false => Err(Refusal::Told("the certificate's subject is too long".into())),
+            false => Err(TlsRejection::Told("the certificate's subject is too long".into())),
         }
     }
 
     /// Counts and logs a rejected TLS connection.
-    pub fn tell_refused(&mut self, id: ConnId, refusal: &Refusal) {
-        let is_crowded = matches!(refusal, Refusal::Crowded);
+    pub fn report_tls_rejection(&mut self, id: ConnId, refusal: &TlsRejection) {
+        let is_crowded = matches!(refusal, TlsRejection::TooManyHandshakes);
         let counter = if is_crowded { Counter::TlsHandshakeExceeded } else { Counter::UnsuccessfulHandshake };
         self.metrics.count(counter, 1);
-        let Refusal::Told(reason) = refusal else { return };
+        let TlsRejection::Told(reason) = refusal else { return };
         self.shared.count_failed_auth();
-        self.tell_trouble(id, reason, "client rejected on a TLS port");
+        self.log_auth_failure(id, reason, "client rejected on a TLS port");
     }
 
     /// Logs an authentication failure, unless the same one was logged recently.
-    pub(crate) fn tell_trouble(&mut self, id: ConnId, reason: &str, what: &str) {
+    pub(crate) fn log_auth_failure(&mut self, id: ConnId, reason: &str, what: &str) {
         if let Some(peer) = self.peer(id)
-            && self.troubles.on_failed(&peer.ip().to_string(), reason, clock::monotonic())
+            && self.auth_failure_log.on_failed(&peer.ip().to_string(), reason, clock::monotonic())
         {
             tracing::warn!(%peer, "{what}: {reason}");
         }

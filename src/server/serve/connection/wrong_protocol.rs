@@ -13,46 +13,46 @@ use crate::serve::Frontend;
 use crate::task::clock::Now;
 
 /// Minimum time between two warnings about the same protocol.
-const QUIET: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The protocol that a connection's first bytes indicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Tongue {
+enum WrongProtocol {
     Tls,
     Http,
     Proxy,
     Unknown,
 }
 
-impl Tongue {
+impl WrongProtocol {
     const COUNT: usize = 4;
 
     /// Detects the protocol from the four bytes where the frame length belongs. None of these patterns is a valid
     /// length for a first frame.
-    fn of(first: [u8; 4]) -> Tongue {
+    fn of(first: [u8; 4]) -> WrongProtocol {
         match &first {
             // A TLS handshake record. Every version since SSL 3.0 has major version 3.
-            [0x16, 3, ..] => Tongue::Tls,
-            b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"CONN" | b"DELE" | b"PRI " => Tongue::Http,
-            b"PROX" | b"\r\n\r\n" => Tongue::Proxy,
-            _ => Tongue::Unknown,
+            [0x16, 3, ..] => WrongProtocol::Tls,
+            b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"CONN" | b"DELE" | b"PRI " => WrongProtocol::Http,
+            b"PROX" | b"\r\n\r\n" => WrongProtocol::Proxy,
+            _ => WrongProtocol::Unknown,
         }
     }
 
     fn explain(self) -> &'static str {
         match self {
-            Tongue::Tls => {
+            WrongProtocol::Tls => {
                 "a client used TLS on the plaintext client port: connect it to secureClientPort, or set \
                      client.portUnification=true"
             }
-            Tongue::Http => {
+            WrongProtocol::Http => {
                 "received an HTTP request on the client port: a health check should send ruok or only open a \
                      TCP connection"
             }
-            Tongue::Proxy => {
+            WrongProtocol::Proxy => {
                 "received a PROXY header on the client port: disable the PROXY protocol in the load balancer"
             }
-            Tongue::Unknown => {
+            WrongProtocol::Unknown => {
                 "closing a connection that did not start with a ConnectRequest: check what is running at the \
                      peer's address"
             }
@@ -62,41 +62,41 @@ impl Tongue {
 
 /// The warning throttle state for each protocol.
 #[derive(Debug, Default)]
-pub struct Strangers([Told; Tongue::COUNT]);
+pub struct WrongProtocolLog([LastWarning; WrongProtocol::COUNT]);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Told {
+struct LastWarning {
     at: Option<Instant>,
-    untold: u64,
+    suppressed: u64,
 }
 
-impl Strangers {
+impl WrongProtocolLog {
     /// If a warning may be logged now, returns how many were suppressed for this protocol.
-    fn meet(&mut self, tongue: Tongue, now: Instant) -> Option<u64> {
+    fn should_warn(&mut self, tongue: WrongProtocol, now: Instant) -> Option<u64> {
         let told = &mut self.0[tongue as usize];
-        if told.at.is_some_and(|at| now.saturating_duration_since(at) < QUIET) {
-            told.untold += 1;
+        if told.at.is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL) {
+            told.suppressed += 1;
             return None;
         }
         told.at = Some(now);
-        Some(std::mem::take(&mut told.untold))
+        Some(std::mem::take(&mut told.suppressed))
     }
 }
 
 impl Frontend {
     /// Logs a frame with an invalid length.
-    pub(crate) fn tell_of_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
+    pub(crate) fn log_invalid_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
         if phase == Phase::Handshake {
-            return self.tell_of_stranger(id, error.raw.to_be_bytes(), now);
+            return self.log_wrong_protocol(id, error.raw.to_be_bytes(), now);
         }
         let peer = self.peer(id);
         tracing::warn!(?peer, %error, "closing a connection that sent an invalid frame length (the limit is jute.maxbuffer)");
     }
 
     /// Logs a connection that starts with the bytes `first` instead of a ConnectRequest.
-    pub(crate) fn tell_of_stranger(&mut self, id: ConnId, first: [u8; 4], now: Now) {
-        let tongue = Tongue::of(first);
-        if let Some(passed_over) = self.strangers.meet(tongue, now.instant)
+    pub(crate) fn log_wrong_protocol(&mut self, id: ConnId, first: [u8; 4], now: Now) {
+        let tongue = WrongProtocol::of(first);
+        if let Some(passed_over) = self.wrong_protocol_log.should_warn(tongue, now.instant)
             && let Some(peer) = self.peer(id)
         {
             tracing::warn!(%peer, passed_over, "{}", tongue.explain());
@@ -109,24 +109,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tongues_are_known_by_their_first_bytes() {
+    fn protocols_are_detected_by_their_first_bytes() {
         let cases = [
-            ([0x16, 3, 1, 2], Tongue::Tls),
-            (*b"GET ", Tongue::Http),
-            (*b"PROX", Tongue::Proxy),
-            ([0, 0, 0, 44], Tongue::Unknown),
+            ([0x16, 3, 1, 2], WrongProtocol::Tls),
+            (*b"GET ", WrongProtocol::Http),
+            (*b"PROX", WrongProtocol::Proxy),
+            ([0, 0, 0, 44], WrongProtocol::Unknown),
         ];
         for (first, tongue) in cases {
-            assert_eq!(Tongue::of(first), tongue);
+            assert_eq!(WrongProtocol::of(first), tongue);
         }
     }
 
     #[test]
-    fn a_flood_of_one_kind_is_told_once_and_hides_no_other() {
-        let (mut strangers, now) = (Strangers::default(), Instant::now());
-        assert_eq!(strangers.meet(Tongue::Http, now), Some(0));
-        assert!((0..100).all(|_| strangers.meet(Tongue::Http, now).is_none()));
-        assert_eq!(strangers.meet(Tongue::Tls, now), Some(0));
-        assert_eq!(strangers.meet(Tongue::Http, now + QUIET), Some(100));
+    fn each_protocol_is_throttled_separately() {
+        let (mut strangers, now) = (WrongProtocolLog::default(), Instant::now());
+        assert_eq!(strangers.should_warn(WrongProtocol::Http, now), Some(0));
+        assert!((0..100).all(|_| strangers.should_warn(WrongProtocol::Http, now).is_none()));
+        assert_eq!(strangers.should_warn(WrongProtocol::Tls, now), Some(0));
+        assert_eq!(strangers.should_warn(WrongProtocol::Http, now + WARNING_INTERVAL), Some(100));
     }
 }

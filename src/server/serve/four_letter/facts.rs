@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use ids::{Millis, SessionId, Sid, Zxid};
 use tree::watch::WatchTotals;
 
-use super::report::ConnFacts;
+use super::report::ConnStatus;
 use crate::metrics::Metrics;
-use crate::serve::inspect::top::Seen;
+use crate::serve::inspect::top::TopSamples;
 
 /// Identifies a status query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SurveyId {
+pub struct StatusQueryId {
     /// The core that started the query.
     pub core: u16,
     /// The query's sequence number on that core.
@@ -20,16 +20,16 @@ pub struct SurveyId {
 
 /// One role's part of a status query.
 #[derive(Debug)]
-pub enum Facts {
+pub enum RoleStatus {
     /// The status of a serving core.
-    Serve(ServeFacts),
+    Serve(ServeStatus),
     /// The status of the replica.
-    Replica(ReplicaFacts),
+    Replica(ReplicaStatus),
 }
 
 /// The status of a serving core. Only the fields that the command needs are filled in.
 #[derive(Debug, Default)]
-pub struct ServeFacts {
+pub struct ServeStatus {
     /// The core's metrics.
     pub metrics: Option<Metrics>,
     /// The number of connections.
@@ -47,7 +47,7 @@ pub struct ServeFacts {
     /// The totals of the data watch table.
     pub watches: WatchTotals,
     /// For `cons` and `stat`: the status of each connection.
-    pub conns: Vec<ConnFacts>,
+    pub conns: Vec<ConnStatus>,
     /// `dump`: peer, session and timeout in ms of each connection.
     pub timeouts: Vec<(SocketAddr, SessionId, i32)>,
     /// `wchc`: paths by session.
@@ -55,12 +55,12 @@ pub struct ServeFacts {
     /// `wchp`, `wchs`: sessions by path.
     pub by_path: Vec<(String, Vec<SessionId>)>,
     /// For the web page: the busiest clients and paths since its last query.
-    pub seen: Seen,
+    pub seen: TopSamples,
 }
 
 /// The status of the replica.
 #[derive(Debug, Default)]
-pub struct ReplicaFacts {
+pub struct ReplicaStatus {
     /// The replica's metrics.
     pub metrics: Option<Metrics>,
     /// The number of local sessions.
@@ -70,7 +70,7 @@ pub struct ReplicaFacts {
     /// Whether the log accepts writes.
     pub has_room: bool,
     /// This member's view of its ensemble.
-    pub ensemble: Option<EnsembleFacts>,
+    pub ensemble: Option<EnsembleStatus>,
     /// `dump`: global sessions by expiry time, or `None` if another member tracks their expiry.
     pub expiries: Option<Expiries>,
     /// `dump`: local sessions by expiry time, or `None` if this server cannot have any.
@@ -82,7 +82,7 @@ pub type Expiries = Vec<(Millis, Vec<SessionId>)>;
 
 /// A member's view of its ensemble.
 #[derive(Clone, Debug)]
-pub struct EnsembleFacts {
+pub struct EnsembleStatus {
     /// The number of voting members.
     pub quorum_size: usize,
     /// The current epoch: the last one whose history this member adopted.
@@ -98,12 +98,12 @@ pub struct EnsembleFacts {
     /// How long it has been the leader, ms.
     pub leads_for_ms: Option<i64>,
     /// The leader's view of the other members.
-    pub members: Vec<MemberFacts>,
+    pub members: Vec<LearnerStatus>,
 }
 
 /// The leader's view of another member.
 #[derive(Clone, Copy, Debug)]
-pub struct MemberFacts {
+pub struct LearnerStatus {
     /// The member's server id.
     pub sid: Sid,
     /// Whether it is an observer.
@@ -146,12 +146,12 @@ impl MemberState {
     }
 }
 
-impl MemberFacts {
+impl LearnerStatus {
     /// Returns the status of a member that is not connected.
-    pub const fn down(sid: Sid, is_observer: bool) -> MemberFacts {
+    pub const fn down(sid: Sid, is_observer: bool) -> LearnerStatus {
         let state = MemberState::Down;
         let (is_joining, is_serving) = (false, false);
         let last = Zxid::ZERO;
-        MemberFacts { sid, is_observer, is_joining, is_serving, state, last, lag_zxids: 0, lag_ms: 0, seen_ms: -1 }
+        LearnerStatus { sid, is_observer, is_joining, is_serving, state, last, lag_zxids: 0, lag_ms: 0, seen_ms: -1 }
     }
 }

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_a_start_a_size_and_used_a_cpu() {
+    fn process_metrics_include_start_time_and_memory() {
         let known: std::collections::BTreeMap<_, _> =
             process().into_iter().map(|(name, _, value)| (name, value)).collect();
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs_f64();

@@ -3,18 +3,18 @@
 use ids::{SessionId, Zxid};
 use tree::acl::AclList;
 
-use super::facts::{ReplicaFacts, ServeFacts};
-use super::report::Summary;
+use super::facts::{ReplicaStatus, ServeStatus};
+use super::report::ServerSummary;
 use crate::mailbox::messages::Mode;
 use crate::metrics::Metrics;
 
 /// A server's status. The fields up to `root_acl` are always set; the others only if the command needs them.
 #[derive(Debug)]
-pub struct Report {
+pub struct StatusReport {
     /// The server's mode.
     pub mode: Mode,
     /// The summary that `srvr` prints.
-    pub summary: Summary,
+    pub summary: ServerSummary,
     /// Time since the server entered its current mode, ms.
     pub uptime_ms: i64,
     /// The number of global sessions.
@@ -30,9 +30,9 @@ pub struct Report {
     /// The merged metrics of all roles.
     pub metrics: Metrics,
     /// The status of each serving core.
-    pub serve: Vec<ServeFacts>,
+    pub serve: Vec<ServeStatus>,
     /// The status of the replica.
-    pub replica: ReplicaFacts,
+    pub replica: ReplicaStatus,
     /// `dump`: the ephemeral nodes of each session.
     pub ephemerals: Vec<(SessionId, Vec<String>)>,
     /// `hash`: digests of the tree, oldest first.

@@ -11,7 +11,7 @@ use tls::expiry;
 use tree::quota::QuotaText;
 use tree::tree::Tree;
 
-use super::facts::{EnsembleFacts, MemberFacts, MemberState};
+use super::facts::{EnsembleStatus, LearnerStatus, MemberState};
 use super::samples;
 use crate::mailbox::messages::Mode;
 use crate::metrics::families::{self, line};
@@ -42,7 +42,7 @@ pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
 
 /// Writes the server state and peer state. ZooKeeper's states for a member that is not in sync never appear, because
 /// such a member does not answer `mntr`.
-pub fn states(out: &mut String, mode: Mode, ensemble: Option<&EnsembleFacts>) {
+pub fn states(out: &mut String, mode: Mode, ensemble: Option<&EnsembleStatus>) {
     line(out, "", "server_state", mode.name());
     let peer_state = match mode {
         Mode::Leader => "leading - broadcast",
@@ -68,7 +68,7 @@ pub(super) fn certificates(out: &mut String) {
 }
 
 /// Writes a member's ensemble gauges and, on a leader, the gauges of the other members.
-pub fn ensemble(out: &mut String, ensemble: &EnsembleFacts, proposals: Sizes) {
+pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
     line(out, "", "quorum_size", ensemble.quorum_size);
     line(out, "", "current_epoch", ensemble.epoch);
     line(out, "", "leader_id", ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed()));
@@ -76,7 +76,7 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleFacts, proposals: Sizes) {
     line(out, "", "pending_syncs", ensemble.pending_syncs);
     let Some(uptime_ms) = ensemble.leads_for_ms else { return };
     let members = &ensemble.members;
-    let count = |counts: fn(&MemberFacts) -> bool| members.iter().filter(|member| counts(member)).count();
+    let count = |counts: fn(&LearnerStatus) -> bool| members.iter().filter(|member| counts(member)).count();
     line(out, "", "leader_uptime", uptime_ms);
     line(out, "", "last_proposal_size", proposals.last);
     line(out, "", "max_proposal_size", proposals.max);
@@ -85,7 +85,7 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleFacts, proposals: Sizes) {
     line(out, "", "followers", count(|member| member.state != MemberState::Down && !member.is_observer));
     line(out, "", "synced_followers", count(|member| member.is_serving && !member.is_observer));
     line(out, "", "synced_observers", count(|member| member.is_serving && member.is_observer));
-    let is_guest = |member: &MemberFacts| member.is_serving && !member.is_observer && member.is_joining;
+    let is_guest = |member: &LearnerStatus| member.is_serving && !member.is_observer && member.is_joining;
     line(out, "", "synced_non_voting_followers", count(is_guest));
     line(out, "", "members_left_behind", ensemble.left_behind);
     for member in members {
@@ -143,22 +143,22 @@ mod tests {
 
     use super::*;
 
-    fn facts(leads_for_ms: Option<i64>) -> EnsembleFacts {
-        let up = |sid: u64| MemberFacts {
+    fn facts(leads_for_ms: Option<i64>) -> EnsembleStatus {
+        let up = |sid: u64| LearnerStatus {
             state: MemberState::Up,
             last: Zxid::from_wire(0x1_0000_0005),
             is_serving: true,
-            ..MemberFacts::down(Sid::new(sid), false)
+            ..LearnerStatus::down(Sid::new(sid), false)
         };
         let members = vec![
             up(2),
-            MemberFacts::down(Sid::new(3), false),
-            MemberFacts { is_observer: true, ..up(4) },
-            MemberFacts { is_joining: true, ..up(5) },
+            LearnerStatus::down(Sid::new(3), false),
+            LearnerStatus { is_observer: true, ..up(4) },
+            LearnerStatus { is_joining: true, ..up(5) },
             // Connected, and still receiving a snapshot.
-            MemberFacts { state: MemberState::Lagging, is_serving: false, ..up(6) },
+            LearnerStatus { state: MemberState::Lagging, is_serving: false, ..up(6) },
         ];
-        EnsembleFacts {
+        EnsembleStatus {
             quorum_size: 4,
             epoch: 1,
             leader: Some(Sid::new(1)),
@@ -170,7 +170,7 @@ mod tests {
         }
     }
 
-    fn texts(mode: Mode, ensemble: &EnsembleFacts) -> String {
+    fn texts(mode: Mode, ensemble: &EnsembleStatus) -> String {
         let mut out = String::new();
         states(&mut out, mode, Some(ensemble));
         out
@@ -211,9 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_lead_has_no_figures_of_a_leader() {
+    fn a_non_leader_reports_no_leader_metrics() {
         let mut out = String::new();
-        ensemble(&mut out, &EnsembleFacts { members: Vec::new(), ..facts(None) }, Sizes::default());
+        ensemble(&mut out, &EnsembleStatus { members: Vec::new(), ..facts(None) }, Sizes::default());
         assert!(out.contains("zk_quorum_size\t4\n") && !out.contains("proposal") && !out.contains("synced"), "{out}");
     }
 }

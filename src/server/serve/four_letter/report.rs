@@ -13,7 +13,7 @@ use crate::serve::auth::java_address;
 
 /// The values that `srvr` and `stat` print.
 #[derive(Clone, Debug)]
-pub struct Summary {
+pub struct ServerSummary {
     /// Latency of requests.
     pub latency: RequestLatency,
     /// Frames read.
@@ -38,7 +38,7 @@ pub struct Summary {
 
 /// The status of one connection, for `cons` and `stat`.
 #[derive(Clone, Debug)]
-pub struct ConnFacts {
+pub struct ConnStatus {
     /// The client's address.
     pub peer: SocketAddr,
     /// Whether the connection uses TLS.
@@ -54,12 +54,12 @@ pub struct ConnFacts {
     /// Frames written since connect or reset.
     pub sent: u64,
     /// Its session, once it has one.
-    pub session: Option<SessionFacts>,
+    pub session: Option<ConnSessionStatus>,
 }
 
 /// The additional status of a connection that has a session.
 #[derive(Clone, Debug)]
-pub struct SessionFacts {
+pub struct ConnSessionStatus {
     /// The session.
     pub id: SessionId,
     /// The abbreviation of the last operation answered.
@@ -87,28 +87,28 @@ pub fn java_socket(peer: SocketAddr) -> String {
 }
 
 /// Formats the output of `srvr`.
-pub fn srvr(summary: &Summary) -> String {
-    format!("{}{}", head(summary), figures(summary))
+pub fn srvr(summary: &ServerSummary) -> String {
+    format!("{}{}", head(summary), statistics(summary))
 }
 
-fn head(summary: &Summary) -> String {
+fn head(summary: &ServerSummary) -> String {
     let note = if summary.is_read_only { "READ-ONLY mode; serving only read-only clients\n" } else { "" };
     format!("Zookeeper version: {VERSION_TEXT}\n{note}")
 }
 
 /// Formats the output of `stat`.
-pub fn stat(summary: &Summary, connections: &[ConnFacts]) -> String {
+pub fn stat(summary: &ServerSummary, connections: &[ConnStatus]) -> String {
     let mut out = format!("{}Clients:\n", head(summary));
     for connection in connections {
         out.push_str(&brief(connection));
         out.push_str(")\n");
     }
     out.push('\n');
-    out.push_str(&figures(summary));
+    out.push_str(&statistics(summary));
     out
 }
 
-fn figures(summary: &Summary) -> String {
+fn statistics(summary: &ServerSummary) -> String {
     let latency = &summary.latency;
     let mut out = format!(
         "Latency min/avg/max: {}/{}/{}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\nZxid: {}\nMode: {}\nNode count: {}\n",
@@ -131,7 +131,7 @@ fn figures(summary: &Summary) -> String {
 }
 
 /// ` /ip:port[ops](queued=n,recved=n,sent=n`, without the closing bracket.
-fn brief(connection: &ConnFacts) -> String {
+fn brief(connection: &ConnStatus) -> String {
     let interest = u8::from(connection.reading) | (u8::from(connection.writing) << 2);
     format!(
         " {}[{interest:x}](queued={},recved={},sent={}",
@@ -143,7 +143,7 @@ fn brief(connection: &ConnFacts) -> String {
 }
 
 /// Formats the output of `cons`.
-pub fn cons(connections: &[ConnFacts]) -> String {
+pub fn cons(connections: &[ConnStatus]) -> String {
     let mut out = String::new();
     for connection in connections {
         out.push_str(&brief(connection));
@@ -156,7 +156,7 @@ pub fn cons(connections: &[ConnFacts]) -> String {
     out
 }
 
-fn full(out: &mut String, session: &SessionFacts) {
+fn full(out: &mut String, session: &ConnSessionStatus) {
     // Writing into a String cannot fail.
     let _ = write!(
         out,
@@ -254,8 +254,8 @@ fn buckets(out: &mut String, buckets: &[Bucket]) {
 mod tests {
     use super::*;
 
-    fn summary() -> Summary {
-        Summary {
+    fn summary() -> ServerSummary {
+        ServerSummary {
             latency: RequestLatency { min_ms: 0, max_ms: 44, sum_ms: 623, count: 1001 },
             received: 1001,
             sent: 1038,
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn srvr_reads_as_zookeepers() {
+    fn srvr_matches_zookeeper() {
         let text = srvr(&summary());
         let body = text.split_once('\n').unwrap().1;
         assert_eq!(
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_leader_adds_the_sizes_of_its_proposals() {
-        let leader = |proposals| srvr(&Summary { mode: "leader", proposals: Some(proposals), ..summary() });
+        let leader = |proposals| srvr(&ServerSummary { mode: "leader", proposals: Some(proposals), ..summary() });
         assert!(leader(Sizes::default()).ends_with("\nNode count: 5\nProposal sizes last/min/max: -1/-1/-1\n"));
         let text = leader(Sizes { last: 78, min: 48, max: 97 });
         assert!(text.ends_with("\nProposal sizes last/min/max: 78/48/97\n"), "{text}");
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn cons_shows_sessions_in_full_and_others_in_brief() {
-        let bare = ConnFacts {
+        let bare = ConnStatus {
             is_secure: false,
             peer: "127.0.0.1:50328".parse().unwrap(),
             reading: true,
@@ -299,7 +299,7 @@ mod tests {
             sent: 0,
             session: None,
         };
-        let session = SessionFacts {
+        let session = ConnSessionStatus {
             id: SessionId::new(0x0100_0011_56b2_0000),
             last_op: "PING",
             established_ms: 5,
@@ -310,7 +310,7 @@ mod tests {
             last_latency_ms: 0,
             latency: RequestLatency { min_ms: 0, max_ms: 3, sum_ms: 4, count: 3 },
         };
-        let full = ConnFacts { session: Some(session), ..bare.clone() };
+        let full = ConnStatus { session: Some(session), ..bare.clone() };
         assert_eq!(
             cons(&[bare, full]),
             " /127.0.0.1:50328[1](queued=0,recved=1,sent=0)\n /127.0.0.1:50328[1](queued=0,recved=1,sent=0,sid=0x100001156b20000,lop=PING,est=5,to=4000,lzxid=0xffffffffffffffff,lresp=7,llat=0,minlat=0,avglat=1,maxlat=3)\n\n"
@@ -336,7 +336,7 @@ mod tests {
 
     /// The expected output is that of ZooKeeper 3.9.5 with local sessions: first a leader, then a follower.
     #[test]
-    fn dump_tells_local_sessions_from_everybodys() {
+    fn dump_separates_local_and_global_sessions() {
         let text = |global| dump(Sessions { local: Some(vec![bucket("0x2")]), global }, &[], &[]);
         let head = "SessionTracker dump:\nLocal Session Sets (1)/(1):\n1 expire at D:\n\t0x2\n";
         let leader = text(GlobalSessions::Tracked(vec![bucket("0x1")]));
@@ -353,8 +353,8 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_only_reads_says_so_in_its_second_line() {
-        let text = srvr(&Summary { is_read_only: true, mode: "read-only", ..summary() });
+    fn read_only_mode_is_reported_in_the_second_line() {
+        let text = srvr(&ServerSummary { is_read_only: true, mode: "read-only", ..summary() });
         assert_eq!(text.lines().nth(1), Some("READ-ONLY mode; serving only read-only clients"));
         assert!(text.contains("\nMode: read-only\n"));
     }

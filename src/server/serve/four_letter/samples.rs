@@ -17,7 +17,7 @@ use tls::expiry::{self, Certificate};
 use super::host::process;
 use crate::metrics::families::{Value, families};
 use crate::metrics::window::Window;
-use crate::metrics::{Figures, Metrics, Times};
+use crate::metrics::{LatencyHistogram, Metrics, SummaryStats};
 
 /// Quota metrics have a namespace, which is a name prefix in `mntr` and a label here.
 const BY_KEY: &str = "_per_namespace";
@@ -115,7 +115,7 @@ fn one(key: Option<String>, value: f64) -> Sample {
     Sample { suffix: "", labels: key.into_iter().map(|key| ("key", key)).collect(), value }
 }
 
-fn summary(key: Option<&String>, figures: &Figures, quantiles: &[f64]) -> Vec<Sample> {
+fn summary(key: Option<&String>, figures: &SummaryStats, quantiles: &[f64]) -> Vec<Sample> {
     let labels: Vec<_> = key.into_iter().map(|key| ("key", key.clone())).collect();
     let quantile = |quantile: &f64| {
         let value = if figures.recent == 0 { f64::NAN } else { figures.quantile(*quantile) as f64 };
@@ -127,7 +127,7 @@ fn summary(key: Option<&String>, figures: &Figures, quantiles: &[f64]) -> Vec<Sa
     samples
 }
 
-fn histogram(figures: &Figures, times: &Times) -> Vec<Sample> {
+fn histogram(figures: &SummaryStats, times: &LatencyHistogram) -> Vec<Sample> {
     let bucket =
         |bound: String, count: u64| Sample { suffix: "_bucket", labels: vec![("le", bound)], value: count as f64 };
     let mut samples: Vec<Sample> = BOUNDS_US
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn mntr_shows_samples_as_decimals() {
         let (mut metrics, mut out) = (Metrics::new(), String::new());
-        metrics.note(Summary::Fsync, 2);
+        metrics.record(Summary::Fsync, 2);
         write_mntr("zk_version\t3.9.5-a, built on a day\nzk_znode_count\t5\n", &metrics, &mut out);
         for line in [
             "zk_znode_count\t5.0",

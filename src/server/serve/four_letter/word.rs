@@ -11,7 +11,7 @@ use config::Whitelist;
 
 /// A four-letter command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Word {
+pub enum FourLetterCommand {
     /// Prints the configuration.
     Conf,
     /// Lists connections in full.
@@ -54,47 +54,50 @@ pub enum Word {
     Page,
 }
 
-impl Word {
-    const ALL: [(&'static [u8; 4], Word, &'static str); 19] = [
-        (b"conf", Word::Conf, "conf"),
-        (b"cons", Word::Cons, "cons"),
-        (b"crst", Word::Crst, "crst"),
-        (b"dirs", Word::Dirs, "dirs"),
-        (b"dump", Word::Dump, "dump"),
-        (b"envi", Word::Envi, "envi"),
-        (b"gtmk", Word::Gtmk, "gtmk"),
-        (b"hash", Word::Hash, "hash"),
-        (b"isro", Word::Isro, "isro"),
-        (b"mntr", Word::Mntr, "mntr"),
-        (b"ruok", Word::Ruok, "ruok"),
-        (b"srst", Word::Srst, "srst"),
-        (b"srvr", Word::Srvr, "srvr"),
-        (b"stat", Word::Stat, "stat"),
-        (b"stmk", Word::Stmk, "stmk"),
-        (b"\xff\xf4\xff\xfd", Word::TelnetClose, "telnet close"),
-        (b"wchc", Word::Wchc, "wchc"),
-        (b"wchp", Word::Wchp, "wchp"),
-        (b"wchs", Word::Wchs, "wchs"),
+impl FourLetterCommand {
+    const ALL: [(&'static [u8; 4], FourLetterCommand, &'static str); 19] = [
+        (b"conf", FourLetterCommand::Conf, "conf"),
+        (b"cons", FourLetterCommand::Cons, "cons"),
+        (b"crst", FourLetterCommand::Crst, "crst"),
+        (b"dirs", FourLetterCommand::Dirs, "dirs"),
+        (b"dump", FourLetterCommand::Dump, "dump"),
+        (b"envi", FourLetterCommand::Envi, "envi"),
+        (b"gtmk", FourLetterCommand::Gtmk, "gtmk"),
+        (b"hash", FourLetterCommand::Hash, "hash"),
+        (b"isro", FourLetterCommand::Isro, "isro"),
+        (b"mntr", FourLetterCommand::Mntr, "mntr"),
+        (b"ruok", FourLetterCommand::Ruok, "ruok"),
+        (b"srst", FourLetterCommand::Srst, "srst"),
+        (b"srvr", FourLetterCommand::Srvr, "srvr"),
+        (b"stat", FourLetterCommand::Stat, "stat"),
+        (b"stmk", FourLetterCommand::Stmk, "stmk"),
+        (b"\xff\xf4\xff\xfd", FourLetterCommand::TelnetClose, "telnet close"),
+        (b"wchc", FourLetterCommand::Wchc, "wchc"),
+        (b"wchp", FourLetterCommand::Wchp, "wchp"),
+        (b"wchs", FourLetterCommand::Wchs, "wchs"),
     ];
 
     /// Returns the command that these bytes spell, if any.
-    pub fn from_bytes(bytes: [u8; 4]) -> Option<Word> {
-        Word::ALL.iter().find(|(letters, ..)| **letters == bytes).map(|(_, word, _)| *word)
+    pub fn from_bytes(bytes: [u8; 4]) -> Option<FourLetterCommand> {
+        FourLetterCommand::ALL.iter().find(|(letters, ..)| **letters == bytes).map(|(_, word, _)| *word)
     }
 
     /// Returns the name used in the whitelist and in the rejection message.
     pub fn name(self) -> &'static str {
-        Word::ALL.iter().find(|(_, word, _)| *word == self).map_or("", |(.., name)| name)
+        FourLetterCommand::ALL.iter().find(|(_, word, _)| *word == self).map_or("", |(.., name)| name)
     }
 
     /// Returns whether the output needs the metrics of all roles.
     pub const fn needs_metrics(self) -> bool {
-        matches!(self, Word::Mntr | Word::Srvr | Word::Stat | Word::Page)
+        matches!(
+            self,
+            FourLetterCommand::Mntr | FourLetterCommand::Srvr | FourLetterCommand::Stat | FourLetterCommand::Page
+        )
     }
 
     /// Returns whether a member without a leader refuses the command.
     pub const fn needs_a_leader(self) -> bool {
-        use Word::{Conf, Cons, Crst, Dirs, Dump, Hash, Mntr, Srst, Srvr, Stat, Wchc, Wchp, Wchs};
+        use FourLetterCommand::{Conf, Cons, Crst, Dirs, Dump, Hash, Mntr, Srst, Srvr, Stat, Wchc, Wchp, Wchs};
         matches!(self, Conf | Cons | Crst | Dirs | Dump | Hash | Mntr | Srst | Srvr | Stat | Wchc | Wchp | Wchs)
     }
 
@@ -110,20 +113,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_word_is_found_by_its_letters_and_keeps_its_name() {
-        for (letters, word, name) in Word::ALL {
-            assert_eq!(Word::from_bytes(*letters), Some(word));
+    fn every_command_parses_and_has_its_name() {
+        for (letters, word, name) in FourLetterCommand::ALL {
+            assert_eq!(FourLetterCommand::from_bytes(*letters), Some(word));
             assert_eq!(word.name(), name);
         }
-        assert_eq!(Word::from_bytes([0, 0, 0, 45]), None);
+        assert_eq!(FourLetterCommand::from_bytes([0, 0, 0, 45]), None);
     }
 
     #[test]
-    fn srvr_is_always_allowed_and_others_say_why_not() {
+    fn srvr_is_always_allowed_and_others_get_a_rejection_message() {
         let whitelist = Whitelist::Only(Vec::new());
-        assert_eq!(Word::Srvr.refusal(&whitelist), None);
-        let refusal = Word::Mntr.refusal(&whitelist).unwrap();
+        assert_eq!(FourLetterCommand::Srvr.refusal(&whitelist), None);
+        let refusal = FourLetterCommand::Mntr.refusal(&whitelist).unwrap();
         assert_eq!(refusal, "mntr is not executed because it is not in the whitelist.\n");
-        assert_eq!(Word::TelnetClose.refusal(&Whitelist::All), None);
+        assert_eq!(FourLetterCommand::TelnetClose.refusal(&Whitelist::All), None);
     }
 }

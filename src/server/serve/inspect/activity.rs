@@ -5,7 +5,7 @@ use crate::task::clock::Now;
 
 impl Frontend {
     /// Describes the connections, the queued requests and the last reply.
-    pub fn doing(&self, now: Now) -> String {
+    pub fn describe(&self, now: Now) -> String {
         let last = self.all().map(|conn| &conn.stats).filter(|stats| stats.last_response.to_i64() > 0);
         let last = last.max_by_key(|stats| stats.last_response).map_or("nothing answered yet".to_owned(), |stats| {
             let ago_ms = now.monotonic.to_i64() - stats.last_response.to_i64();
@@ -17,7 +17,7 @@ impl Frontend {
             self.connections,
             self.by_session.len(),
             self.waiting.get().requests,
-            self.lines.count(),
+            self.paused.count(),
         )
     }
 }

@@ -18,7 +18,7 @@ use tree::stat::Stat;
 
 use crate::executor::turn::Roles;
 use crate::serve::Frontend;
-use crate::task::clock::{Now, let_others_go};
+use crate::task::clock::{Now, yield_to_others};
 
 /// Maximum bytes of data returned.
 pub const DATA_LEN_MAX: usize = 64 * 1024;
@@ -29,7 +29,7 @@ const SLICE_NAMES: usize = 512;
 
 /// A request to view a node.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct NodeQuery {
     /// The node's path.
     pub path: Box<str>,
     /// The caller's identities.
@@ -42,7 +42,7 @@ pub struct Wish {
 
 /// A node as the web page displays it.
 #[derive(Clone, Debug)]
-pub struct Shown {
+pub struct NodeView {
     /// The node's Stat.
     pub stat: Stat,
     /// The beginning of its data, or `None` for null.
@@ -56,15 +56,15 @@ pub struct Shown {
 }
 
 /// Collects the first matching names in sorted order, from any number of children.
-struct First<'w> {
-    wish: &'w Wish,
+struct FirstNames<'w> {
+    query: &'w NodeQuery,
     names: BTreeSet<Box<str>>,
 }
 
-impl First<'_> {
-    fn take_in(&mut self, name: &str) {
+impl FirstNames<'_> {
+    fn offer(&mut self, name: &str) {
         let is_early = self.names.len() <= CHILDREN_MAX || self.names.last().is_some_and(|last| name < &**last);
-        if is_early && name > &*self.wish.after && name.contains(&*self.wish.part) {
+        if is_early && name > &*self.query.after && name.contains(&*self.query.part) {
             self.names.insert(name.into());
             // Keep one extra name, to detect that there are more.
             if self.names.len() > CHILDREN_MAX + 1 {
@@ -75,16 +75,16 @@ impl First<'_> {
 }
 
 /// Handles one query.
-pub async fn browse(roles: Rc<Roles>, wish: Wish, answer: Sender<Result<Shown, Code>>) {
+pub async fn browse(roles: Rc<Roles>, wish: NodeQuery, answer: Sender<Result<NodeView, Code>>) {
     let begun = roles.serve(Now::read(), |frontend| frontend.begin_browse(&wish));
     let (mut shown, listing, tree) = match begun {
         Ok(begun) => begun,
         Err(code) => return drop(answer.send(Err(code))),
     };
-    let mut first = First { wish: &wish, names: BTreeSet::new() };
+    let mut first = FirstNames { query: &wish, names: BTreeSet::new() };
     // The listing runs to its end even if the caller has given up.
     while roles.serve(Now::read(), |frontend| frontend.step_browse(listing, tree, &mut first)) {
-        let_others_go().await;
+        yield_to_others().await;
     }
     shown.has_more = first.names.len() > CHILDREN_MAX;
     let names = first.names.into_iter().take(CHILDREN_MAX).collect();
@@ -96,7 +96,7 @@ pub async fn browse(roles: Rc<Roles>, wish: Wish, answer: Sender<Result<Shown, C
 impl Frontend {
     /// Reads the node and starts listing its children. Also returns the tree's replacement count, to detect a replaced
     /// tree.
-    fn begin_browse(&mut self, wish: &Wish) -> Result<(Shown, ListingId, u64), Code> {
+    fn begin_browse(&mut self, wish: &NodeQuery) -> Result<(NodeView, ListingId, u64), Code> {
         tree::path::validate(&wish.path).map_err(|_| Code::BadArguments)?;
         let mut tree = self.tree.borrow_mut();
         let node = tree.readable(&wish.path, &wish.who, &self.settings.schemes)?;
@@ -105,17 +105,18 @@ impl Frontend {
             bytes[..bytes.len().min(DATA_LEN_MAX)].to_vec()
         });
         let (acl, stat) = tree.read_acl(&wish.path, &wish.who, &self.settings.schemes)?;
-        let shown = Shown { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false };
+        let shown = NodeView { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false };
         let (listing, _) = tree.listing_begin(&wish.path).ok_or(Code::NoNode)?;
-        Ok((shown, listing, self.trees))
+        Ok((shown, listing, self.tree_replacements))
     }
 
     /// Scans one slice of children. Returns false when done, or if the tree was replaced, which discards the listing.
-    fn step_browse(&mut self, listing: ListingId, tree: u64, first: &mut First<'_>) -> bool {
-        tree == self.trees && self.tree.borrow_mut().listing_step(listing, SLICE_NAMES, |name| first.take_in(name))
+    fn step_browse(&mut self, listing: ListingId, tree: u64, first: &mut FirstNames<'_>) -> bool {
+        tree == self.tree_replacements
+            && self.tree.borrow_mut().listing_step(listing, SLICE_NAMES, |name| first.offer(name))
     }
 
-    fn with_stats(&self, wish: &Wish, names: Vec<Box<str>>) -> Vec<(Box<str>, Option<Stat>)> {
+    fn with_stats(&self, wish: &NodeQuery, names: Vec<Box<str>>) -> Vec<(Box<str>, Option<Stat>)> {
         let tree = self.tree.borrow();
         let parent = wish.path.trim_end_matches('/');
         let stat = |name: &str| tree.exists(&format!("{parent}/{name}"), &wish.who, &self.settings.schemes).ok();
@@ -129,9 +130,9 @@ mod tests {
 
     #[test]
     fn the_first_names_of_many_are_kept_in_order() {
-        let wish = Wish { path: "/".into(), who: Vec::new(), after: "n0099".into(), part: "1".into() };
-        let mut first = First { wish: &wish, names: BTreeSet::new() };
-        (0..5000).rev().for_each(|number| first.take_in(&format!("n{number:04}")));
+        let wish = NodeQuery { path: "/".into(), who: Vec::new(), after: "n0099".into(), part: "1".into() };
+        let mut first = FirstNames { query: &wish, names: BTreeSet::new() };
+        (0..5000).rev().for_each(|number| first.offer(&format!("n{number:04}")));
         assert_eq!(first.names.len(), CHILDREN_MAX + 1);
         assert_eq!(first.names.first().map(|name| &**name), Some("n0100"));
         assert!(first.names.iter().all(|name| name.contains('1')));

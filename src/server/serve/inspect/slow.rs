@@ -11,12 +11,12 @@
 
 use std::time::{Duration, Instant};
 
-use codec::request::path_in_front;
+use codec::request::peek_path;
 use proto::opcode::OpCode;
 
-use crate::mailbox::messages::{Committed, Stages};
+use crate::mailbox::messages::{Committed, StageTimes};
 use crate::serve::Frontend;
-use crate::serve::connection::{Question, op_letters};
+use crate::serve::connection::{RequestContext, op_letters};
 use crate::task::clock::Now;
 
 const LINES_MAX: u32 = 5;
@@ -30,7 +30,7 @@ pub(crate) struct SlowLog {
     since: Option<Instant>,
     lines: u32,
     /// Slow requests that were not logged.
-    untold: u64,
+    suppressed: u64,
 }
 
 impl SlowLog {
@@ -40,15 +40,15 @@ impl SlowLog {
             (self.since, self.lines) = (Some(now), 0);
         }
         if self.lines == LINES_MAX {
-            self.untold += 1;
+            self.suppressed += 1;
             return None;
         }
         self.lines += 1;
-        Some(std::mem::take(&mut self.untold))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
-fn shown(path: Option<&str>) -> String {
+fn truncated(path: Option<&str>) -> String {
     path.unwrap_or_default().chars().take(PATH_MAX).collect()
 }
 
@@ -67,12 +67,12 @@ impl Frontend {
     }
 
     /// Logs a write that is about to be answered, if it was slow.
-    pub(crate) fn look_at_write(&mut self, op: Option<OpCode>, committed: &Committed, received: Instant, now: Now) {
+    pub(crate) fn log_if_slow_write(&mut self, op: Option<OpCode>, committed: &Committed, received: Instant, now: Now) {
         let Some((took_ms, untold)) = self.is_slow(received, now) else { return };
-        let Committed { txn, stages: Stages { prepared, synced, committed }, .. } = committed;
+        let Committed { txn, stages: StageTimes { prepared, synced, committed }, .. } = committed;
         tracing::warn!(
             op = op_letters(op),
-            path = ?shown(txn.op.path()),
+            path = ?truncated(txn.op.path()),
             session = %txn.session,
             took_ms,
             waited_ms = ms_between(received, *prepared),
@@ -86,11 +86,11 @@ impl Frontend {
 
     /// Logs a read that is about to be answered, if it was slow. A read can wait for earlier requests or for
     /// backpressure.
-    pub(crate) fn look_at_read(&mut self, question: Question, body: &[u8], now: Now) {
+    pub(crate) fn log_if_slow_read(&mut self, question: RequestContext, body: &[u8], now: Now) {
         let Some((took_ms, untold)) = self.is_slow(question.received, now) else { return };
-        let path = path_in_front(body).and_then(|path| str::from_utf8(path).ok());
+        let path = peek_path(body).and_then(|path| str::from_utf8(path).ok());
         let session = self.conn(question.conn).map(|conn| conn.session).unwrap_or_default();
-        tracing::warn!(op = op_letters(question.op), path = ?shown(path), %session, took_ms, untold, "slow read");
+        tracing::warn!(op = op_letters(question.op), path = ?truncated(path), %session, took_ms, untold, "slow read");
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_has_a_few_lines_and_the_next_says_what_was_left_out() {
+    fn lines_are_rate_limited_and_suppressed_ones_are_counted() {
         let (mut log, start) = (SlowLog::default(), Instant::now());
         let told = (0..10).filter(|_| log.take(start).is_some()).count();
         assert_eq!(told, 5);

@@ -17,124 +17,131 @@ use crate::mailbox::messages::{ConnId, ToReplica};
 use crate::metrics::Metrics;
 use crate::serve::Frontend;
 use crate::serve::connection::Phase;
-use crate::serve::four_letter::facts::{Facts, ReplicaFacts, ServeFacts, SurveyId};
-use crate::serve::four_letter::known::Report;
-use crate::serve::four_letter::word::Word;
+use crate::serve::four_letter::facts::{ReplicaStatus, RoleStatus, ServeStatus, StatusQueryId};
+use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::word::FourLetterCommand;
 use crate::task::clock::Now;
 
 /// How long a query waits for an unresponsive core. A core should never need even 1% of this.
-pub const SURVEY_MAX: Duration = Duration::from_secs(1);
+pub const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The status queries in progress on this core.
 #[derive(Debug, Default)]
-pub(crate) struct Surveys {
+pub(crate) struct StatusQueries {
     last: u32,
-    open: Vec<Survey>,
+    open: Vec<StatusQuery>,
 }
 
 /// A status query and the parts collected so far.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct StatusQuery {
     number: u32,
-    asker: Asker,
-    pub(crate) word: Word,
+    requester: Requester,
+    pub(crate) command: FourLetterCommand,
     missing: usize,
     began: Now,
     /// The merged metrics of all roles.
     pub(crate) metrics: Metrics,
     /// The status of each serving core that has responded.
-    pub(crate) serve: Vec<ServeFacts>,
+    pub(crate) serve: Vec<ServeStatus>,
     /// The replica's status.
-    pub(crate) replica: ReplicaFacts,
+    pub(crate) replica: ReplicaStatus,
 }
 
 /// The origin of a query.
 #[derive(Debug)]
-enum Asker {
+enum Requester {
     /// A connection, which gets the command's text output.
     Client(ConnId),
     /// Another thread, which formats the result itself.
-    Thread(oneshot::Sender<Report>),
+    Thread(oneshot::Sender<StatusReport>),
 }
 
 impl Frontend {
     /// Starts a query for a connection's four-letter command. The reply is sent when it completes.
-    pub(crate) fn survey_for(&mut self, id: ConnId, word: Word, now: Now) {
+    pub(crate) fn query_status_for_client(&mut self, id: ConnId, word: FourLetterCommand, now: Now) {
         if let Some(conn) = self.conn(id) {
             conn.phase = Phase::Closing;
         }
-        self.begin_survey(Asker::Client(id), word, now);
+        self.begin_status_query(Requester::Client(id), word, now);
     }
 
     /// Starts a query for another thread.
-    pub fn survey_for_thread(&mut self, word: Word, answer: oneshot::Sender<Report>, now: Now) {
-        self.begin_survey(Asker::Thread(answer), word, now);
+    pub fn query_status_for_thread(
+        &mut self,
+        word: FourLetterCommand,
+        answer: oneshot::Sender<StatusReport>,
+        now: Now,
+    ) {
+        self.begin_status_query(Requester::Thread(answer), word, now);
     }
 
-    fn begin_survey(&mut self, asker: Asker, word: Word, now: Now) {
-        self.surveys.last = self.surveys.last.wrapping_add(1);
-        let number = self.surveys.last;
-        self.surveys.open.push(Survey {
+    fn begin_status_query(&mut self, asker: Requester, word: FourLetterCommand, now: Now) {
+        self.status_queries.last = self.status_queries.last.wrapping_add(1);
+        let number = self.status_queries.last;
+        self.status_queries.open.push(StatusQuery {
             number,
-            asker,
-            word,
+            requester: asker,
+            command: word,
             missing: self.serve_cores + 1,
             began: now,
-            metrics: self.shared.copies(),
+            metrics: self.shared.admin_metrics(),
             serve: Vec::new(),
-            replica: ReplicaFacts::default(),
+            replica: ReplicaStatus::default(),
         });
-        self.to_replica.post(ToReplica::Ask(SurveyId { core: self.core, number }, word));
-        self.survey_work.ring();
+        self.to_replica.post(ToReplica::Ask(StatusQueryId { core: self.core, number }, word));
+        self.survey_work.notify();
     }
 
     /// Sends this core's part of a query to the replica.
-    pub(crate) fn gather(&mut self, survey: SurveyId, word: Word) {
-        let facts = ServeFacts {
+    pub(crate) fn send_core_status(&mut self, survey: StatusQueryId, word: FourLetterCommand) {
+        let facts = ServeStatus {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),
             connections: self.connections,
             in_process: self.waiting.get().requests,
             held_bytes: self.held_here(),
-            not_read: self.lines.count(),
+            not_read: self.paused.count(),
             drop_probability: self.handshakes.drop_probability(),
             watch_count: self.watches.len(),
             watches: self.watches.totals(),
-            ..ServeFacts::default()
+            ..ServeStatus::default()
         };
         let facts = match word {
-            Word::Page => ServeFacts { seen: self.heavy.take(), ..facts },
-            Word::Cons | Word::Stat => ServeFacts { conns: self.connections(), ..facts },
-            Word::Dump => ServeFacts { timeouts: self.timeouts(), ..facts },
-            Word::Wchc => ServeFacts { by_session: self.watched_by_session(), ..facts },
+            FourLetterCommand::Page => ServeStatus { seen: self.sampler.take(), ..facts },
+            FourLetterCommand::Cons | FourLetterCommand::Stat => ServeStatus { conns: self.connections(), ..facts },
+            FourLetterCommand::Dump => ServeStatus { timeouts: self.timeouts(), ..facts },
+            FourLetterCommand::Wchc => ServeStatus { by_session: self.watched_by_session(), ..facts },
             // The totals of several cores cannot simply be added, because they may watch the same paths.
-            Word::Wchs if self.serve_cores == 1 => facts,
-            Word::Wchp | Word::Wchs => ServeFacts { by_path: self.watched_by_path(), ..facts },
+            FourLetterCommand::Wchs if self.serve_cores == 1 => facts,
+            FourLetterCommand::Wchp | FourLetterCommand::Wchs => {
+                ServeStatus { by_path: self.watched_by_path(), ..facts }
+            }
             _ => facts,
         };
         match word {
-            Word::Crst => {
+            FourLetterCommand::Crst => {
                 self.slots.iter_mut().filter_map(|slot| slot.conn.as_mut()).for_each(|conn| conn.stats.reset());
             }
-            Word::Srst => self.metrics.reset(),
+            FourLetterCommand::Srst => self.metrics.reset(),
             _ => {}
         }
-        self.to_replica.post(ToReplica::Facts(survey, Box::new(Facts::Serve(facts))));
+        self.to_replica.post(ToReplica::Facts(survey, Box::new(RoleStatus::Serve(facts))));
     }
 
     /// Handles a part that has arrived.
-    pub(crate) fn gathered(&mut self, id: SurveyId, facts: Facts, now: Now) {
-        let open = &mut self.surveys.open;
+    pub(crate) fn on_status_part(&mut self, id: StatusQueryId, facts: RoleStatus, now: Now) {
+        let open = &mut self.status_queries.open;
         // Ignore a part that arrives after the query timed out.
         let Some(at) = open.iter().position(|survey| survey.number == id.number) else { return };
         let survey = &mut open[at];
         survey.missing -= 1;
         let metrics = match facts {
-            Facts::Serve(mut facts) => {
+            RoleStatus::Serve(mut facts) => {
                 let metrics = facts.metrics.take();
                 survey.serve.push(facts);
                 metrics
             }
-            Facts::Replica(mut facts) => {
+            RoleStatus::Replica(mut facts) => {
                 let metrics = facts.metrics.take();
                 survey.replica = facts;
                 metrics
@@ -143,34 +150,34 @@ impl Frontend {
         // Most commands need no metrics, and merging even empty ones is slow.
         metrics.iter().for_each(|metrics| survey.metrics.merge(metrics));
         if survey.missing == 0 {
-            let survey = self.surveys.open.swap_remove(at);
-            self.end_survey(survey, now);
+            let survey = self.status_queries.open.swap_remove(at);
+            self.end_status_query(survey, now);
         }
     }
 
-    fn end_survey(&mut self, mut survey: Survey, now: Now) {
-        if let Asker::Client(id) = survey.asker {
-            let text = self.survey_text(&survey, now);
-            return self.answer_word(id, &text);
+    fn end_status_query(&mut self, mut survey: StatusQuery, now: Now) {
+        if let Requester::Client(id) = survey.requester {
+            let text = self.status_query_output(&survey, now);
+            return self.send_command_output(id, &text);
         }
         let report = self.report(&mut survey, now);
-        if let Asker::Thread(answer) = survey.asker {
+        if let Requester::Thread(answer) = survey.requester {
             // The caller may have given up.
             drop(answer.send(report));
         }
     }
 
     /// Completes timed-out queries with the parts that have arrived. Returns false if no query remains.
-    pub fn expire_surveys(&mut self, now: Now) -> bool {
-        let (due, open): (Vec<Survey>, Vec<Survey>) = std::mem::take(&mut self.surveys.open)
+    pub fn expire_status_queries(&mut self, now: Now) -> bool {
+        let (due, open): (Vec<StatusQuery>, Vec<StatusQuery>) = std::mem::take(&mut self.status_queries.open)
             .into_iter()
-            .partition(|survey| now.instant.saturating_duration_since(survey.began.instant) >= SURVEY_MAX);
-        self.surveys.open = open;
+            .partition(|survey| now.instant.saturating_duration_since(survey.began.instant) >= STATUS_QUERY_TIMEOUT);
+        self.status_queries.open = open;
         for survey in due {
-            tracing::warn!(word = ?survey.word, missing = survey.missing, "status query timed out: the result lacks the data of some cores");
-            self.end_survey(survey, now);
+            tracing::warn!(word = ?survey.command, missing = survey.missing, "status query timed out: the result lacks the data of some cores");
+            self.end_status_query(survey, now);
         }
-        !self.surveys.open.is_empty()
+        !self.status_queries.open.is_empty()
     }
 
     fn timeouts(&self) -> Vec<(std::net::SocketAddr, SessionId, i32)> {
@@ -201,7 +208,7 @@ impl Frontend {
 
 impl Frontend {
     /// Returns whether any query is in progress.
-    pub(crate) fn has_surveys(&self) -> bool {
-        !self.surveys.open.is_empty()
+    pub(crate) fn has_status_queries(&self) -> bool {
+        !self.status_queries.open.is_empty()
     }
 }

@@ -16,14 +16,14 @@ use proto::opcode::OpCode;
 
 use crate::mailbox::messages::ConnId;
 use crate::metrics::Counter;
-use crate::serve::{Frontend, Next};
+use crate::serve::{Frontend, ReaderAction};
 use crate::task::clock::Now;
 
 /// Why reading from a connection is paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cause {
+pub enum PauseCause {
     /// The connection's own backlog of unanswered requests or unsent replies. It is woken when that shrinks.
-    Itself,
+    OwnBacklog,
     /// Too many outstanding requests: `globalOutstandingLimit` and related limits.
     Limit,
     /// The log is behind, or the mailbox to the replica is full. Only writes wait for this.
@@ -33,31 +33,31 @@ pub enum Cause {
 }
 
 /// A position in a wait queue. The lowest has waited longest.
-pub type Place = u64;
+pub type WaitPosition = u64;
 
 /// A core's wait queues, one per cause.
 #[derive(Debug, Default)]
-pub struct Lines {
-    of: [BTreeMap<Place, ConnId>; 4],
-    last: Place,
+pub struct WaitQueues {
+    by_cause: [BTreeMap<WaitPosition, ConnId>; 4],
+    last: WaitPosition,
 }
 
-impl Lines {
-    fn first(&self, cause: Cause) -> Option<(Place, ConnId)> {
-        self.of[cause as usize].first_key_value().map(|(place, id)| (*place, *id))
+impl WaitQueues {
+    fn first(&self, cause: PauseCause) -> Option<(WaitPosition, ConnId)> {
+        self.by_cause[cause as usize].first_key_value().map(|(place, id)| (*place, *id))
     }
 
     /// Returns the number of paused connections.
     pub fn count(&self) -> usize {
-        self.of.iter().map(BTreeMap::len).sum()
+        self.by_cause.iter().map(BTreeMap::len).sum()
     }
 }
 
 /// A connection's backpressure state during one call of `on_bytes`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Turn {
+pub struct ReadPass {
     /// The queue position that the connection had when it was woken.
-    pub place: Option<Place>,
+    pub place: Option<WaitPosition>,
     /// At least one frame was handled.
     pub is_served: bool,
     /// The connection reached the front of the write queue, so its remaining requests may follow.
@@ -67,61 +67,61 @@ pub struct Turn {
     pub is_called: bool,
 }
 
-impl Turn {
+impl ReadPass {
     /// Records that a frame was handled. If the connection has to wait again, it starts at the back of the queue.
-    pub fn serve(&mut self) {
+    pub fn on_frame_handled(&mut self) {
         (self.place, self.is_served) = (None, true);
     }
 }
 
 impl Frontend {
     /// Removes a resuming connection from its wait queue.
-    pub(crate) fn leave_line(&mut self, id: ConnId) -> Turn {
-        let Some(conn) = self.conn(id) else { return Turn::default() };
+    pub(crate) fn leave_wait_queue(&mut self, id: ConnId) -> ReadPass {
+        let Some(conn) = self.conn(id) else { return ReadPass::default() };
         let place = conn.place.take();
         let is_called = std::mem::take(&mut conn.is_called);
         if let Some((cause, place)) = place {
-            self.lines.of[cause as usize].remove(&place);
+            self.paused.by_cause[cause as usize].remove(&place);
         }
-        Turn { place: place.map(|(_, place)| place), is_called, ..Turn::default() }
+        ReadPass { place: place.map(|(_, place)| place), is_called, ..ReadPass::default() }
     }
 
     /// Pauses a connection for `cause`. Its task is woken when it may be able to continue.
-    pub(crate) fn hold(&mut self, id: ConnId, cause: Cause, turn: Turn, now: Now) -> Next {
+    pub(crate) fn pause(&mut self, id: ConnId, cause: PauseCause, turn: ReadPass, now: Now) -> ReaderAction {
         let place = turn.place.unwrap_or_else(|| {
-            self.lines.last += 1;
-            self.lines.last
+            self.paused.last += 1;
+            self.paused.last
         });
-        self.lines.of[cause as usize].insert(place, id);
-        if cause != Cause::Itself {
+        self.paused.by_cause[cause as usize].insert(place, id);
+        if cause != PauseCause::OwnBacklog {
             self.metrics.count(Counter::ThrottleWait, 1);
         }
         if let Some(conn) = self.conn(id) {
             conn.place = Some((cause, place));
-            if cause != Cause::Itself {
+            if cause != PauseCause::OwnBacklog {
                 conn.held_since.get_or_insert(now.instant);
             }
         }
-        Next::Wait
+        ReaderAction::Wait
     }
 
     /// Returns whether another connection is ahead of this one in the queue for `cause`.
-    pub(crate) fn has_to_queue(&self, cause: Cause, turn: Turn) -> bool {
-        let first = self.lines.first(cause).map(|(place, _)| place);
+    pub(crate) fn has_to_queue(&self, cause: PauseCause, turn: ReadPass) -> bool {
+        let first = self.paused.first(cause).map(|(place, _)| place);
         first.is_some_and(|first| turn.place.is_none_or(|place| first < place))
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
-    pub(crate) fn waits_for_log(&self, inbox: &ReceiveBuffer, turn: &mut Turn) -> bool {
-        let is_held_up = self.is_held_up();
-        if !is_held_up && self.lines.of[Cause::Log as usize].is_empty() {
+    pub(crate) fn waits_for_log(&self, inbox: &ReceiveBuffer, turn: &mut ReadPass) -> bool {
+        let is_held_up = self.are_writes_paused();
+        if !is_held_up && self.paused.by_cause[PauseCause::Log as usize].is_empty() {
             return false;
         }
         let next = inbox.upcoming(self.settings.frame_len_max_bytes).next();
         let op = next.and_then(|frame| frame.get(4..8)?.try_into().ok()).map(i32::from_be_bytes);
         match op.and_then(OpCode::from_wire) {
             Some(op) if op.is_write() => {
-                turn.may_write |= !self.has_to_queue(Cause::Log, *turn);
+                turn.may_write |= !self.has_to_queue(PauseCause::Log, *turn);
                 let is_called = std::mem::take(&mut turn.is_called);
                 !is_called && (is_held_up || !turn.may_write)
             }
@@ -132,38 +132,38 @@ impl Frontend {
 
     /// Wakes the connections that may continue. From the log and memory queues it wakes only one; the end of that
     /// connection's turn wakes the next.
-    pub(crate) fn release_held_back(&mut self) {
-        if self.lines.count() == 0 {
+    pub(crate) fn resume_paused(&mut self) {
+        if self.paused.count() == 0 {
             return;
         }
         if !self.is_over_limit() && !self.is_pipeline_full() {
-            for id in std::mem::take(&mut self.lines.of[Cause::Limit as usize]).into_values() {
+            for id in std::mem::take(&mut self.paused.by_cause[PauseCause::Limit as usize]).into_values() {
                 if let Some(conn) = self.conn(id) {
-                    conn.resume.ring();
+                    conn.resume.notify();
                 }
             }
         }
-        if !self.is_held_up() {
-            self.wake_first(Cause::Log);
+        if !self.are_writes_paused() {
+            self.wake_first(PauseCause::Log);
         }
         if !self.is_memory_short() {
-            self.wake_first(Cause::Memory);
+            self.wake_first(PauseCause::Memory);
         }
     }
 
-    fn wake_first(&mut self, cause: Cause) {
-        if let Some((_, id)) = self.lines.first(cause)
+    fn wake_first(&mut self, cause: PauseCause) {
+        if let Some((_, id)) = self.paused.first(cause)
             && let Some(conn) = self.conn(id)
         {
-            conn.is_called = cause == Cause::Log;
-            conn.resume.ring();
+            conn.is_called = cause == PauseCause::Log;
+            conn.resume.notify();
         }
     }
 
     /// Touches the sessions of paused connections, whose pings are not being read. A connection paused by its own
     /// backlog is touched only while it reads its replies, because a client that reads nothing may be dead.
-    pub(crate) fn touch_held_back(&mut self, now: Now) {
-        let held: Vec<(usize, ConnId)> = (self.lines.of.iter().enumerate())
+    pub(crate) fn touch_paused_sessions(&mut self, now: Now) {
+        let held: Vec<(usize, ConnId)> = (self.paused.by_cause.iter().enumerate())
             .flat_map(|(cause, line)| line.values().map(move |id| (cause, *id)))
             .collect();
         for (cause, id) in held {
@@ -171,7 +171,7 @@ impl Frontend {
             let unread = conn.link.pending_bytes();
             let before = std::mem::replace(&mut conn.unread_bytes, unread);
             let takes = unread == 0 || unread < before;
-            if takes || cause != Cause::Itself as usize {
+            if takes || cause != PauseCause::OwnBacklog as usize {
                 self.touch(id, now);
             }
         }

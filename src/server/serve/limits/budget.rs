@@ -15,56 +15,63 @@ use std::time::{Duration, Instant};
 
 use net::buffer::{BLOCK_BYTES, ReceiveBuffer};
 
-use super::backpressure::{Cause, Turn};
+use super::backpressure::{PauseCause, ReadPass};
 use crate::mailbox::messages::ConnId;
 use crate::metrics::Counter;
 use crate::serve::connection::{Conn, Progress};
 use crate::serve::queue::Wait;
-use crate::serve::{Frontend, Next};
+use crate::serve::{Frontend, ReaderAction};
 use crate::task::clock::Now;
 
 /// The memory that a connection may always use: enough for requests and replies of ordinary size.
 const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;
 
 /// Memory is short when usage exceeds this many of the limit's [`PARTS`].
-const SHORT_PARTS: usize = 6;
+const PRESSURE_PARTS: usize = 6;
 const PARTS: usize = 8;
 
 /// A core publishes its total when it has changed by 1/N of the core's share of the limit.
-const STEPS: usize = 64;
+const PUBLISH_STEPS: usize = 64;
 
 /// How long a client that uses much memory may make no progress while memory is short.
-const STANDSTILL_MAX: Duration = Duration::from_secs(2);
+const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// Interval between checks of paused and stalled connections.
-pub const LOOK_PAUSE: Duration = Duration::from_millis(100);
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Freed memory is returned to the OS once at least this much has been unused for `RELEASE_DELAY`. The allocator does
 /// so by itself only while it is busy.
-const GIVE_BACK_BYTES: usize = 16 << 20;
-const CALM: Duration = Duration::from_secs(3);
+const RELEASE_MIN_BYTES: usize = 16 << 20;
+const RELEASE_DELAY: Duration = Duration::from_secs(3);
 
 /// This core's view of the memory budget.
 #[derive(Debug)]
-pub struct Budget {
+pub struct MemoryBudget {
     limit_bytes: usize,
     /// The memory used by this core's connections.
     held_bytes: usize,
     /// The value of `held_bytes` that was last published to the other cores.
-    told_bytes: usize,
+    published_bytes: usize,
     /// Peak usage since memory was last returned to the OS.
-    most_bytes: usize,
+    peak_bytes: usize,
     /// Since when usage has been well below the peak.
-    calm_since: Option<Instant>,
+    below_peak_since: Option<Instant>,
     /// This core's share. If every core stays within its share, the limit holds.
-    part_bytes: usize,
+    share_bytes: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     /// Creates an empty budget for a limit that `serve_cores` cores share.
-    pub fn new(limit_bytes: usize, serve_cores: usize) -> Budget {
+    pub fn new(limit_bytes: usize, serve_cores: usize) -> MemoryBudget {
         let part_bytes = limit_bytes / serve_cores;
-        Budget { limit_bytes, held_bytes: 0, told_bytes: 0, most_bytes: 0, calm_since: None, part_bytes }
+        MemoryBudget {
+            limit_bytes,
+            held_bytes: 0,
+            published_bytes: 0,
+            peak_bytes: 0,
+            below_peak_since: None,
+            share_bytes: part_bytes,
+        }
     }
 }
 
@@ -90,7 +97,7 @@ impl Conn {
 
 impl Frontend {
     /// Recomputes a connection's memory usage.
-    pub(crate) fn weigh(&mut self, id: ConnId) {
+    pub(crate) fn update_memory_usage(&mut self, id: ConnId) {
         let Some(conn) = self.conn(id) else { return };
         let weight = conn.weight();
         let before = std::mem::replace(&mut conn.weight, weight);
@@ -101,32 +108,32 @@ impl Frontend {
     pub(crate) fn change_held(&mut self, before: usize, after: usize) {
         let budget = &mut self.budget;
         budget.held_bytes = budget.held_bytes - before + after;
-        budget.most_bytes = budget.most_bytes.max(budget.held_bytes);
-        if budget.held_bytes.abs_diff(budget.told_bytes) >= budget.part_bytes / STEPS {
-            self.shared.change_held(budget.told_bytes, budget.held_bytes);
-            budget.told_bytes = budget.held_bytes;
+        budget.peak_bytes = budget.peak_bytes.max(budget.held_bytes);
+        if budget.held_bytes.abs_diff(budget.published_bytes) >= budget.share_bytes / PUBLISH_STEPS {
+            self.shared.change_held(budget.published_bytes, budget.held_bytes);
+            budget.published_bytes = budget.held_bytes;
         }
     }
 
     /// Returns whether usage has been well below its peak for a while, so that free memory should be returned to the
     /// OS.
-    pub fn has_memory_to_give_back(&mut self, now: Now) -> bool {
+    pub fn should_release_memory(&mut self, now: Now) -> bool {
         let budget = &mut self.budget;
-        if budget.held_bytes + GIVE_BACK_BYTES > budget.most_bytes {
-            budget.calm_since = None;
+        if budget.held_bytes + RELEASE_MIN_BYTES > budget.peak_bytes {
+            budget.below_peak_since = None;
             return false;
         }
-        let since = *budget.calm_since.get_or_insert(now.instant);
-        let is_calm = now.instant.saturating_duration_since(since) >= CALM;
+        let since = *budget.below_peak_since.get_or_insert(now.instant);
+        let is_calm = now.instant.saturating_duration_since(since) >= RELEASE_DELAY;
         if is_calm {
-            budget.most_bytes = budget.held_bytes;
+            budget.peak_bytes = budget.held_bytes;
         }
         is_calm
     }
 
     /// Returns the memory used by all of the server's connections, as far as this core knows.
     fn held_by_all(&self) -> usize {
-        (self.shared.held_bytes() + self.budget.held_bytes).saturating_sub(self.budget.told_bytes)
+        (self.shared.held_bytes() + self.budget.held_bytes).saturating_sub(self.budget.published_bytes)
     }
 
     /// Returns the memory used by this core's connections.
@@ -141,7 +148,7 @@ impl Frontend {
 
     /// Returns whether memory is short, so that large consumers must not grow.
     pub(crate) fn is_memory_short(&self) -> bool {
-        self.held_by_all() > self.budget.limit_bytes / PARTS * SHORT_PARTS
+        self.held_by_all() > self.budget.limit_bytes / PARTS * PRESSURE_PARTS
     }
 
     /// Returns whether a connection uses too much memory to be read now. A partly received frame is excluded, because
@@ -151,45 +158,45 @@ impl Frontend {
     }
 
     /// Called when all complete frames are handled. Continues receiving if there is memory for the next frame.
-    pub(crate) fn receive_more(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn, now: Now) -> Next {
+    pub(crate) fn receive_more(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: ReadPass, now: Now) -> ReaderAction {
         let (claimed, arrived) = (inbox.claimed_bytes(), inbox.bytes().len());
-        let Some(conn) = self.conn(id) else { return Next::Close };
+        let Some(conn) = self.conn(id) else { return ReaderAction::Close };
         conn.held_since = None;
         if claimed | conn.received_bytes | conn.weight | conn.queue.backlog().held_bytes == 0 {
-            return Next::Receive;
+            return ReaderAction::Receive;
         }
         let is_admitted = !turn.is_served && claimed <= conn.received_bytes;
         (conn.received_bytes, conn.arrived_bytes) = (arrived, arrived);
         let is_large = claimed > BLOCK_BYTES && !is_admitted;
-        if is_large && (self.is_memory_short() || self.has_to_queue(Cause::Memory, turn)) {
-            self.weigh(id);
-            return self.hold(id, Cause::Memory, turn, now);
+        if is_large && (self.is_memory_short() || self.has_to_queue(PauseCause::Memory, turn)) {
+            self.update_memory_usage(id);
+            return self.pause(id, PauseCause::Memory, turn, now);
         }
         if let Some(conn) = self.conn(id) {
             conn.received_bytes = claimed;
         }
-        self.weigh(id);
-        Next::Receive
+        self.update_memory_usage(id);
+        ReaderAction::Receive
     }
 
     /// Accounts for the bytes that remain in the receive buffer of a paused connection.
-    pub(crate) fn keep_received(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: Turn) {
+    pub(crate) fn keep_received(&mut self, id: ConnId, inbox: &ReceiveBuffer, turn: ReadPass) {
         let arrived = inbox.bytes().len();
         let Some(conn) = self.conn(id) else { return };
         conn.received_bytes = if turn.is_served { arrived } else { conn.received_bytes.max(arrived) };
-        self.weigh(id);
+        self.update_memory_usage(id);
     }
 
     /// Enforces the limit at the end of a turn, so that one client's load cannot cause an outage for all.
-    pub(crate) fn keep_to_budget(&mut self) {
-        if self.budget.held_bytes > self.budget.part_bytes && self.held_by_all() > self.budget.limit_bytes {
-            self.let_heaviest_go();
+    pub(crate) fn enforce_memory_limit(&mut self) {
+        if self.budget.held_bytes > self.budget.share_bytes && self.held_by_all() > self.budget.limit_bytes {
+            self.evict_largest();
         }
     }
 
     /// Closes the largest consumers until usage falls to the pressure threshold. First recomputes usage exactly,
     /// counting each shared value only once.
-    fn let_heaviest_go(&mut self) {
+    fn evict_largest(&mut self) {
         let mut seen = HashSet::new();
         let mut weights = Vec::new();
         for conn in self.slots.iter_mut().filter_map(|place| place.conn.as_mut()) {
@@ -203,14 +210,14 @@ impl Frontend {
         }
         weights.sort_unstable_by_key(|(weight, _)| std::cmp::Reverse(*weight));
         for (_, id) in weights {
-            if self.held_by_all() <= self.budget.limit_bytes / PARTS * SHORT_PARTS {
+            if self.held_by_all() <= self.budget.limit_bytes / PARTS * PRESSURE_PARTS {
                 return;
             }
-            self.let_go(id, "it uses the most memory");
+            self.evict(id, "it uses the most memory");
         }
     }
 
-    fn let_go(&mut self, id: ConnId, why: &'static str) {
+    fn evict(&mut self, id: ConnId, why: &'static str) {
         let limit_mib = self.budget.limit_bytes >> 20;
         let Some(conn) = self.conn(id) else { return };
         tracing::warn!(
@@ -220,17 +227,17 @@ impl Frontend {
         );
         conn.link.abandon();
         self.close(id);
-        self.weigh(id);
+        self.update_memory_usage(id);
         self.metrics.count(Counter::ConnectionsLetGo, 1);
     }
 
     /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections that use much
     /// of it.
-    pub fn look_after(&mut self, now: Now) {
-        self.touch_held_back(now);
+    pub fn check_connections(&mut self, now: Now) {
+        self.touch_paused_sessions(now);
         // Account for the bytes that flush tasks have sent meanwhile.
         for id in std::mem::take(&mut self.sending) {
-            self.weigh(id);
+            self.update_memory_usage(id);
             if self.conn(id).is_some_and(|conn| conn.link.pending_bytes() > 0) {
                 self.sending.push(id);
             }
@@ -241,11 +248,12 @@ impl Frontend {
         let mut still = Vec::new();
         for conn in self.slots.iter_mut().filter_map(|place| place.conn.as_mut()) {
             let progress = conn.progress();
-            let waits_for_us = matches!(conn.place, Some((Cause::Limit | Cause::Log | Cause::Memory, _)));
+            let waits_for_us =
+                matches!(conn.place, Some((PauseCause::Limit | PauseCause::Log | PauseCause::Memory, _)));
             let is_heavy = progress.unread_bytes > LIGHT_BYTES || (conn.received_bytes > BLOCK_BYTES && !waits_for_us);
             match conn.standstill {
                 Some((since, seen)) if is_heavy && seen == progress => {
-                    if now.instant.saturating_duration_since(since) >= STANDSTILL_MAX {
+                    if now.instant.saturating_duration_since(since) >= STALL_MAX {
                         still.push(conn.id);
                     }
                 }
@@ -253,7 +261,7 @@ impl Frontend {
             }
         }
         for id in still {
-            self.let_go(id, "it has stalled in the middle of a request or reply");
+            self.evict(id, "it has stalled in the middle of a request or reply");
         }
     }
 }

@@ -18,14 +18,14 @@ use tree::prep_eager::eager_check;
 
 use crate::mailbox::messages::ConnId;
 use crate::metrics::{Counter, Latency, Summary};
-use crate::serve::connection::Question;
+use crate::serve::connection::RequestContext;
 use crate::serve::queue::Wait;
-use crate::serve::{Frontend, Next};
+use crate::serve::{Frontend, ReaderAction};
 use crate::task::clock::Now;
 
 /// The kind of session that a handshake requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum HandshakeKind {
     /// A new global session.
     Global,
     /// A new local session, known only to this server.
@@ -54,13 +54,13 @@ impl HandshakeBucket {
 
     /// Takes the tokens for a handshake. If it must be rejected, returns `Err` with the token deficit. `dice` is a
     /// random number in 0..1.
-    pub fn take(&mut self, wish: Wish, now: Millis, dice: f64) -> Result<(), u32> {
+    pub fn take(&mut self, wish: HandshakeKind, now: Millis, dice: f64) -> Result<(), u32> {
         let Some(size) = self.settings.tokens else { return Ok(()) };
         let cost = match wish {
             _ if !self.settings.weight_enabled => 1,
-            Wish::Global => self.settings.global_session_weight,
-            Wish::Local => self.settings.local_session_weight,
-            Wish::Renewal => self.settings.renew_session_weight,
+            HandshakeKind::Global => self.settings.global_session_weight,
+            HandshakeKind::Local => self.settings.local_session_weight,
+            HandshakeKind::Renewal => self.settings.renew_session_weight,
         };
         self.refill(size, now);
         self.adjust(size, now);
@@ -105,19 +105,19 @@ impl Frontend {
     /// Returns whether a handshake is rejected. The connection is then closed without a reply.
     pub(crate) fn throttle_handshake(&mut self, is_renewal: bool, now: Now) -> bool {
         if self.handshakes.settings.tokens.is_none() {
-            self.metrics.note(Summary::ConnectionTokenDeficit, 0);
+            self.metrics.record(Summary::ConnectionTokenDeficit, 0);
             return false;
         }
         let dice = random::bits() as f64 / u64::MAX as f64;
         let membership = self.settings.config.membership.as_ref();
         let makes_local = membership.is_some_and(|ensemble| ensemble.local_sessions != LocalSessions::Never);
         let wish = match (is_renewal, makes_local) {
-            (true, _) => Wish::Renewal,
-            (false, true) => Wish::Local,
-            (false, false) => Wish::Global,
+            (true, _) => HandshakeKind::Renewal,
+            (false, true) => HandshakeKind::Local,
+            (false, false) => HandshakeKind::Global,
         };
         let lacking = self.handshakes.take(wish, now.monotonic, dice).err();
-        self.metrics.note(Summary::ConnectionTokenDeficit, lacking.map_or(0, u64::from));
+        self.metrics.record(Summary::ConnectionTokenDeficit, lacking.map_or(0, u64::from));
         self.metrics.count(Counter::ConnectionRejected, u64::from(lacking.is_some()));
         lacking.is_some()
     }
@@ -134,7 +134,7 @@ impl Frontend {
     }
 
     /// Checks a request that had to wait before it was read. Returns `Some` if it must not be executed.
-    pub(crate) fn throttle_request(&mut self, question: Question, now: Now) -> Option<Option<Next>> {
+    pub(crate) fn throttle_request(&mut self, question: RequestContext, now: Now) -> Option<Option<ReaderAction>> {
         let throttle = &self.settings.config.local.request_throttle;
         let waited = now.instant.saturating_duration_since(question.received);
         let is_exempt = matches!(question.op, None | Some(OpCode::Ping | OpCode::CloseSession));
@@ -145,7 +145,7 @@ impl Frontend {
         if drops_stale && waited > Duration::from_millis(timeout_ms.unsigned_abs().into()) {
             self.metrics.count(Counter::StaleRequests, 1);
             self.metrics.count(Counter::StaleRequestsDropped, 1);
-            return Some(Some(Next::Close));
+            return Some(Some(ReaderAction::Close));
         }
         if !is_exempt && longest.is_some_and(|longest| waited > longest) {
             self.metrics.count(Counter::ThrottledOps, 1);
@@ -178,7 +178,7 @@ impl Frontend {
 
     /// Implements `enableEagerACLCheck`: checks a write against this core's applied tree before it enters the pipeline.
     /// Returns the error code if it is rejected.
-    pub(crate) fn eager_refusal(&mut self, question: Question, op: OpCode, body: &[u8]) -> Option<Code> {
+    pub(crate) fn eager_refusal(&mut self, question: RequestContext, op: OpCode, body: &[u8]) -> Option<Code> {
         let is_checked =
             matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
         if !self.settings.auth.eager_acl_check || !is_checked {
@@ -216,19 +216,19 @@ mod tests {
     fn an_empty_bucket_refuses_until_it_has_refilled() {
         let mut bucket = HandshakeBucket::new(settings(), Millis::new(0));
         for _ in 0..4 {
-            assert_eq!(bucket.take(Wish::Global, Millis::new(1), 0.5), Ok(()));
+            assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.5), Ok(()));
         }
-        assert_eq!(bucket.take(Wish::Global, Millis::new(2), 0.5), Err(1));
-        assert_eq!(bucket.take(Wish::Global, Millis::new(25), 0.5), Ok(()));
+        assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(2), 0.5), Err(1));
+        assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(25), 0.5), Ok(()));
     }
 
     #[test]
-    fn weights_make_new_sessions_dearer_than_renewed_ones() {
+    fn weights_make_new_sessions_cost_more_than_renewals() {
         let mut bucket =
             HandshakeBucket::new(ConnectionThrottle { weight_enabled: true, ..settings() }, Millis::new(0));
-        assert_eq!(bucket.take(Wish::Global, Millis::new(1), 0.5), Ok(()));
-        assert_eq!(bucket.take(Wish::Renewal, Millis::new(1), 0.5), Err(1));
-        assert_eq!(bucket.take(Wish::Local, Millis::new(1), 0.5), Ok(()));
+        assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.5), Ok(()));
+        assert_eq!(bucket.take(HandshakeKind::Renewal, Millis::new(1), 0.5), Err(1));
+        assert_eq!(bucket.take(HandshakeKind::Local, Millis::new(1), 0.5), Ok(()));
     }
 
     #[test]
@@ -236,21 +236,21 @@ mod tests {
         let with_freeze = ConnectionThrottle { freeze_time_ms: Some(5), ..settings() };
         let mut bucket = HandshakeBucket::new(with_freeze, Millis::new(0));
         for _ in 0..4 {
-            assert_eq!(bucket.take(Wish::Global, Millis::new(1), 0.9), Ok(()));
+            assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.9), Ok(()));
         }
-        assert!(bucket.take(Wish::Global, Millis::new(7), 0.9).is_err());
+        assert!(bucket.take(HandshakeKind::Global, Millis::new(7), 0.9).is_err());
         assert!((bucket.drop_probability() - 0.5).abs() < 1e-9);
         assert!(
-            bucket.take(Wish::Global, Millis::new(12), 0.4).is_err(),
+            bucket.take(HandshakeKind::Global, Millis::new(12), 0.4).is_err(),
             "the random number is below the drop probability"
         );
-        assert!(bucket.take(Wish::Global, Millis::new(200), 0.9).is_ok());
+        assert!(bucket.take(HandshakeKind::Global, Millis::new(200), 0.9).is_ok());
         assert!((bucket.drop_probability() - 0.25).abs() < 1e-9, "full again: the probability falls");
     }
 
     #[test]
     fn without_tokens_configured_nothing_is_refused() {
         let mut bucket = HandshakeBucket::new(ConnectionThrottle { tokens: None, ..settings() }, Millis::new(0));
-        assert!((0..1000).all(|at| bucket.take(Wish::Global, Millis::new(at), 0.0).is_ok()));
+        assert!((0..1000).all(|at| bucket.take(HandshakeKind::Global, Millis::new(at), 0.0).is_ok()));
     }
 }

@@ -18,10 +18,10 @@ use tree::code::Code;
 use tree::watch::Watch;
 
 use super::pending::PendingListing;
-use super::pieces::{Pieces, Sink as _};
+use super::pieces::{ChunkedReply, Sink as _};
 use crate::mailbox::messages::ConnId;
 use crate::serve::Frontend;
-use crate::serve::connection::Question;
+use crate::serve::connection::RequestContext;
 use crate::serve::queue::Wait;
 use crate::task::clock::Now;
 
@@ -34,7 +34,13 @@ const SLICE_NAMES: usize = 512;
 impl Frontend {
     /// Starts a listing if the node has enough children. Returns false if the request should be answered immediately
     /// instead.
-    pub(crate) fn begin_listing(&mut self, question: Question, op: OpCode, body: &[u8], who: &[Identity]) -> bool {
+    pub(crate) fn begin_listing(
+        &mut self,
+        question: RequestContext,
+        op: OpCode,
+        body: &[u8],
+        who: &[Identity],
+    ) -> bool {
         let Ok(request) = decoded::<GetChildrenRequest<'_>>(body) else { return false };
         let mut tree = self.tree.borrow_mut();
         let stat = match tree.readable(&request.path, who, &self.settings.schemes) {
@@ -44,7 +50,7 @@ impl Frontend {
         let Some((id, count)) = tree.listing_begin(&request.path) else { return false };
         let zxid = tree.last_zxid().to_wire();
         drop(tree);
-        let mut encoded = Pieces::default();
+        let mut encoded = ChunkedReply::default();
         encoded.writer().count(Some(count));
         let stat = (op == OpCode::GetChildren2).then_some(stat);
         let wait = Wait::Listing(Box::new(PendingListing { id, encoded, stat, zxid }));
@@ -62,7 +68,7 @@ impl Frontend {
         while at < self.long_answers.len() && (at == 0 || !self.is_memory_short()) {
             let id = self.long_answers[at];
             let stepped = self.step_long_answer(id);
-            self.weigh(id);
+            self.update_memory_usage(id);
             if stepped == Ok(true) {
                 at += 1;
             } else {
@@ -100,7 +106,7 @@ impl Frontend {
         self.run_queue(id, now);
     }
 
-    fn end_listing(&mut self, question: Question, listing: PendingListing, now: Now) {
+    fn end_listing(&mut self, question: RequestContext, listing: PendingListing, now: Now) {
         let PendingListing { encoded, stat, zxid, .. } = listing;
         let Some(conn) = self.conn(question.conn) else { return };
         let link = Rc::clone(&conn.link);
@@ -108,7 +114,7 @@ impl Frontend {
         let mut outbox = link.outbox();
         let mut frame = outbox.frame();
         ReplyHeader { xid: question.xid, zxid, err: 0 }.encode(&mut frame.writer());
-        encoded.give(&mut frame);
+        encoded.append_to(&mut frame);
         if let Some(stat) = stat {
             stat.encode(&mut frame.writer());
         }

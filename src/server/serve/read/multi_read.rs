@@ -26,11 +26,11 @@ use tree::scheme::Schemes;
 use tree::tree::Tree;
 
 use super::pending::PendingMultiRead;
-use super::pieces::{Pieces, Sink};
+use super::pieces::{ChunkedReply, Sink};
 use super::{put_data, put_names};
 use crate::mailbox::messages::ConnId;
 use crate::serve::Frontend;
-use crate::serve::connection::Question;
+use crate::serve::connection::RequestContext;
 use crate::serve::queue::{Entry, Wait};
 use crate::task::clock::Now;
 
@@ -45,13 +45,13 @@ const SLICE_BYTES: usize = 256 * 1024;
 const ATTEMPTS_MAX: u32 = 3;
 
 /// A tree as seen by a client with certain identities.
-struct Sight<'t> {
+struct TreeView<'t> {
     tree: &'t Tree,
     schemes: &'t Schemes,
     who: &'t [Identity],
 }
 
-impl Sight<'_> {
+impl TreeView<'_> {
     fn find(&self, op: &MultiReadOp<'_>) -> Result<NodeRef<'_>, Code> {
         let path = match op {
             MultiReadOp::GetData(request) => &request.path,
@@ -63,7 +63,7 @@ impl Sight<'_> {
     /// Writes the result of one read. Returns a fingerprint for detecting a later change.
     fn answer(&self, op: &MultiReadOp<'_>, out: &mut impl Sink) -> u64 {
         let found = self.find(op);
-        let mark = mark(&found);
+        let mark = fingerprint(&found);
         match found {
             Ok(node) => {
                 MultiHeader { op: op.op().to_wire(), done: false, err: 0 }.encode(&mut out.writer());
@@ -100,15 +100,15 @@ impl Sight<'_> {
     }
 
     /// Returns whether all nodes still have the fingerprints in `seen`.
-    fn is_as_before(&self, body: &[u8], seen: &[u64]) -> bool {
+    fn is_unchanged(&self, body: &[u8], seen: &[u64]) -> bool {
         let mut reader = Reader::new(body);
         let mut next = || MultiReadOp::next(&mut reader).ok().flatten();
-        seen.iter().all(|before| next().is_some_and(|op| mark(&self.find(&op)) == *before))
+        seen.iter().all(|before| next().is_some_and(|op| fingerprint(&self.find(&op)) == *before))
     }
 }
 
 /// Returns a fingerprint that changes whenever the node does, except for its quota usage.
-fn mark(found: &Result<NodeRef<'_>, Code>) -> u64 {
+fn fingerprint(found: &Result<NodeRef<'_>, Code>) -> u64 {
     const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
     match found {
         Ok(node) => {
@@ -122,7 +122,7 @@ fn mark(found: &Result<NodeRef<'_>, Code>) -> u64 {
 
 impl Frontend {
     /// Answers a multiRead that fits in one slice. A longer one is put at the head of the queue.
-    pub(crate) fn multi_read(&mut self, question: Question, body: &[u8], who: &[Identity], now: Now) {
+    pub(crate) fn multi_read(&mut self, question: RequestContext, body: &[u8], who: &[Identity], now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
         let tree = tree.borrow();
@@ -130,7 +130,7 @@ impl Frontend {
         let mut outbox = link.outbox();
         let mut frame = outbox.frame();
         ReplyHeader { xid: question.xid, zxid, err: 0 }.encode(&mut frame.writer());
-        let done = Sight { tree: &tree, schemes: &settings.schemes, who }.answer_short(body, &mut frame);
+        let done = TreeView { tree: &tree, schemes: &settings.schemes, who }.answer_short(body, &mut frame);
         if done == Ok(true) {
             let body_len = frame.finish();
             drop(outbox);
@@ -144,13 +144,13 @@ impl Frontend {
         }
     }
 
-    fn begin_multi_read(&mut self, question: Question, body: &[u8], who: &[Identity], began: Zxid) {
+    fn begin_multi_read(&mut self, question: RequestContext, body: &[u8], who: &[Identity], began: Zxid) {
         let pending = PendingMultiRead {
             body: Bytes::copy_from_slice(body),
             identities: Arc::from(who),
             read_bytes: 0,
-            answer: Pieces::default(),
-            seen: Vec::new(),
+            answer: ChunkedReply::default(),
+            fingerprints: Vec::new(),
             began,
             attempts: 1,
         };
@@ -170,26 +170,26 @@ impl Frontend {
         };
         let tree = tree.borrow();
         let pending = &mut **pending;
-        let sight = Sight { tree: &tree, schemes: &settings.schemes, who: &pending.identities };
+        let sight = TreeView { tree: &tree, schemes: &settings.schemes, who: &pending.identities };
         let is_last_attempt = pending.attempts == ATTEMPTS_MAX;
         let (mut reads, start) = (0, pending.answer.len_bytes());
         while is_last_attempt || (reads < SLICE_READS && pending.answer.len_bytes() - start < SLICE_BYTES) {
             let mut reader = Reader::new(&pending.body[pending.read_bytes..]);
             let op = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)?;
             let Some(op) = op else {
-                if pending.began == tree.last_zxid() || sight.is_as_before(&pending.body, &pending.seen) {
+                if pending.began == tree.last_zxid() || sight.is_unchanged(&pending.body, &pending.fingerprints) {
                     encode_multi_end(&mut pending.answer.writer());
                     return Ok(false);
                 }
-                (pending.answer, pending.read_bytes, pending.began) = (Pieces::default(), 0, tree.last_zxid());
-                pending.seen.clear();
+                (pending.answer, pending.read_bytes, pending.began) = (ChunkedReply::default(), 0, tree.last_zxid());
+                pending.fingerprints.clear();
                 pending.attempts += 1;
                 return Ok(true);
             };
             if pending.answer.len_bytes() > answer_max {
                 return Err(Code::MarshallingError);
             }
-            pending.seen.push(sight.answer(&op, &mut pending.answer));
+            pending.fingerprints.push(sight.answer(&op, &mut pending.answer));
             pending.answer.end_slice();
             pending.read_bytes = pending.body.len() - reader.rest().len();
             reads += 1;
@@ -198,24 +198,24 @@ impl Frontend {
     }
 
     /// Sends the completed reply.
-    pub(crate) fn end_multi_read(&mut self, question: Question, pending: PendingMultiRead, now: Now) {
+    pub(crate) fn end_multi_read(&mut self, question: RequestContext, pending: PendingMultiRead, now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let zxid = self.tree.borrow().last_zxid().to_wire();
         let mut outbox = link.outbox();
         let mut frame = outbox.frame();
         ReplyHeader { xid: question.xid, zxid, err: 0 }.encode(&mut frame.writer());
-        pending.answer.give(&mut frame);
+        pending.answer.append_to(&mut frame);
         let body_len = frame.finish();
         drop(outbox);
         self.answered(question, zxid, body_len, now);
     }
 
     /// Puts a request whose reply takes several turns at the head of its connection's queue.
-    pub(crate) fn begin_long(&mut self, question: Question, wait: Wait) {
+    pub(crate) fn begin_long(&mut self, question: RequestContext, wait: Wait) {
         let Some(conn) = self.conn(question.conn) else { return };
         let (xid, op, received) = (question.xid, question.op, question.received);
         conn.queue.push_front(Entry { xid, op, received, held_bytes: 0, large_bytes: 0, wait });
         self.long_answers.push(question.conn);
-        self.listing_work.ring();
+        self.listing_work.notify();
     }
 }

@@ -8,14 +8,14 @@ use proto::record::Stat as WireStat;
 use tree::acl::Identity;
 use tree::listing::ListingId;
 
-use super::pieces::Pieces;
+use super::pieces::ChunkedReply;
 
 /// A listing in progress.
 #[derive(Debug)]
 pub struct PendingListing {
     pub(crate) id: ListingId,
     /// The count and the names written so far.
-    pub(crate) encoded: Pieces,
+    pub(crate) encoded: ChunkedReply,
     /// For getChildren2.
     pub(crate) stat: Option<WireStat>,
     pub(crate) zxid: i64,
@@ -40,9 +40,9 @@ pub struct PendingMultiRead {
     pub(crate) identities: Arc<[Identity]>,
     /// The number of bytes of `body` already processed.
     pub(crate) read_bytes: usize,
-    pub(crate) answer: Pieces,
+    pub(crate) answer: ChunkedReply,
     /// The fingerprint of each node when it was read.
-    pub(crate) seen: Vec<u64>,
+    pub(crate) fingerprints: Vec<u64>,
     pub(crate) began: Zxid,
     pub(crate) attempts: u32,
 }
@@ -50,6 +50,6 @@ pub struct PendingMultiRead {
 impl PendingMultiRead {
     /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.body.len() + self.answer.held_bytes() + self.seen.capacity() * size_of::<u64>()
+        self.body.len() + self.answer.held_bytes() + self.fingerprints.capacity() * size_of::<u64>()
     }
 }

@@ -7,7 +7,7 @@ use net::buffer::{ReplyFrame, SHARED_MIN_BYTES};
 use proto::jute::Writer;
 
 /// The length at which a chunk is closed.
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A destination for the fields of a reply.
 pub trait Sink {
@@ -30,13 +30,13 @@ impl Sink for ReplyFrame<'_> {
 
 /// A reply that is being built in chunks.
 #[derive(Debug, Default)]
-pub struct Pieces {
+pub struct ChunkedReply {
     closed: Vec<Bytes>,
     closed_bytes: usize,
     open: Vec<u8>,
 }
 
-impl Pieces {
+impl ChunkedReply {
     /// Returns the length so far, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.closed_bytes + self.open.len()
@@ -49,7 +49,7 @@ impl Pieces {
 
     /// Ends a slice, closing the current chunk if it is long enough.
     pub fn end_slice(&mut self) {
-        if self.open.len() >= PIECE_BYTES {
+        if self.open.len() >= CHUNK_BYTES {
             self.close();
         }
     }
@@ -66,13 +66,13 @@ impl Pieces {
     }
 
     /// Appends all chunks to `frame`.
-    pub fn give(mut self, frame: &mut ReplyFrame<'_>) {
+    pub fn append_to(mut self, frame: &mut ReplyFrame<'_>) {
         self.close();
         self.closed.iter().for_each(|piece| frame.shared_raw(piece));
     }
 }
 
-impl Sink for Pieces {
+impl Sink for ChunkedReply {
     fn writer(&mut self) -> Writer<'_> {
         Writer::new(&mut self.open)
     }

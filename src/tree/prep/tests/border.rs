@@ -7,7 +7,7 @@ fn at(cversion: i32) -> Server {
     let mut server = Server::new();
     server.ok(&create("/q"));
     let id = server.tree.find("/q").unwrap();
-    server.tree.change(id, |tree| tree.slab[id].inner_mut().cversion = cversion);
+    server.tree.change(id, |tree| tree.slab[id].extra_mut().cversion = cversion);
     server
 }
 
@@ -23,7 +23,7 @@ const NAMES: [&str; 5] = ["2147483646", "2147483647", "-2147483648", "-214748364
 
 /// Regression: the third create was rejected, because it got the same name as the second.
 #[test]
-fn sequential_creates_at_once_go_on_behind_the_last_number() {
+fn pipelined_sequential_creates_wrap_past_the_maximum() {
     let mut server = at(i32::MAX - 1);
     let several = Request::Multi((0..5).map(|_| create_with("/q/s", 2)).collect());
     let OpResult::Multi(results) = server.ok(&several) else { panic!() };
@@ -58,7 +58,7 @@ fn other_changes_of_the_parent_keep_the_number() {
 }
 
 #[test]
-fn numbers_below_zero_lead_up_to_it() {
+fn negative_suffixes_count_up_through_zero() {
     let mut server = at(-3);
     let results = (0..5).map(|_| server.ok(&create_with("/q/s", 2))).collect();
     assert_eq!(names(results), ["-000000003", "-000000002", "-000000001", "0000000000", "0000000001"]);
@@ -66,13 +66,13 @@ fn numbers_below_zero_lead_up_to_it() {
 
 /// A node's version can be -1, but in a request -1 matches any version.
 #[test]
-fn versions_go_round_and_minus_one_matches_all() {
+fn versions_wrap_and_minus_one_matches_any() {
     for (from, to) in [(i32::MAX, i32::MIN), (i32::MIN, i32::MIN + 1), (-2, -1), (-1, 0)] {
         let mut server = at(0);
         let id = server.tree.find("/q").unwrap();
         server.tree.change(id, |tree| {
             tree.slab[id].version = from;
-            tree.slab[id].inner_mut().aversion = from;
+            tree.slab[id].extra_mut().aversion = from;
         });
         server.fails(&set("/q", "x", 7), Code::BadVersion);
         server.fails(&set_acl("/q", &[OPEN], 7), Code::BadVersion);

@@ -14,9 +14,9 @@ use super::*;
 const DISCOVERY_MS: i64 = 1500;
 
 /// A seeded random number generator (SplitMix64).
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -45,7 +45,7 @@ struct Node {
     discovery_at: Option<Millis>,
 }
 
-struct Weather {
+struct NetworkConditions {
     delay_max_ms: u64,
     lost_percent: u64,
     repeated_percent: u64,
@@ -54,13 +54,15 @@ struct Weather {
 }
 
 /// No message is lost, and all arrive well within the final wait.
-const FAIR: Weather = Weather { delay_max_ms: 40, lost_percent: 0, repeated_percent: 0, overtakes: false };
-const FOUL: Weather = Weather { delay_max_ms: 300, lost_percent: 25, repeated_percent: 20, overtakes: true };
+const RELIABLE: NetworkConditions =
+    NetworkConditions { delay_max_ms: 40, lost_percent: 0, repeated_percent: 0, overtakes: false };
+const LOSSY: NetworkConditions =
+    NetworkConditions { delay_max_ms: 300, lost_percent: 25, repeated_percent: 20, overtakes: true };
 
 struct Network {
     config: Arc<EnsembleConfig>,
-    chance: Chance,
-    weather: Weather,
+    chance: Rng,
+    weather: NetworkConditions,
     now: Millis,
     nodes: BTreeMap<Sid, Node>,
     /// Messages in flight, by arrival time and sequence number.
@@ -72,8 +74,8 @@ struct Network {
 }
 
 impl Network {
-    fn new(seed: u64, config: Arc<EnsembleConfig>, weather: Weather) -> Network {
-        let (chance, now) = (Chance(seed), Millis::new(0));
+    fn new(seed: u64, config: Arc<EnsembleConfig>, weather: NetworkConditions) -> Network {
+        let (chance, now) = (Rng(seed), Millis::new(0));
         let (nodes, flying, last_arrival) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Network { config, chance, weather, now, nodes, flying, sent: 0, last_arrival, cut_off: BTreeSet::new() }
     }
@@ -92,7 +94,7 @@ impl Network {
     }
 
     /// Reports the partitioned servers as unreachable, as the connection managers eventually would.
-    fn tell_who_is_cut_off(&mut self) {
+    fn report_unreachable(&mut self) {
         for me in self.nodes.keys().copied().collect::<Vec<_>>() {
             for gone in self.cut_off.clone() {
                 self.act(me, |node, now, out| node.election.on_reachable(gone, false, now, out));
@@ -234,7 +236,7 @@ fn history(node: &Node) -> (Epoch, Option<Zxid>) {
 }
 
 /// Returns a random history, from few enough values that sids often break ties.
-fn some_candidacy(chance: &mut Chance) -> Candidacy {
+fn some_candidacy(chance: &mut Rng) -> Candidacy {
     candidacy(1 + chance.below(2) as u32, chance.below(3) as u32)
 }
 
@@ -246,8 +248,8 @@ fn best(network: &Network) -> Sid {
 }
 
 /// A network of voters, some of which are cut off from the start, and an observer.
-fn ensemble(seed: u64, weather: Weather, java_percent: u64) -> Network {
-    let mut chance = Chance(!seed);
+fn ensemble(seed: u64, weather: NetworkConditions, java_percent: u64) -> Network {
+    let mut chance = Rng(!seed);
     let voters = [3, 4, 5, 7][chance.below(4) as usize];
     let mut network = Network::new(seed, config(voters, 1, 0), weather);
     for raw in 1..=voters + 1 {
@@ -261,11 +263,11 @@ fn ensemble(seed: u64, weather: Weather, java_percent: u64) -> Network {
 }
 
 #[test]
-fn a_quorum_that_can_talk_elects_its_best() {
+fn a_connected_quorum_elects_its_best_candidate() {
     for seed in 0..400 {
-        let mut network = ensemble(seed, FAIR, [0, 0, 50, 100][seed as usize % 4]);
+        let mut network = ensemble(seed, RELIABLE, [0, 0, 50, 100][seed as usize % 4]);
         if seed % 3 == 0 {
-            network.tell_who_is_cut_off();
+            network.report_unreachable();
         }
         let best = best(&network);
         network.run_until(Millis::new(1400));
@@ -284,24 +286,24 @@ fn a_quorum_that_can_talk_elects_its_best() {
 }
 
 #[test]
-fn without_a_quorum_nobody_is_elected() {
+fn without_a_quorum_no_leader_is_elected() {
     for seed in 0..50 {
-        let mut network = Network::new(seed, config(4, 1, 0), FAIR);
+        let mut network = Network::new(seed, config(4, 1, 0), RELIABLE);
         for raw in 1..=5 {
             network.add(raw, candidacy(1, raw as u32), false, 100);
         }
         network.cut_off(3);
         network.cut_off(4);
-        network.tell_who_is_cut_off();
+        network.report_unreachable();
         network.run_until(Millis::new(100_000));
         assert!(network.nodes.values().all(|node| node.elected.is_none()), "seed {seed}");
     }
 }
 
 #[test]
-fn loss_repetition_and_disorder_only_take_time() {
+fn loss_duplication_and_reordering_only_delay_the_election() {
     for seed in 0..200 {
-        let mut network = ensemble(seed, FOUL, [0, 50, 100][seed as usize % 3]);
+        let mut network = ensemble(seed, LOSSY, [0, 50, 100][seed as usize % 3]);
         network.run_until(Millis::new(600_000));
         let leader = network.leader().unwrap_or_else(|| panic!("seed {seed}: no leader after ten minutes"));
         let leading = &network.nodes[&leader];
@@ -312,9 +314,9 @@ fn loss_repetition_and_disorder_only_take_time() {
 }
 
 #[test]
-fn who_comes_late_joins_the_leader_there_is() {
+fn late_servers_join_the_established_leader() {
     for seed in 0..100 {
-        let mut network = Network::new(seed, config(5, 2, 0), FAIR);
+        let mut network = Network::new(seed, config(5, 2, 0), RELIABLE);
         for raw in 1..=3 {
             network.add(raw, candidacy(2, raw as u32), seed % 2 == 0, 50);
         }
@@ -331,16 +333,16 @@ fn who_comes_late_joins_the_leader_there_is() {
 }
 
 #[test]
-fn when_the_leader_goes_the_rest_elect_another() {
+fn a_lost_leader_is_replaced() {
     for seed in 0..100 {
-        let mut network = Network::new(seed, config(3, 1, 0), FAIR);
+        let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
         for raw in 1..=4 {
             network.add(raw, candidacy(2, 5), false, 50);
         }
         network.run_until(Millis::new(5000));
         assert_eq!(network.leader(), Some(sid(3)));
         network.cut_off(3);
-        network.tell_who_is_cut_off();
+        network.report_unreachable();
         let began = network.now;
         for raw in [1, 2, 4] {
             network.restart(sid(raw));
@@ -357,7 +359,7 @@ fn when_the_leader_goes_the_rest_elect_another() {
 fn only_with_a_java_voter_there_is_a_wait() {
     for seed in 0..100 {
         for javas in [0, 1, 3] {
-            let weather = Weather { delay_max_ms: 5, ..FAIR };
+            let weather = NetworkConditions { delay_max_ms: 5, ..RELIABLE };
             let mut network = Network::new(seed, config(3, 0, 0), weather);
             for raw in 1..=3 {
                 network.add(raw, candidacy(1, 5), raw <= javas, 0);
@@ -375,10 +377,10 @@ fn only_with_a_java_voter_there_is_a_wait() {
 }
 
 #[test]
-fn old_messages_do_not_move_who_has_a_leader() {
+fn stale_messages_do_not_change_the_leader() {
     for seed in 0..50 {
-        let mut network = Network::new(seed, config(3, 1, 0), FAIR);
-        let mut chance = Chance(seed);
+        let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
+        let mut chance = Rng(seed);
         for raw in 1..=4 {
             network.add(raw, some_candidacy(&mut chance), false, 50);
         }

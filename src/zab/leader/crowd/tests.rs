@@ -11,7 +11,7 @@ use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, Packet};
 use crate::outbox::{Action, Epochs, Outbox};
-use crate::settings::Limits;
+use crate::settings::ZabLimits;
 
 const NOW: Millis = Millis::new(0);
 
@@ -22,7 +22,7 @@ struct Term {
 }
 
 impl Term {
-    fn new(limits: Limits) -> Term {
+    fn new(limits: ZabLimits) -> Term {
         let config = Arc::new(EnsembleConfig::parse("server.9=a:1:2\nversion=0").unwrap());
         // The history is not cached, so an empty learner needs a snapshot.
         let last = Zxid::new(Epoch::new(1), 5);
@@ -43,7 +43,7 @@ impl Term {
     }
 
     /// Connects an up-to-date or empty learner on a new link. Returns the close reason if it is rejected.
-    fn come(&mut self, link: u64, is_observer: bool, has_all: bool) -> Option<CloseReason> {
+    fn connect(&mut self, link: u64, is_observer: bool, has_all: bool) -> Option<CloseReason> {
         let (sid, accepted_epoch) = (Sid::new(100 + link), Epoch::new(1));
         let hello = Hello { sid, is_observer, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
         self.hear(link, Packet::Hello(hello));
@@ -57,7 +57,7 @@ impl Term {
     }
 
     /// Completes a learner's sync.
-    fn take(&mut self, link: u64) {
+    fn finish_sync(&mut self, link: u64) {
         let zxid = self.history.last();
         self.leader.on_snapshot_sent(&mut self.history, LinkId(link), zxid, &mut Outbox::new());
         let zxid = Zxid::new(self.leader.epoch(), 0);
@@ -67,30 +67,30 @@ impl Term {
 }
 
 #[test]
-fn observers_over_the_limit_come_again() {
+fn observers_over_the_limit_must_retry() {
     for (has_all, kind) in [(false, SyncKind::Snap), (true, SyncKind::Diff)] {
         let limits = match kind {
-            SyncKind::Snap => Limits { snap_syncs_max: 2, ..Limits::default() },
-            SyncKind::Diff => Limits { diff_syncs_max: 2, ..Limits::default() },
+            SyncKind::Snap => ZabLimits { snap_syncs_max: 2, ..ZabLimits::default() },
+            SyncKind::Diff => ZabLimits { diff_syncs_max: 2, ..ZabLimits::default() },
         };
         let mut term = Term::new(limits);
-        assert_eq!([1, 2].map(|link| term.come(link, true, has_all)), [None, None]);
+        assert_eq!([1, 2].map(|link| term.connect(link, true, has_all)), [None, None]);
         let crowded = CloseReason::Crowded { kind, under_way: 2 };
-        assert_eq!(term.come(3, true, has_all), Some(crowded.clone()));
-        assert_eq!(term.come(4, true, !has_all), None, "the other kind of sync has its own limit");
-        term.take(1);
-        assert_eq!(term.come(3, true, has_all), None, "a completed sync frees its slot");
-        assert_eq!(term.come(5, true, has_all), Some(crowded.clone()));
+        assert_eq!(term.connect(3, true, has_all), Some(crowded.clone()));
+        assert_eq!(term.connect(4, true, !has_all), None, "the other kind of sync has its own limit");
+        term.finish_sync(1);
+        assert_eq!(term.connect(3, true, has_all), None, "a completed sync frees its slot");
+        assert_eq!(term.connect(5, true, has_all), Some(crowded.clone()));
         term.leader.on_closed(LinkId(2), NOW);
-        assert_eq!(term.come(5, true, has_all), None, "a disconnected learner frees its slot");
+        assert_eq!(term.connect(5, true, has_all), None, "a disconnected learner frees its slot");
     }
 }
 
 #[test]
-fn who_follows_is_never_refused_but_counts() {
-    let mut term = Term::new(Limits { snap_syncs_max: 2, ..Limits::default() });
-    let refusals: Vec<_> = (1..=4).filter_map(|link| term.come(link, false, false)).collect();
+fn followers_are_never_rejected_but_count_toward_the_limit() {
+    let mut term = Term::new(ZabLimits { snap_syncs_max: 2, ..ZabLimits::default() });
+    let refusals: Vec<_> = (1..=4).filter_map(|link| term.connect(link, false, false)).collect();
     assert_eq!(refusals, []);
     let crowded = CloseReason::Crowded { kind: SyncKind::Snap, under_way: 4 };
-    assert_eq!(term.come(5, true, false), Some(crowded));
+    assert_eq!(term.connect(5, true, false), Some(crowded));
 }

@@ -11,7 +11,7 @@ use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
 use crate::leader::Leader;
 use crate::outbox::{CloseReason, Epochs};
-use crate::settings::Limits;
+use crate::settings::ZabLimits;
 
 const SLOW: LinkId = LinkId(1);
 const QUICK: LinkId = LinkId(2);
@@ -30,7 +30,7 @@ impl Term {
         let electorate = Electorate::new(Arc::new(EnsembleConfig::parse(config).unwrap()), None);
         let (mut history, now, mut out) = (History::new(Zxid::ZERO), Millis::new(0), Outbox::new());
         let epochs = Epochs::default();
-        let leader = Leader::new(Sid::new(3), Limits::default(), electorate, epochs, &history, now, &mut out);
+        let leader = Leader::new(Sid::new(3), ZabLimits::default(), electorate, epochs, &history, now, &mut out);
         let mut term = Term { leader, history: History::new(Zxid::ZERO), now, last: 0 };
         for (link, sid) in [(SLOW, 1), (QUICK, 2)] {
             let hello = Hello {
@@ -144,7 +144,7 @@ fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
 /// Regression: the leader's disk was slow, and the learner was dropped for not acknowledging proposals that it had not
 /// been sent.
 #[test]
-fn who_waits_for_the_disk_is_not_stuck() {
+fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
     let mut term = Term::new();
     term.write(40);
     assert_eq!(term.drain(), Some((4, 40)));

@@ -8,7 +8,7 @@ use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Epochs, Outbox};
-use crate::settings::Limits;
+use crate::settings::ZabLimits;
 use ids::{Epoch, Zxid};
 
 /// Returns the leader of five voters, elected at time 0, with an `epoch_ms` of 500.
@@ -16,7 +16,7 @@ fn elected() -> (Leader, History) {
     let list: alloc::string::String = (1..=5).map(|sid| alloc::format!("server.{sid}=h{sid}:1:2\n")).collect();
     let config = Arc::new(EnsembleConfig::parse(&(list + "server.6=h6:1:2:observer\nversion=0")).unwrap());
     let history = History::new(Zxid::ZERO);
-    let limits = Limits { epoch_ms: 500, ..Limits::default() };
+    let limits = ZabLimits { epoch_ms: 500, ..ZabLimits::default() };
     let (electorate, now) = (Electorate::new(config, None), Millis::new(0));
     let leader = Leader::new(Sid::new(5), limits, electorate, Epochs::default(), &history, now, &mut Outbox::new());
     (leader, history)
@@ -37,7 +37,7 @@ fn a_leader_whose_voter_looks_for_another_gives_up_soon() {
 }
 
 #[test]
-fn without_a_stray_it_waits_for_as_long_as_initlimit() {
+fn without_a_looking_voter_the_leader_waits_for_init_limit() {
     let (mut leader, mut history) = elected();
     leader.on_looking(Sid::new(6));
     leader.on_looking(Sid::new(77));

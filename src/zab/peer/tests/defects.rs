@@ -10,8 +10,8 @@ fn zxid(epoch: u32, counter: u32) -> Zxid {
 }
 
 impl World {
-    fn silence_disk(&mut self, sid: u64) {
-        self.nodes.get_mut(&sid).unwrap().disk_speaks = false;
+    fn stall_disk(&mut self, sid: u64) {
+        self.nodes.get_mut(&sid).unwrap().is_disk_running = false;
     }
 
     fn propose_all(&mut self, counters: core::ops::RangeInclusive<u32>) {
@@ -28,13 +28,13 @@ impl World {
 
     /// Returns the last zxid with which a member entered its most recent election.
     fn looked_with(&self, sid: u64) -> Zxid {
-        let looking = |news: &News| if let News::Looking { last, .. } = news { Some(*last) } else { None };
-        self.nodes[&sid].news.iter().rev().find_map(looking).unwrap()
+        let looking = |news: &ZabEvent| if let ZabEvent::Looking { last, .. } = news { Some(*last) } else { None };
+        self.nodes[&sid].events.iter().rev().find_map(looking).unwrap()
     }
 
     /// Returns a world in which member 3 leads epoch 2 with an empty cache. Member 1 is down and lacks the end of epoch
     /// 1, so it will need a snapshot.
-    fn forgetful_leader() -> World {
+    fn leader_with_empty_cache() -> World {
         let mut world = started(3);
         world.propose(1);
         world.settle();
@@ -76,17 +76,17 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     let last = world.propose(6);
     world.settle();
     // Once log and epoch are on disk, the ACK is sent. The queued packets arrive before UPTODATE.
-    (0..5).for_each(|_| assert!(world.speak(1)));
+    (0..5).for_each(|_| assert!(world.step_disk(1)));
     world.settle();
     assert_eq!(world.nodes[&1].delivered, last);
-    assert!(matches!(world.nodes[&1].standing, Standing::Learning { .. }));
+    assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
 }
 
 /// ZOOKEEPER-4685: followers of 3.8.0 to 3.8.4 acknowledge a proposal before NEWLEADER.
 #[test]
-fn who_acknowledges_a_proposal_before_newleader_stays_and_counts_later() {
+fn a_proposal_ack_before_the_newleader_ack_is_counted_later() {
     let mut world = catching_up();
-    world.silence_disk(2);
+    world.stall_disk(2);
     let (last, link) = (world.propose(6), world.link_to(1));
     world.settle();
     world.act(3, |peer, now, out| peer.on_packet(link, Packet::Ack { zxid: last }, now, out));
@@ -98,7 +98,7 @@ fn who_acknowledges_a_proposal_before_newleader_stays_and_counts_later() {
 /// ZOOKEEPER-4925: a follower did not cache the transactions received during sync, and later, as leader, sent a history
 /// with that gap.
 #[test]
-fn what_came_while_catching_up_is_handed_on_without_a_hole() {
+fn history_received_during_sync_is_passed_on_without_a_gap() {
     let mut world = started(5);
     world.propose(1);
     world.settle();
@@ -130,8 +130,8 @@ fn proposals_with_a_gap_are_refused_and_fetched() {
     world.packets.retain(|(to, _)| to.0 != 1);
     let last = world.propose(3);
     world.settle();
-    let left = |news: &News| matches!(news, News::LeftLeader { reason, .. } if reason.contains("gap"));
-    assert!(world.nodes[&1].news.iter().any(left));
+    let left = |news: &ZabEvent| matches!(news, ZabEvent::LeftLeader { reason, .. } if reason.contains("gap"));
+    assert!(world.nodes[&1].events.iter().any(left));
     world.run(600);
     world.all_have(last);
     assert_eq!(world.nodes[&1].log, [zxid(1, 1), zxid(1, 2), last]);
@@ -139,17 +139,17 @@ fn proposals_with_a_gap_are_refused_and_fetched() {
 
 /// ZOOKEEPER-2845, 4712 and 4541: a member voted with transactions that were only in memory or not yet logged.
 #[test]
-fn nobody_votes_before_its_disk_has_spoken() {
+fn a_member_does_not_vote_before_its_log_is_durable() {
     let mut world = started(3);
-    world.silence_disk(1);
+    world.stall_disk(1);
     let last = world.propose(1);
     world.settle();
     world.kill(3);
     world.run(1000);
-    assert_eq!(world.nodes[&2].standing, Standing::Idle, "only one of three has voted");
-    world.speak(1);
+    assert_eq!(world.nodes[&2].serving, ServingState::Idle, "only one of three has voted");
+    world.step_disk(1);
     assert_eq!(world.looked_with(1), last);
-    world.nodes.get_mut(&1).unwrap().disk_speaks = true;
+    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.run(1000);
     assert_eq!(world.leader(), 2);
 }
@@ -157,21 +157,21 @@ fn nobody_votes_before_its_disk_has_spoken() {
 /// ZOOKEEPER-3642: the leader's snapshot was in memory but not on disk, and the next DIFF was applied on top of it.
 #[test]
 fn a_snapshot_that_was_not_adopted_is_forgotten() {
-    let mut world = World::forgetful_leader();
-    world.silence_disk(1);
+    let mut world = World::leader_with_empty_cache();
+    world.stall_disk(1);
     world.restart(1);
-    world.silence_disk(1);
+    world.stall_disk(1);
     world.run(600);
-    assert!(world.speak(1), "the promise of epoch 2");
+    assert!(world.step_disk(1), "the promise of epoch 2");
     world.settle();
-    assert!(matches!(world.nodes[&1].unsaid.front(), Some(Action::ReceiveSnapshot { .. })));
-    world.speak(1);
+    assert!(matches!(world.nodes[&1].disk_queue.front(), Some(Action::ReceiveSnapshot { .. })));
+    world.step_disk(1);
     assert_eq!(world.nodes[&1].delivered, zxid(1, 3));
     world.kill(3);
-    assert_eq!(world.nodes[&1].unsaid.front(), Some(&Action::Reload));
-    world.speak(1);
+    assert_eq!(world.nodes[&1].disk_queue.front(), Some(&Action::Reload));
+    world.step_disk(1);
     assert_eq!(world.looked_with(1), zxid(1, 1), "it votes with the history on its disk");
-    world.nodes.get_mut(&1).unwrap().disk_speaks = true;
+    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.run(1000);
     assert_eq!(world.leader(), 2);
     let last = world.propose(1);
@@ -181,32 +181,32 @@ fn a_snapshot_that_was_not_adopted_is_forgotten() {
 
 /// ZOOKEEPER-5094: the same bug with a truncated log.
 #[test]
-fn a_cut_that_outlives_its_leader_counts() {
+fn a_truncation_finishes_before_the_next_election() {
     let mut world = World::deposed_leader();
     world.restart(3);
-    world.silence_disk(3);
+    world.stall_disk(3);
     world.run(600);
-    assert!(world.speak(3), "the promise of epoch 2");
+    assert!(world.step_disk(3), "the promise of epoch 2");
     world.settle();
-    assert_eq!(world.nodes[&3].unsaid.front(), Some(&Action::Truncate { last: zxid(1, 1) }));
+    assert_eq!(world.nodes[&3].disk_queue.front(), Some(&Action::Truncate { last: zxid(1, 1) }));
     world.kill(2);
     world.run(600);
     assert_eq!(world.looked_with(3), zxid(1, 2), "no new election starts before the truncation finishes");
-    world.speak(3);
+    world.step_disk(3);
     assert_eq!(world.looked_with(3), zxid(1, 1));
 }
 
 /// ZOOKEEPER-3104: NEWLEADER overtook what had been proposed while the snapshot was sent.
 #[test]
-fn newleader_comes_behind_what_was_proposed_during_a_snapshot() {
-    let mut world = World::forgetful_leader();
-    world.silence_disk(3);
+fn newleader_follows_proposals_made_during_a_snapshot() {
+    let mut world = World::leader_with_empty_cache();
+    world.stall_disk(3);
     world.restart(1);
     world.run(600);
     world.propose_all(1..=2);
     world.settle();
-    assert!(matches!(world.nodes[&3].unsaid.front(), Some(Action::SendSnapshot { .. })));
-    world.speak(3);
+    assert!(matches!(world.nodes[&3].disk_queue.front(), Some(Action::SendSnapshot { .. })));
+    world.step_disk(3);
     let to_first = world.packets.iter().filter(|(to, _)| to.0 == 1).map(|(_, packet)| packet.name());
     let said: Vec<&str> = to_first.filter(|name| !["PING", "ENSEMBLE"].contains(name)).collect();
     assert_eq!(said, ["SNAP", "PROPOSAL", "PROPOSAL", "NEWLEADER"]);
@@ -214,23 +214,23 @@ fn newleader_comes_behind_what_was_proposed_during_a_snapshot() {
 
 /// ZOOKEEPER-3701: a failed truncation went unnoticed.
 #[test]
-fn who_cannot_cut_its_log_asks_for_everything() {
+fn a_failed_truncation_falls_back_to_a_snapshot() {
     let mut world = World::deposed_leader();
     let last = world.propose(1);
     world.settle();
     world.restart(3);
-    world.nodes.get_mut(&3).unwrap().can_cut = false;
+    world.nodes.get_mut(&3).unwrap().can_truncate = false;
     world.run(1000);
     world.all_have(last);
-    let is_snap = |news: &News| matches!(news, News::Syncing { by: "SNAP", .. });
-    assert!(world.nodes[&2].news.iter().any(is_snap));
+    let is_snap = |news: &ZabEvent| matches!(news, ZabEvent::Syncing { by: "SNAP", .. });
+    assert!(world.nodes[&2].events.iter().any(is_snap));
 }
 
 /// ZOOKEEPER-4409: the disk sync completed after the connection had closed.
 #[test]
-fn an_acknowledgement_goes_with_its_connection() {
+fn no_ack_is_sent_after_the_connection_closes() {
     let mut world = started(3);
-    world.silence_disk(1);
+    world.stall_disk(1);
     let last = world.propose(1);
     world.settle();
     let link = world.link_to(1);
@@ -244,7 +244,7 @@ fn an_acknowledgement_goes_with_its_connection() {
 /// ZOOKEEPER-1732 and 1805: members reported the epochs in which they had voted, so a late member found no matching
 /// quorum.
 #[test]
-fn everybody_names_the_epoch_that_runs() {
+fn all_members_report_the_current_epoch() {
     let mut world = started(3);
     world.kill(3);
     world.run(1000);
@@ -257,7 +257,7 @@ fn everybody_names_the_epoch_that_runs() {
 
 /// A leader of an earlier epoch truncated the log of a follower that was ahead of it.
 #[test]
-fn nobody_is_led_back_into_an_earlier_epoch() {
+fn a_leader_of_an_earlier_epoch_is_rejected() {
     let (now, promised) =
         (Millis::new(0), Epochs { accepted: Epoch::new(7), current: Epoch::new(1), ..Epochs::default() });
     let (mut learner, mut history) = (learner(config(3), now), History::new(zxid(1, 1)));
@@ -278,15 +278,15 @@ fn nobody_is_led_back_into_an_earlier_epoch() {
     world.add(1, config(3), None, promised, [zxid(1, 1)].into());
     world.run(3000);
     for (sid, node) in &world.nodes {
-        assert_eq!(node.peer.epochs().current, Epoch::new(8), "member {sid}: {:?}", node.news);
+        assert_eq!(node.peer.epochs().current, Epoch::new(8), "member {sid}: {:?}", node.events);
     }
-    let resigns = |news: &&News| matches!(news, News::Resigns { .. });
-    assert_eq!(world.nodes[&3].news.iter().filter(resigns).count(), 1);
+    let resigns = |news: &&ZabEvent| matches!(news, ZabEvent::Resigns { .. });
+    assert_eq!(world.nodes[&3].events.iter().filter(resigns).count(), 1);
 }
 
 /// After a snapshot, a Java leader may resend transactions that the snapshot contains.
 #[test]
-fn what_a_snapshot_holds_may_be_proposed_again() {
+fn proposals_already_in_the_snapshot_are_ignored() {
     let (now, promised) =
         (Millis::new(0), Epochs { accepted: Epoch::new(1), current: Epoch::new(0), ..Epochs::default() });
     let (mut learner, mut history) = (learner(config(3), now), History::new(Zxid::ZERO));
@@ -327,5 +327,5 @@ fn an_observer_takes_the_history_as_proposals_and_their_commits() {
 }
 
 fn learner(config: Arc<EnsembleConfig>, now: Millis) -> Learner {
-    Learner::new(parts(config, 3), Limits::default(), now, &mut Outbox::new())
+    Learner::new(parts(config, 3), ZabLimits::default(), now, &mut Outbox::new())
 }

@@ -24,9 +24,9 @@ fn another_leads_at_once_and_no_client_is_lost() {
         let leader = world.leader();
         assert!(leader != 3 && idled(&world) == 0);
         for sid in [1, 2, 3].into_iter().filter(|sid| *sid != leader) {
-            let standing = world.nodes[&sid].standing;
+            let standing = world.nodes[&sid].serving;
             assert!(
-                matches!(standing, Standing::Learning { leader: to, .. } if to == Sid::new(leader)),
+                matches!(standing, ServingState::Learning { leader: to, .. } if to == Sid::new(leader)),
                 "{standing:?}"
             );
         }
@@ -40,7 +40,7 @@ fn another_leads_at_once_and_no_client_is_lost() {
 /// Regression: the restarted member was resent an old notification that named it as leader. It then waited initLimit
 /// for followers.
 #[test]
-fn who_has_handed_over_and_comes_back_follows() {
+fn a_former_leader_follows_after_a_restart() {
     let mut world = started(3);
     world.propose(1);
     hand_over(&mut world, true);
@@ -50,25 +50,25 @@ fn who_has_handed_over_and_comes_back_follows() {
     world.restart(3);
     world.run(1000);
     assert_eq!(world.leader(), leader);
-    assert!(matches!(world.nodes[&3].standing, Standing::Learning { .. }), "{:?}", world.nodes[&3].news);
+    assert!(matches!(world.nodes[&3].serving, ServingState::Learning { .. }), "{:?}", world.nodes[&3].events);
 }
 
 #[test]
 fn a_leader_hands_over_only_what_a_quorum_has() {
     let mut world = started(3);
     for sid in [1, 2] {
-        world.nodes.get_mut(&sid).unwrap().disk_speaks = false;
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
     }
     let zxid = world.propose(1);
     hand_over(&mut world, true);
     world.settle();
     assert_eq!(world.leader(), 3);
     // Member 1 has everything on disk and member 2 does not, so member 1 is chosen despite its lower sid.
-    world.nodes.get_mut(&1).unwrap().disk_speaks = true;
+    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.settle();
-    assert_eq!(world.nodes[&2].standing, Standing::Between);
+    assert_eq!(world.nodes[&2].serving, ServingState::HandingOver);
     assert_eq!(world.leader(), 1);
-    world.nodes.get_mut(&2).unwrap().disk_speaks = true;
+    world.nodes.get_mut(&2).unwrap().is_disk_running = true;
     world.settle();
     world.all_have(zxid);
     assert_eq!(idled(&world), 0);
@@ -88,21 +88,21 @@ fn without_a_quorum_to_follow_the_successor_all_elect() {
 }
 
 #[test]
-fn a_successor_that_was_not_told_is_not_waited_for_long() {
+fn a_successor_that_missed_the_handover_times_out() {
     let mut world = started(5);
-    world.misses_name = Some(4);
+    world.misses_handover = Some(4);
     let zxid = world.propose(1);
     world.settle();
     hand_over(&mut world, false);
     world.settle();
-    assert!(world.nodes.values().all(|node| !matches!(node.standing, Standing::Leading { .. })));
+    assert!(world.nodes.values().all(|node| !matches!(node.serving, ServingState::Leading { .. })));
     world.run(4000);
     world.leader();
     world.all_have(zxid);
 }
 
 #[test]
-fn who_does_not_pause_is_not_waited_for_long() {
+fn a_learner_that_does_not_pause_times_out() {
     let mut world = started(5);
     let zxid = world.propose(1);
     world.settle();
@@ -119,18 +119,18 @@ fn who_does_not_pause_is_not_waited_for_long() {
 
 /// A leader without a quorum sends its history with commits, although that history may still be lost.
 #[test]
-fn kept_clients_are_not_shown_what_may_be_lost() {
+fn clients_kept_across_a_handover_see_only_committed_data() {
     let (own, more) = (Zxid::new(Epoch::new(1), 5), Zxid::new(Epoch::new(1), 6));
     let closes_clients = |last: Zxid| {
         let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
         let (mut history, mut out, now) = (History::new(own), Outbox::new(), Millis::new(0));
-        let mut learner = Learner::new(parts(config(3), 2), Limits::default(), now, &mut out);
+        let mut learner = Learner::new(parts(config(3), 2), ZabLimits::default(), now, &mut out);
         learner.on_connected(epochs, now, &mut out);
         let info = Packet::LeaderInfo { epoch: Epoch::new(2), is_ringkeeper: true };
         learner.on_packet(&mut history, epochs, info, now, &mut out);
         learner.on_saved(&history, epochs, now, &mut out);
         learner.on_packet(&mut history, epochs, Packet::Diff { last }, now, &mut out);
-        out.contains(&Action::Stand(Standing::Idle))
+        out.contains(&Action::Stand(ServingState::Idle))
     };
     assert!(closes_clients(more));
     assert!(!closes_clients(own));

@@ -5,7 +5,7 @@ use super::*;
 /// Proposes every 10 ms, while the disks of `slow` complete only one append per ten proposals.
 fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
     for sid in slow {
-        world.nodes.get_mut(sid).unwrap().disk_speaks = false;
+        world.nodes.get_mut(sid).unwrap().is_disk_running = false;
     }
     let mut last = Zxid::ZERO;
     for step in 1..=for_ms / 10 {
@@ -13,7 +13,7 @@ fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
         world.run(10);
         if step % 10 == 0 {
             slow.iter().for_each(|sid| {
-                world.speak(*sid);
+                world.step_disk(*sid);
             });
         }
     }
@@ -21,7 +21,7 @@ fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
 }
 
 #[test]
-fn a_follower_that_is_too_far_behind_is_let_go_and_comes_back() {
+fn a_lagging_follower_is_disconnected_and_rejoins() {
     // The first second's proposals take nine more seconds to be logged, and the limit is 10 s.
     let mut world = started(3);
     fall_behind(&mut world, &[1], 9_000);
@@ -29,16 +29,16 @@ fn a_follower_that_is_too_far_behind_is_let_go_and_comes_back() {
     let mut world = started(3);
     let last = fall_behind(&mut world, &[1], 25_000);
     assert_eq!((world.leader(), world.nodes[&1].idled, world.nodes[&2].idled), (3, 1, 0));
-    assert_eq!(world.nodes[&1].standing, Standing::Idle, "its clients were disconnected");
-    world.nodes.get_mut(&1).unwrap().disk_speaks = true;
+    assert_eq!(world.nodes[&1].serving, ServingState::Idle, "its clients were disconnected");
+    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.settle();
     world.run(2000);
-    assert!(matches!(world.nodes[&1].standing, Standing::Learning { .. }));
+    assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
     world.all_have(last);
 }
 
 #[test]
-fn when_all_are_slow_somebody_serves() {
+fn slow_followers_are_kept_if_the_quorum_needs_them() {
     let mut world = started(3);
     fall_behind(&mut world, &[1, 2], 25_000);
     assert_eq!([1, 2, 3].map(|sid| world.nodes[&sid].idled), [0; 3]);

@@ -1,7 +1,7 @@
 //! Tests of reconfiguration: adding and removing members, removing the leader, and changes that are never committed.
 
 use super::*;
-use crate::change::Change;
+use crate::change::MembershipChange;
 
 fn read(entry: &[u8]) -> Option<EnsembleConfig> {
     str::from_utf8(entry)
@@ -26,9 +26,9 @@ impl World {
 
     fn change(&mut self, counter: u32, joining: &str, leaving: &str) -> Zxid {
         let leader = self.leader();
-        let Standing::Leading { epoch } = self.nodes[&leader].standing else { unreachable!() };
+        let ServingState::Leading { epoch } = self.nodes[&leader].serving else { unreachable!() };
         let zxid = Zxid::new(epoch, counter);
-        let change = Change { joining: Some(joining), leaving: Some(leaving), members: None };
+        let change = MembershipChange { joining: Some(joining), leaving: Some(leaving), members: None };
         let peer = &self.nodes[&leader].peer;
         assert!(peer.electorate().proposed().is_none());
         let next = change.apply(peer.config(), zxid.to_u64(), 1).unwrap();
@@ -47,7 +47,7 @@ impl World {
     fn is_led(&self) -> bool {
         self.nodes
             .iter()
-            .any(|(sid, node)| !self.down.contains(sid) && matches!(node.standing, Standing::Leading { .. }))
+            .any(|(sid, node)| !self.down.contains(sid) && matches!(node.serving, ServingState::Leading { .. }))
     }
 }
 
@@ -64,7 +64,7 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     let mut world = dynamic();
     world.propose(1);
     world.join(4);
-    assert!(matches!(world.nodes[&4].standing, Standing::Learning { .. }), "{:?}", world.nodes[&4].news);
+    assert!(matches!(world.nodes[&4].serving, ServingState::Learning { .. }), "{:?}", world.nodes[&4].events);
     assert_eq!(world.versions(4), (1 << 32, None), "the joiner has received the configuration");
     let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
     world.settle();
@@ -89,22 +89,22 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
     world.join(5);
     let joining = "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181";
     for sid in [1, 2, 4, 5] {
-        world.nodes.get_mut(&sid).unwrap().disk_speaks = false;
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
     }
     // The new voters are 3, 4 and 5. The current voters are 1, 2 and 3.
     let before = world.propose(1);
     let change = world.change(2, joining, "1,2");
     let behind = world.propose(3);
     for sid in [4, 5] {
-        world.nodes.get_mut(&sid).unwrap().disk_speaks = true;
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = true;
     }
     world.settle();
     assert_eq!(world.nodes[&3].delivered, Zxid::ZERO, "of the old members, only the leader has the proposal");
-    world.speak(1);
+    world.step_disk(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, before);
     assert_eq!(world.versions(3), (1 << 32, Some(change.to_u64())));
-    world.speak(1);
+    world.step_disk(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, behind, "the new members have all of it, and are enough from here on");
     assert_eq!(world.versions(5), (change.to_u64(), None));
@@ -118,7 +118,7 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
     world.settle();
     world.all_have(zxid);
     assert!(world.leader() < 3);
-    assert!(matches!(world.nodes[&3].standing, Standing::Learning { .. }));
+    assert!(matches!(world.nodes[&3].serving, ServingState::Learning { .. }));
     assert!(world.nodes.values().all(|node| node.idled == 0), "no member disconnected its clients");
     world.kill(3);
     let zxid = world.propose(1);
@@ -127,7 +127,7 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
 }
 
 #[test]
-fn a_change_that_only_the_dead_leader_had_never_was() {
+fn a_change_that_only_the_dead_leader_had_is_discarded() {
     let mut world = dynamic();
     world.propose(1);
     world.settle();
@@ -152,8 +152,8 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     let mut world = dynamic();
     world.join(4);
     world.join(5);
-    world.nodes.get_mut(&1).unwrap().disk_speaks = false;
-    world.nodes.get_mut(&2).unwrap().disk_speaks = false;
+    world.nodes.get_mut(&1).unwrap().is_disk_running = false;
+    world.nodes.get_mut(&2).unwrap().is_disk_running = false;
     let change = world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
     world.settle();
     (1..=5).for_each(|sid| world.kill(sid));
@@ -170,7 +170,7 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
 }
 
 #[test]
-fn an_observer_that_becomes_a_voter_comes_again_as_one() {
+fn a_promoted_observer_reconnects_as_a_voter() {
     let mut world = dynamic();
     world.join(4);
     world.change(1, "server.4=h4:2888:3888:observer;2181", "");
@@ -189,7 +189,7 @@ fn an_observer_that_becomes_a_voter_comes_again_as_one() {
 }
 
 #[test]
-fn a_member_that_has_not_heard_that_it_observes_is_not_counted_on() {
+fn a_voter_that_missed_its_demotion_is_not_counted() {
     let mut world = dynamic();
     world.join(4);
     let pair = EnsembleConfig::parse("server.3=h3:2888:3888;2181\nserver.4=h4:2888:3888;2181").unwrap();

@@ -7,9 +7,9 @@ fn zxid(epoch: u32, counter: u32) -> Zxid {
     Zxid::new(Epoch::new(epoch), counter)
 }
 
-fn owner(id: u64, epoch: u32) -> Epochs {
+fn epochs_of(id: u64, epoch: u32) -> Epochs {
     let epoch = Epoch::new(epoch);
-    Epochs { accepted: epoch, current: epoch, origin: Origin::Decided(EnsembleId::new(id)) }
+    Epochs { accepted: epoch, current: epoch, origin: DataOrigin::Decided(EnsembleId::new(id)) }
 }
 
 fn restarted_as(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
@@ -22,44 +22,44 @@ fn restarted_as(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
 /// Returns three members, of which 2 and 3 are wiped.
 fn with_two_wiped() -> World {
     let mut world = World::new(3);
-    world.add(1, config(3), None, owner(7, 4), [zxid(4, 1), zxid(4, 2)].into());
+    world.add(1, config(3), None, epochs_of(7, 4), [zxid(4, 1), zxid(4, 2)].into());
     world
 }
 
-fn stands(world: &World, sid: u64) -> bool {
-    !matches!(world.nodes[&sid].standing, Standing::Idle)
+fn is_serving(world: &World, sid: u64) -> bool {
+    !matches!(world.nodes[&sid].serving, ServingState::Idle)
 }
 
 /// Regression: two members that restarted with empty disks formed a quorum and decided what was committed.
 #[test]
-fn who_has_nothing_does_not_vote_beside_who_has_something() {
+fn empty_members_abstain_if_another_has_data() {
     let mut world = with_two_wiped();
     world.run(20_000);
-    assert!((1..=3).all(|sid| !stands(&world, sid)));
+    assert!((1..=3).all(|sid| !is_serving(&world, sid)));
     for sid in [2, 3] {
-        let complaints = world.nodes[&sid].news.iter().filter(|news| matches!(news, News::Abstains { .. }));
-        assert_eq!(complaints.count(), 1, "the warning is rate limited: {:?}", world.nodes[&sid].news);
+        let complaints = world.nodes[&sid].events.iter().filter(|news| matches!(news, ZabEvent::Abstains { .. }));
+        assert_eq!(complaints.count(), 1, "the warning is rate limited: {:?}", world.nodes[&sid].events);
     }
-    let founder = Epochs { origin: Origin::Founder, ..Epochs::default() };
+    let founder = Epochs { origin: DataOrigin::Founder, ..Epochs::default() };
     restarted_as(&mut world, 2, founder, Vec::new());
     world.run(3000);
     assert_eq!(world.leader(), 1);
     for sid in 1..=3 {
         assert_eq!(world.nodes[&sid].log.last(), Some(&zxid(4, 2)), "member {sid}");
-        assert_eq!(world.nodes[&sid].peer.epochs(), owner(7, 5));
+        assert_eq!(world.nodes[&sid].peer.epochs(), epochs_of(7, 5));
     }
 }
 
 /// Regression: the first leader decided the id and died before any write. A follower that had adopted its epoch was
 /// treated as wiped and abstained.
 #[test]
-fn who_has_taken_an_epoch_over_has_a_say_though_nothing_was_written() {
+fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
     let mut world = World::new(3);
-    let tentative = Epochs { origin: Origin::Tentative(EnsembleId::new(7)), ..owner(7, 1) };
-    world.add(3, config(3), None, owner(7, 1), Vec::new());
+    let tentative = Epochs { origin: DataOrigin::Tentative(EnsembleId::new(7)), ..epochs_of(7, 1) };
+    world.add(3, config(3), None, epochs_of(7, 1), Vec::new());
     world.add(2, config(3), None, tentative, Vec::new());
     world.run(3000);
-    assert!((1..=3).all(|sid| stands(&world, sid)));
+    assert!((1..=3).all(|sid| is_serving(&world, sid)));
 }
 
 #[test]
@@ -70,22 +70,24 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     restarted_as(&mut world, 1, Epochs::default(), Vec::new());
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
-    assert!(stands(&world, 1) && world.nodes[&1].news.iter().all(|news| !matches!(news, News::Abstains { .. })));
+    assert!(
+        is_serving(&world, 1) && world.nodes[&1].events.iter().all(|news| !matches!(news, ZabEvent::Abstains { .. }))
+    );
 }
 
 /// Regression: a member discarded its data to join members that had started empty.
 #[test]
-fn who_has_data_refuses_another_ensemble() {
+fn a_member_with_data_refuses_another_ensemble() {
     let mut world = World::new(3);
     world.down.insert(1);
     world.run(3000);
     assert_eq!(world.leader(), 3);
     let log = vec![zxid(4, 1), zxid(4, 2)];
     world.down.remove(&1);
-    world.add(1, config(3), None, owner(7, 4), log.clone());
+    world.add(1, config(3), None, epochs_of(7, 4), log.clone());
     world.run(3000);
     assert_eq!(world.refused, [1].into());
-    assert_eq!((&world.nodes[&1].log, world.nodes[&1].peer.epochs()), (&log, owner(7, 4)), "nothing was changed");
+    assert_eq!((&world.nodes[&1].log, world.nodes[&1].peer.epochs()), (&log, epochs_of(7, 4)), "nothing was changed");
     assert_eq!(world.leader(), 3, "the others go on");
     assert_eq!(world.nodes[&3].idled, 0, "without a pause");
 }
@@ -93,27 +95,27 @@ fn who_has_data_refuses_another_ensemble() {
 /// Regression: a server of another ensemble was elected because it had the latest epoch, which would have stopped all
 /// other members.
 #[test]
-fn a_stranger_is_not_elected_however_much_it_has() {
+fn a_foreign_member_is_not_elected_despite_a_newer_history() {
     let mut world = World::new(3);
     for sid in [2, 3] {
-        world.add(sid, config(3), None, owner(8, 2), [zxid(2, 1)].into());
+        world.add(sid, config(3), None, epochs_of(8, 2), [zxid(2, 1)].into());
     }
-    world.add(1, config(3), None, owner(7, 40), [zxid(40, 1)].into());
+    world.add(1, config(3), None, epochs_of(7, 40), [zxid(40, 1)].into());
     world.run(3000);
     assert_eq!((world.leader(), &world.refused), (3, &[1].into()));
 }
 
 /// Members upgraded from a version without ids agree on one and keep it.
 #[test]
-fn data_without_an_id_get_one() {
+fn members_without_an_id_agree_on_one() {
     let mut world = World::new(3);
-    let old = Epochs { accepted: Epoch::new(2), current: Epoch::new(2), origin: Origin::Unknown };
+    let old = Epochs { accepted: Epoch::new(2), current: Epoch::new(2), origin: DataOrigin::Unknown };
     for sid in 1..=3 {
         world.add(sid, config(3), None, old, [zxid(2, 1)].into());
     }
     world.run(1000);
     let origin = world.nodes[&3].peer.epochs().origin;
-    assert_eq!(origin, Origin::Decided(EnsembleId::new(3)));
+    assert_eq!(origin, DataOrigin::Decided(EnsembleId::new(3)));
     world.kill(3);
     world.run(3000);
     assert_eq!(world.leader(), 2);

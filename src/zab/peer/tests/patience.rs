@@ -1,11 +1,11 @@
 //! Tests of retries, timeouts and delays before a member follows a leader.
 
 use super::*;
-use crate::learner::{Learner, LearnerParts};
+use crate::learner::{Learner, LearnerInit};
 
 /// Returns the parameters for member 1 following `leader`.
-pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerParts {
-    LearnerParts {
+pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerInit {
+    LearnerInit {
         me: Sid::new(1),
         electorate: Electorate::new(config, None),
         leader: Sid::new(leader),
@@ -19,8 +19,8 @@ pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerParts {
 }
 
 /// Returns the times at which a learner tries to connect to an unreachable leader, and the time at which it gives up.
-fn tries(limits: Limits, rest_ms: i64) -> (Vec<i64>, i64) {
-    let parts = LearnerParts { rest_ms, ..parts(config(3), 2) };
+fn tries(limits: ZabLimits, rest_ms: i64) -> (Vec<i64>, i64) {
+    let parts = LearnerInit { rest_ms, ..parts(config(3), 2) };
     let mut out = Outbox::new();
     let mut learner = Learner::new(parts, limits, Millis::new(0), &mut out);
     let (mut tries, mut now) = (Vec::new(), 0);
@@ -36,20 +36,20 @@ fn tries(limits: Limits, rest_ms: i64) -> (Vec<i64>, i64) {
 }
 
 #[test]
-fn a_learner_rests_between_tries_and_gives_up_in_time() {
-    let (at, end) = tries(Limits::default(), 0);
+fn a_learner_retries_with_backoff_until_its_deadline() {
+    let (at, end) = tries(ZabLimits::default(), 0);
     assert_eq!((&at[..], end), (&[0, 10, 30, 70, 150, 250, 350, 450][..], 460));
-    let (at, end) = tries(Limits { connect_ms: 200, ..Limits::default() }, 0);
+    let (at, end) = tries(ZabLimits { connect_ms: 200, ..ZabLimits::default() }, 0);
     assert_eq!((&at[..], end), (&[0, 10, 30, 70, 150][..], 200));
-    let (at, end) = tries(Limits { connect_retry_ms: 20, ..Limits::default() }, 0);
+    let (at, end) = tries(ZabLimits { connect_retry_ms: 20, ..ZabLimits::default() }, 0);
     assert_eq!((&at[..], end), (&[0, 10, 30, 50, 70, 90, 110, 130][..], 140));
-    let (at, end) = tries(Limits { connect_retry_ms: 0, ..Limits::default() }, 0);
+    let (at, end) = tries(ZabLimits { connect_retry_ms: 0, ..ZabLimits::default() }, 0);
     assert_eq!((&at[..], end), (&[0, 10, 20, 30, 40, 50, 60, 70][..], 80), "one attempt per tick");
 }
 
 #[test]
-fn a_rest_before_the_first_try_costs_no_patience() {
-    let (at, end) = tries(Limits { connect_ms: 100, ..Limits::default() }, 300);
+fn the_initial_delay_does_not_shorten_the_connect_timeout() {
+    let (at, end) = tries(ZabLimits { connect_ms: 100, ..ZabLimits::default() }, 300);
     assert_eq!((&at[..], end), (&[300, 310, 330, 370][..], 400));
 }
 
@@ -70,7 +70,7 @@ fn observed(election_ms: i64, reconnect_ms: i64) -> World {
 /// Kills the leader and returns how long each observer takes to serve again, in ms.
 fn absences(world: &mut World) -> Vec<i64> {
     world.run(10_000);
-    let serves = |world: &World, sid| matches!(world.nodes[&sid].standing, Standing::Learning { .. });
+    let serves = |world: &World, sid| matches!(world.nodes[&sid].serving, ServingState::Learning { .. });
     assert!((4..=6).all(|sid| serves(world, sid)));
     let begin = world.now;
     world.kill(world.leader());
@@ -98,23 +98,27 @@ fn observers_that_lose_their_leader_come_back_one_by_one() {
 
 /// Regression: the voters kept trying to reach the elected leader until initLimit.
 #[test]
-fn a_leader_that_nobody_reaches_is_replaced() {
+fn an_unreachable_leader_is_replaced() {
     let mut world = World::new(3);
-    world.walled.insert(3);
+    world.blocked.insert(3);
     world.run(3000);
     assert_eq!(world.leader(), 2);
 }
 
 /// Regression: the leader also waited until initLimit, regardless of its voters' notifications.
 #[test]
-fn a_leader_hears_that_its_voters_look_for_another() {
+fn a_leader_resigns_when_its_voters_start_a_new_election() {
     for (epoch_ms, gives_up) in [(600, true), (20_000, false)] {
         let mut world = World::new(0);
         world.limits.epoch_ms = epoch_ms;
         (1..=3).for_each(|sid| world.add(sid, config(3), None, Epochs::default(), Vec::new()));
-        world.walled.insert(3);
+        world.blocked.insert(3);
         world.run(1500);
-        let news = &world.nodes[&3].news;
-        assert_eq!(news.iter().any(|news| matches!(news, News::Resigns { .. })), gives_up, "{epoch_ms} ms: {news:?}");
+        let news = &world.nodes[&3].events;
+        assert_eq!(
+            news.iter().any(|news| matches!(news, ZabEvent::Resigns { .. })),
+            gives_up,
+            "{epoch_ms} ms: {news:?}"
+        );
     }
 }

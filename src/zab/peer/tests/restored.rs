@@ -12,14 +12,14 @@ fn restore(world: &mut World, sid: u64, state_hash: u32) {
 }
 
 /// Gives a member the original's data, and returns its epochs.
-fn keep_old(world: &mut World, sid: u64, origin: Origin) -> Epochs {
+fn keep_old(world: &mut World, sid: u64, origin: DataOrigin) -> Epochs {
     let epochs = Epochs { accepted: LATER.epoch(), current: LATER.epoch(), origin };
     world.add(sid, config(3), None, epochs, vec![BACKUP, LATER]);
     epochs
 }
 
-fn old_origins() -> [Origin; 3] {
-    [Origin::Decided(EnsembleId::new(7)), Origin::Tentative(EnsembleId::new(7)), Origin::Unknown]
+fn old_origins() -> [DataOrigin; 3] {
+    [DataOrigin::Decided(EnsembleId::new(7)), DataOrigin::Tentative(EnsembleId::new(7)), DataOrigin::Unknown]
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn members_restored_to_three_different_states_elect_no_leader() {
     (1..=3).for_each(|sid| restore(&mut world, sid, sid as u32));
     world.run(5000);
     for node in world.nodes.values() {
-        assert_eq!(node.standing, Standing::Idle);
-        assert!(node.news.iter().any(|news| matches!(news, News::Foreign { .. })));
+        assert_eq!(node.serving, ServingState::Idle);
+        assert!(node.events.iter().any(|news| matches!(news, ZabEvent::Foreign { .. })));
     }
 }
 
@@ -84,12 +84,12 @@ fn a_first_term_that_failed_is_continued() {
     let seed = Epochs::restored(BACKUP, 1, Epoch::default());
     let id = seed.seed().unwrap().with_random_bits(EnsembleId::new(9));
     let epoch = Epoch::new(seed.accepted.to_u32() + 1);
-    let taken = Epochs { accepted: epoch, current: epoch, origin: Origin::Tentative(id) };
+    let taken = Epochs { accepted: epoch, current: epoch, origin: DataOrigin::Tentative(id) };
     world.add(1, config(3), None, taken, vec![BACKUP]);
     restore(&mut world, 2, 1);
     world.down.insert(3);
     world.run(3000);
-    assert_eq!((world.leader(), world.nodes[&2].peer.epochs().origin), (1, Origin::Decided(id)));
+    assert_eq!((world.leader(), world.nodes[&2].peer.epochs().origin), (1, DataOrigin::Decided(id)));
 }
 
 /// Regression: a server of another ensemble that used a follower's id replaced that follower's connection to the
@@ -98,7 +98,7 @@ fn a_first_term_that_failed_is_continued() {
 fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
     let mut world = started(3);
     let (leader, sid) = (world.leader(), Sid::new(1));
-    let origin = Some(Origin::Decided(EnsembleId::new(99)));
+    let origin = Some(DataOrigin::Decided(EnsembleId::new(99)));
     let accepted_epoch = Epoch::new(50);
     let hello = crate::message::Hello {
         sid,

@@ -29,7 +29,7 @@ enum Event {
 struct Wires {
     seed: u64,
     now: Millis,
-    boards: BTreeMap<Sid, Switchboard>,
+    boards: BTreeMap<Sid, ElectionConnManager>,
     down: Option<Sid>,
     events: BTreeMap<(Millis, u64), Event>,
     count: u64,
@@ -44,7 +44,8 @@ struct Wires {
 
 impl Wires {
     fn new(seed: u64, count: u64) -> Wires {
-        let boards = (1..=count).map(|raw| (sid(raw), Switchboard::new(sid(raw), DialTiming::default()))).collect();
+        let boards =
+            (1..=count).map(|raw| (sid(raw), ElectionConnManager::new(sid(raw), DialTiming::default()))).collect();
         let (now, down, events, under_way) = (Millis::new(0), None, BTreeMap::new(), BTreeMap::new());
         let (owners, heard) = (BTreeMap::new(), BTreeMap::new());
         let mut wires = Wires { seed, now, boards, down, events, count: 0, under_way, owners, heard, dials: 0 };
@@ -71,25 +72,25 @@ impl Wires {
         self.schedule(Event::Arrival { conn: to });
     }
 
-    fn does(&mut self, me: Sid, input: impl FnOnce(&mut Switchboard, Millis, &mut Vec<SwitchboardAction>)) {
+    fn does(&mut self, me: Sid, input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>)) {
         let mut out = Vec::new();
         input(self.boards.get_mut(&me).unwrap(), self.now, &mut out);
         for action in out {
             match action {
-                SwitchboardAction::Dial { sid, .. } => {
+                ElectionConnAction::Dial { sid, .. } => {
                     self.dials += 1;
                     self.schedule(Event::Dial { from: me, to: sid });
                 }
-                SwitchboardAction::Introduce { conn } => self.send(conn, Sent::Introduction(me)),
-                SwitchboardAction::Write { conn, notification } => {
+                ElectionConnAction::Introduce { conn } => self.send(conn, Sent::Introduction(me)),
+                ElectionConnAction::Write { conn, notification } => {
                     self.send(conn, Sent::Notification(notification.round));
                     self.schedule(Event::Written { conn });
                 }
-                SwitchboardAction::Close { conn } => {
+                ElectionConnAction::Close { conn } => {
                     self.owners.remove(&conn);
                     self.send(conn, Sent::End);
                 }
-                SwitchboardAction::Reachability { .. } => {}
+                ElectionConnAction::Reachability { .. } => {}
             }
         }
     }
@@ -185,7 +186,7 @@ impl Wires {
     fn revive(&mut self) {
         let back = self.down.take().unwrap();
         let count = self.boards.len() as u64;
-        self.boards.insert(back, Switchboard::new(back, DialTiming::default()));
+        self.boards.insert(back, ElectionConnManager::new(back, DialTiming::default()));
         self.does(back, |board, now, out| board.on_config(&config(count), None, now, out));
         self.does(back, |board, now, out| board.on_looking(true, now, out));
     }
@@ -212,7 +213,7 @@ impl Wires {
 }
 
 #[test]
-fn every_two_come_to_one_connection_and_hear_the_last_of_each_other() {
+fn each_pair_converges_on_one_connection_and_the_latest_notification() {
     for seed in 0..300 {
         let mut wires = Wires::new(seed, 4);
         wires.all_look();
@@ -226,7 +227,7 @@ fn every_two_come_to_one_connection_and_hear_the_last_of_each_other() {
 }
 
 #[test]
-fn who_comes_back_is_found_within_a_second_and_a_bit() {
+fn a_restarted_server_is_reconnected_within_1500_ms() {
     for seed in 0..300 {
         let mut wires = Wires::new(seed, 3);
         wires.all_look();

@@ -10,27 +10,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Mistake, Recipe, Usage, Use};
+use super::{ClientBug, Recipe, RecipeEvent, RecipeSetup};
 use crate::ensemble::{Process, Report};
 use crate::faults::Crash;
 use crate::network::NodeId;
 use crate::schedule::{Micros, SECOND};
-use crate::world::Judge;
+use crate::world::Checker;
 
 /// How long a session may outlive its process. Expiry takes time, and other nodes may crash in the meantime.
-const GHOST: Micros = 20 * SECOND;
+const SESSION_LINGER: Micros = 20 * SECOND;
 
 /// A client's position relative to the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum BarrierPosition {
     Away,
     Waiting,
     Inside,
 }
 
 /// The checker for one run with recipe clients.
-pub struct Customs {
-    usage: Usage,
+pub struct RecipeChecker {
+    usage: RecipeSetup,
     servers: usize,
     finished: Vec<bool>,
     /// The first and last time of each activity, keyed by item (0 for a lock or semaphore), fencing token and node.
@@ -43,18 +43,18 @@ pub struct Customs {
     done: BTreeSet<i64>,
     /// Items that may or may not be completed, because the outcome was unknown or the worker crashed. `works` is the
     /// item that each node took last.
-    perhaps: BTreeSet<i64>,
+    maybe_done: BTreeSet<i64>,
     works: BTreeMap<NodeId, i64>,
     read: BTreeMap<i64, i64>,
-    places: Vec<Place>,
+    places: Vec<BarrierPosition>,
     /// The times of client crashes. A crashed client still counts as present at the barrier until its session expires.
     died: Vec<Micros>,
 }
 
-impl Customs {
+impl RecipeChecker {
     /// Creates a checker for the clients, whose node ids follow those of the `servers` servers.
-    pub fn new(usage: Usage, servers: usize) -> Customs {
-        Customs {
+    pub fn new(usage: RecipeSetup, servers: usize) -> RecipeChecker {
+        RecipeChecker {
             usage,
             servers,
             finished: vec![false; usage.users],
@@ -63,33 +63,33 @@ impl Customs {
             put: BTreeMap::new(),
             results: BTreeSet::new(),
             done: BTreeSet::new(),
-            perhaps: BTreeSet::new(),
+            maybe_done: BTreeSet::new(),
             works: BTreeMap::new(),
             read: BTreeMap::new(),
-            places: vec![Place::Away; usage.users],
+            places: vec![BarrierPosition::Away; usage.users],
             died: Vec::new(),
         }
     }
 
-    fn hear(&mut self, at: Micros, node: NodeId, used: &Use) -> Result<(), String> {
+    fn on_event(&mut self, at: Micros, node: NodeId, used: &RecipeEvent) -> Result<(), String> {
         let user = node - self.servers;
         match *used {
-            Use::Acts { of } => self.acts.entry((0, of, node)).or_insert((at, at)).1 = at,
-            Use::Works { of, by } => {
+            RecipeEvent::InCriticalSection { of } => self.acts.entry((0, of, node)).or_insert((at, at)).1 = at,
+            RecipeEvent::Works { of, by } => {
                 self.acts.entry((of, by, node)).or_insert((at, at)).1 = at;
                 self.works.insert(node, of);
             }
-            Use::Perhaps { of } => drop(self.perhaps.insert(of)),
-            Use::Writes { of, is_sure } => {
-                let is_fenced = self.usage.mistake != Some(Mistake::NoFencing);
+            RecipeEvent::MaybeDone { of } => drop(self.maybe_done.insert(of)),
+            RecipeEvent::Writes { of, is_sure } => {
+                let is_fenced = self.usage.mistake != Some(ClientBug::NoFencing);
                 if of < self.fence {
-                    if is_sure && self.usage.recipe.at_once() == 1 {
+                    if is_sure && self.usage.recipe.holders_max() == 1 {
                         return Err(format!(
                             "fencing: n{node} holds the lock with token {of:#x}, but token {:#x} was already used",
                             self.fence
                         ));
                     }
-                    if !is_fenced && self.usage.recipe.at_once() == 1 {
+                    if !is_fenced && self.usage.recipe.holders_max() == 1 {
                         return Err(format!(
                             "fencing: n{node} wrote with the stale token {of:#x} after token {:#x}",
                             self.fence
@@ -98,36 +98,36 @@ impl Customs {
                 }
                 self.fence = self.fence.max(of);
             }
-            Use::Puts { of } => drop(self.put.insert(of, false)),
-            Use::Put { of, result } => {
+            RecipeEvent::PutStarted { of } => drop(self.put.insert(of, false)),
+            RecipeEvent::PutDone { of, result } => {
                 self.put.insert(of, true);
                 if self.usage.recipe == Recipe::Counter && !self.results.insert(result) {
                     return Err(format!("counting: two increments returned {result}"));
                 }
             }
-            Use::Done { of } => {
+            RecipeEvent::Done { of } => {
                 if !self.done.insert(of) {
                     return Err(format!("queue: item {of:#x} was completed twice"));
                 }
             }
-            Use::Reads { offset, of } => {
+            RecipeEvent::Reads { offset, of } => {
                 let known = *self.read.entry(offset).or_insert(of);
                 if known != of {
                     return Err(format!("topic: offset {offset} was read as {known:#x} and as {of:#x}"));
                 }
             }
-            Use::Comes => self.places[user] = Place::Waiting,
-            Use::Goes => self.places[user] = Place::Away,
-            Use::Enters => {
-                let is_open = self.places.contains(&Place::Inside);
-                let away = self.places.iter().filter(|place| **place == Place::Away).count();
-                self.died.retain(|died| died + GHOST > at);
+            RecipeEvent::Arrives => self.places[user] = BarrierPosition::Waiting,
+            RecipeEvent::Leaves => self.places[user] = BarrierPosition::Away,
+            RecipeEvent::Enters => {
+                let is_open = self.places.contains(&BarrierPosition::Inside);
+                let away = self.places.iter().filter(|place| **place == BarrierPosition::Away).count();
+                self.died.retain(|died| died + SESSION_LINGER > at);
                 if !is_open && away > self.died.len() {
                     return Err(format!("barrier: n{node} passed before all clients had arrived: {:?}", self.places));
                 }
-                self.places[user] = Place::Inside;
+                self.places[user] = BarrierPosition::Inside;
             }
-            Use::Finished => self.finished[user] = true,
+            RecipeEvent::Finished => self.finished[user] = true,
         }
         Ok(())
     }
@@ -140,15 +140,15 @@ impl Customs {
     pub fn finish(&self, counted: i64, left: usize) -> Result<(), String> {
         let certain = self.put.values().filter(|is_done| **is_done).count();
         match self.usage.recipe {
-            Recipe::Lock | Recipe::Election | Recipe::Semaphore => self.check_together(),
+            Recipe::Lock | Recipe::Election | Recipe::Semaphore => self.check_exclusion(),
             Recipe::Counter if (certain as i64..=self.put.len() as i64).contains(&counted) => Ok(()),
             Recipe::Counter => Err(format!(
                 "counting: the counter is {counted} after {certain} confirmed and {} attempted increments",
                 self.put.len()
             )),
             Recipe::Queue => {
-                self.check_together()?;
-                let is_over = |of: &i64| self.done.contains(of) || self.perhaps.contains(of);
+                self.check_exclusion()?;
+                let is_over = |of: &i64| self.done.contains(of) || self.maybe_done.contains(of);
                 let lost = self.put.iter().filter(|(of, is_put)| **is_put && !is_over(of)).count();
                 if lost > left {
                     return Err(format!("queue: {lost} items were not completed, but only {left} remain"));
@@ -169,7 +169,7 @@ impl Customs {
     }
 
     /// Checks that the number of concurrent holders of a lock, lease or item never exceeded the limit.
-    fn check_together(&self) -> Result<(), String> {
+    fn check_exclusion(&self) -> Result<(), String> {
         let mut steps: Vec<(i64, Micros, i32, i64, NodeId)> = Vec::new();
         for (&(thing, of, node), &(first, last)) in &self.acts {
             // Double the times, so that one activity can end as the next begins, and a single event still has a
@@ -188,7 +188,7 @@ impl Customs {
             } else {
                 active.insert((of, node));
             }
-            if active.len() > self.usage.recipe.at_once() {
+            if active.len() > self.usage.recipe.holders_max() {
                 return Err(format!("at once: too many concurrent holders at {} ms: {active:x?}", at / 2000));
             }
         }
@@ -196,14 +196,14 @@ impl Customs {
     }
 }
 
-impl Judge<Process> for Customs {
+impl Checker<Process> for RecipeChecker {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
-        if let Report::Used(used) = report { self.hear(at, node, &used) } else { Ok(()) }
+        if let Report::Recipe(used) = report { self.on_event(at, node, &used) } else { Ok(()) }
     }
 
     fn on_crash(&mut self, at: Micros, node: NodeId, _: Crash) {
         if let Some(user) = node.checked_sub(self.servers) {
-            self.perhaps.extend(self.works.remove(&node));
+            self.maybe_done.extend(self.works.remove(&node));
             self.died.push(at);
             self.finished[user] = false;
         }

@@ -16,17 +16,17 @@ use recipe::queue::{PRIORITY, Queue};
 use recipe::semaphore::{Layout, Semaphore};
 use recipe::topic::{Retention, Topic};
 
-use super::{ROOT, Recipe, Usage, Use};
+use super::{ROOT, Recipe, RecipeEvent, RecipeSetup};
 use crate::network::NodeId;
 
 /// The number of rounds that a client must complete after the last fault.
-const ENOUGH: usize = 3;
+const ROUNDS_TO_FINISH: usize = 3;
 
 /// The state shared between a workload and its process.
 #[derive(Clone)]
-pub struct Told {
+pub struct EventSink {
     /// The events that the process has not reported yet.
-    pub uses: Rc<RefCell<Vec<Use>>>,
+    pub events: Rc<RefCell<Vec<RecipeEvent>>>,
     /// Whether all faults have ended.
     pub is_quiet: Rc<Cell<bool>>,
 }
@@ -34,11 +34,11 @@ pub struct Told {
 type Outcome = Result<(), ClientError>;
 
 /// Runs rounds of the recipe until the client has finished.
-pub async fn play(usage: Usage, node: NodeId, client: Client, told: Told) {
+pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, told: EventSink) {
     let mut done = 0;
     // Start from a random id, so that a restarted process does not reuse its predecessor's ids.
     let mut next = (client.random() >> 24 << 8) as i64 | node as i64;
-    while done < ENOUGH {
+    while done < ROUNDS_TO_FINISH {
         let was_quiet = told.is_quiet.get();
         // Each round uses a new id.
         next += 256;
@@ -49,7 +49,7 @@ pub async fn play(usage: Usage, node: NodeId, client: Client, told: Told) {
         done += usize::from(was_quiet);
         sleep(&client, 100).await;
     }
-    told.tell(Use::Finished);
+    told.record(RecipeEvent::Finished);
 }
 
 async fn sleep(client: &Client, most_ms: u64) {
@@ -57,7 +57,7 @@ async fn sleep(client: &Client, most_ms: u64) {
     client.sleep_until(client.now().plus(pause_ms.cast_signed())).await;
 }
 
-async fn round(usage: Usage, node: NodeId, id: i64, client: &Client, told: &Told) -> Outcome {
+async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, told: &EventSink) -> Outcome {
     let owner = format!("n{node}");
     match usage.recipe {
         Recipe::Lock | Recipe::Election => {
@@ -67,54 +67,54 @@ async fn round(usage: Usage, node: NodeId, id: i64, client: &Client, told: &Told
             Ok(())
         }
         Recipe::Semaphore => {
-            let leases = usage.recipe.at_once() as u32;
+            let leases = usage.recipe.holders_max() as u32;
             let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
             act(client, &semaphore.acquire(None).await?.expect("there is no deadline"), told).await;
             Ok(())
         }
         Recipe::Counter => {
-            told.tell(Use::Puts { of: id });
+            told.record(RecipeEvent::PutStarted { of: id });
             let result =
                 Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long)).change(|now| Some(now + 1)).await?;
-            told.tell(Use::Put { of: id, result });
+            told.record(RecipeEvent::PutDone { of: id, result });
             Ok(())
         }
         Recipe::Queue if node.is_multiple_of(2) => {
-            told.tell(Use::Puts { of: id });
+            told.record(RecipeEvent::PutStarted { of: id });
             Queue::new(client, ROOT, &owner).push(&[id.to_string().as_bytes()], PRIORITY).await?;
-            told.tell(Use::Put { of: id, result: 0 });
+            told.record(RecipeEvent::PutDone { of: id, result: 0 });
             Ok(())
         }
         Recipe::Queue => work(&mut Queue::new(client, ROOT, &owner), client, told).await,
         Recipe::Topic if node.is_multiple_of(2) => {
-            told.tell(Use::Puts { of: id });
+            told.record(RecipeEvent::PutStarted { of: id });
             Topic::new(client, ROOT, Retention::default()).publish(id.to_string().as_bytes()).await?;
-            told.tell(Use::Put { of: id, result: 0 });
+            told.record(RecipeEvent::PutDone { of: id, result: 0 });
             Ok(())
         }
         Recipe::Topic => read(client, told).await,
         Recipe::Barrier => {
             let barrier = DoubleBarrier::new(client, ROOT, usage.users as u32, &owner);
-            told.tell(Use::Comes);
+            told.record(RecipeEvent::Arrives);
             // Use a deadline, because clients that have finished no longer arrive.
             let give_up = client.now().plus(5_000);
             if let Some(place) = barrier.enter(Some(give_up)).await? {
-                told.tell(Use::Enters);
+                told.record(RecipeEvent::Enters);
                 sleep(client, 50).await;
                 barrier.leave(&place).await?;
             }
-            told.tell(Use::Goes);
+            told.record(RecipeEvent::Leaves);
             Ok(())
         }
     }
 }
 
 /// Stays in the critical section while the lock is certainly held, and then sends a write that may arrive late.
-async fn act(client: &Client, held: &Ephemerals, told: &Told) {
+async fn act(client: &Client, held: &Ephemerals, told: &EventSink) {
     let of = held.token();
     let acts = async {
         for _ in 0..1 + client.random() % 4 {
-            told.tell(Use::Acts { of });
+            told.record(RecipeEvent::InCriticalSection { of });
             sleep(client, 60).await;
         }
     };
@@ -128,22 +128,22 @@ async fn act(client: &Client, held: &Ephemerals, told: &Told) {
     if client.random().is_multiple_of(4) {
         // Simulate a write that is delayed on its way to the resource, or a process that is paused at this point.
         sleep(client, if told.is_quiet.get() { 100 } else { 8_000 }).await;
-        told.tell(Use::Writes { of, is_sure: false });
+        told.record(RecipeEvent::Writes { of, is_sure: false });
     } else if is_sure {
-        told.tell(Use::Writes { of, is_sure });
+        told.record(RecipeEvent::Writes { of, is_sure });
     }
     held.remove().await;
 }
 
 /// Takes a queue item, works on it, and either completes it or puts it back.
-async fn work(queue: &mut Queue, client: &Client, told: &Told) -> Outcome {
+async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
     let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else { return Ok(()) };
     let of = std::str::from_utf8(&item.data).ok().and_then(|text| text.parse().ok()).expect("all items are numbers");
     let by = item.taken.token();
     let works = async {
-        told.tell(Use::Works { of, by });
+        told.record(RecipeEvent::Works { of, by });
         sleep(client, 100).await;
-        told.tell(Use::Works { of, by });
+        told.record(RecipeEvent::Works { of, by });
     };
     let ended = async {
         let _ = item.taken.in_danger(0).await;
@@ -153,9 +153,9 @@ async fn work(queue: &mut Queue, client: &Client, told: &Told) -> Outcome {
         item.put_back().await;
     } else {
         match item.done().await {
-            Ok(true) => told.tell(Use::Done { of }),
+            Ok(true) => told.record(RecipeEvent::Done { of }),
             Ok(false) => {}
-            Err(ClientError::Unknown) => told.tell(Use::Perhaps { of }),
+            Err(ClientError::ConnectionLoss) => told.record(RecipeEvent::MaybeDone { of }),
             Err(error) => return Err(error),
         }
     }
@@ -163,12 +163,12 @@ async fn work(queue: &mut Queue, client: &Client, told: &Told) -> Outcome {
 }
 
 /// Reads all messages of the topic from the beginning.
-async fn read(client: &Client, told: &Told) -> Outcome {
+async fn read(client: &Client, told: &EventSink) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;
     while let Some(message) = topic.read(offset, Some(client.now().plus(200))).await? {
         let of = std::str::from_utf8(&message.data).ok().and_then(|text| text.parse().ok()).expect("a number");
-        told.tell(Use::Reads { offset: message.offset, of });
+        told.record(RecipeEvent::Reads { offset: message.offset, of });
         offset = message.offset + 1;
     }
     Ok(())

@@ -3,15 +3,15 @@
 use support::random::Random;
 use tree::tree::Tree;
 
-use super::judge::Customs;
-use super::{Mistake, ROOT, Recipe, Usage};
-use crate::ensemble::trial::{Draw, EnsembleTrial};
+use super::judge::RecipeChecker;
+use super::{ClientBug, ROOT, Recipe, RecipeSetup};
+use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::ensemble::{Process, Setup, lines};
-use crate::faults::{Plan, Profile, Shape};
+use crate::faults::{FaultPlan, PlanLimits, Profile};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{Micros, SECOND};
 use crate::story::Detail;
-use crate::world::{Frame, World};
+use crate::world::{World, WorldConfig};
 
 /// The time after the last fault within which all clients must finish. An election takes up to 10 s, and an abandoned
 /// session expires within 4 s.
@@ -25,46 +25,47 @@ pub struct RecipeTrial {
     /// The fault profile.
     pub profile: Profile,
     /// The injected bug, if any.
-    pub mistake: Option<Mistake>,
+    pub mistake: Option<ClientBug>,
 }
 
 impl RecipeTrial {
-    fn draw(&self, seed: u64) -> (Random, Draw, Usage) {
+    fn draw(&self, seed: u64) -> (Random, RunParams, RecipeSetup) {
         let mut random = Random::new(seed);
         let draw = EnsembleTrial { profile: self.profile }.draw(&mut random);
         let recipe = self.recipe.unwrap_or_else(|| random.pick(&Recipe::ALL));
-        let usage = Usage { recipe, users: 2 + random.below(3), mistake: self.mistake };
+        let usage = RecipeSetup { recipe, users: 2 + random.below(3), mistake: self.mistake };
         (random, draw, usage)
     }
 }
 
 impl Trial for RecipeTrial {
-    fn plan(&self, seed: u64) -> Plan {
+    fn plan(&self, seed: u64) -> FaultPlan {
         let (mut random, draw, usage) = self.draw(seed);
         let servers = draw.setup.servers;
-        let shape = Shape { servers, nodes: servers + usage.users, span: draw.span, faults_max: 12, wipes_max: 0 };
-        Plan::draw(&mut random, self.profile, &shape)
+        let shape = PlanLimits { servers, nodes: servers + usage.users, span: draw.span, faults_max: 12, wipes_max: 0 };
+        FaultPlan::draw(&mut random, self.profile, &shape)
     }
 
-    fn play(&self, seed: u64, plan: Plan, detail: Detail) -> Outcome {
-        lines::watch();
-        let (_, Draw { setup, quality, .. }, usage) = self.draw(seed);
+    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        lines::fail_on_protocol_violation();
+        let (_, RunParams { setup, quality, .. }, usage) = self.draw(seed);
         let (servers, setup) = (setup.servers, Setup { usage: Some(usage), ..setup });
         let nodes = servers + usage.users;
-        let mut judge = Customs::new(usage, servers);
-        let mut world = World::<Process>::new(Frame { seed, setup, nodes, quality, plan, detail });
+        let mut judge = RecipeChecker::new(usage, servers);
+        let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
         let verdict = world.run(&mut judge, BOUND).and_then(|()| {
             // The server with the highest zxid has every acknowledged write.
-            let trees = (0..servers).filter_map(|node| world.node(node)?.server()?.look(|tree, _| look(tree)));
+            let trees =
+                (0..servers).filter_map(|node| world.node(node)?.server()?.inspect(|tree, _| recipe_state(tree)));
             let (_, counted, left) = trees.max().ok_or("no server has a tree at the end")?;
             judge.finish(counted, left)
         });
-        Outcome { verdict, story: world.into_story() }
+        Outcome { result: verdict, trace: world.into_trace() }
     }
 }
 
 /// Returns a tree's last zxid, the counter's value, and the number of items in the queue.
-fn look(tree: &Tree) -> (u64, i64, usize) {
+fn recipe_state(tree: &Tree) -> (u64, i64, usize) {
     let data = tree.get(&format!("{ROOT}/c")).and_then(|node| Some(node.data()?.as_slice().to_vec()));
     let counted = data.and_then(|data| Some(i64::from_be_bytes(data.try_into().ok()?))).unwrap_or_default();
     let left = tree.get(&format!("{ROOT}/entries")).map_or(0, |node| node.children().count());

@@ -5,13 +5,13 @@ use std::rc::Rc;
 
 use client::balance::Policy;
 use client::connect_string::Address;
-use client::core::{Action, Core, Wishes};
+use client::core::{Action, Core, SessionConfig};
 use client::handle::Client;
 use client::servers::Servers;
 use ids::Millis;
 
-use super::play::{Told, play};
-use super::{Mistake, Usage, Use};
+use super::play::{EventSink, run_workload};
+use super::{ClientBug, RecipeEvent, RecipeSetup};
 use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -26,7 +26,7 @@ pub struct User {
     client: Client,
     tasks: Tasks<()>,
     conn: Option<StreamId>,
-    told: Told,
+    sink: EventSink,
     /// When the current timer fires. Timers that were set before it are ignored.
     alarm: Option<Millis>,
     timer: u64,
@@ -34,34 +34,34 @@ pub struct User {
 
 impl User {
     /// Starts the process.
-    pub fn boot(setup: &Setup, usage: Usage, context: &mut Context<'_, Process>) -> User {
+    pub fn boot(setup: &Setup, usage: RecipeSetup, context: &mut Context<'_, Process>) -> User {
         let address = |node| Address { host: host(node).into(), port: CLIENT_PORT };
         let servers = (0..setup.servers).map(address).collect();
         let servers = Servers::new(servers, Policy::Random, context.random().bits());
-        let wishes = Wishes::of_timeout(1000 + context.random().below(3000) as i32);
+        let wishes = SessionConfig::with_timeout(1000 + context.random().below(3000) as i32);
         let client = Client::new(servers, wishes, now(context), context.random().bits());
-        if let Some(Mistake::Session(flaw)) = usage.mistake {
-            client.plant(flaw);
+        if let Some(ClientBug::Session(flaw)) = usage.mistake {
+            client.inject_bug(flaw);
         }
-        let told = Told { uses: Rc::new(RefCell::default()), is_quiet: Rc::new(Cell::new(false)) };
+        let told = EventSink { events: Rc::new(RefCell::default()), is_quiet: Rc::new(Cell::new(false)) };
         let mut tasks = Tasks::default();
-        tasks.spawn(play(usage, context.id(), client.clone(), told.clone()));
-        let mut user = User { client, tasks, conn: None, told, alarm: None, timer: 0 };
+        tasks.spawn(run_workload(usage, context.id(), client.clone(), told.clone()));
+        let mut user = User { client, tasks, conn: None, sink: told, alarm: None, timer: 0 };
         user.run(context);
         user
     }
 
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
-        self.client.at(now(context));
+        self.client.set_time(now(context));
         match event {
-            Event::Opened { conn } if self.conn == Some(conn) => self.client.act(Core::on_connected),
+            Event::Opened { conn } if self.conn == Some(conn) => self.client.with_core(Core::on_connected),
             Event::Bytes { conn, bytes } if self.conn == Some(conn) => {
-                self.client.act(|core, now, out| core.on_bytes(&bytes, now, out));
+                self.client.with_core(|core, now, out| core.on_bytes(&bytes, now, out));
             }
             Event::Closed { conn, .. } if self.conn == Some(conn) => {
                 self.conn = None;
-                self.client.act(Core::on_closed);
+                self.client.with_core(Core::on_closed);
             }
             Event::Timer { token } if token == self.timer => self.alarm = None,
             Event::Timer { .. } => return,
@@ -72,11 +72,11 @@ impl User {
 
     /// Runs the session and the workload until no work is left.
     fn run(&mut self, context: &mut Context<'_, Process>) {
-        self.told.is_quiet.set(context.is_quiet());
+        self.sink.is_quiet.set(context.is_quiet());
         loop {
             self.client.on_time(now(context));
             self.tasks.run();
-            self.told.uses.take().into_iter().for_each(|used| context.report(Report::Used(used)));
+            self.sink.events.take().into_iter().for_each(|used| context.report(Report::Recipe(used)));
             let actions = self.client.take_actions();
             if actions.is_empty() && !self.tasks.is_woken() {
                 break;
@@ -121,9 +121,9 @@ fn now(context: &Context<'_, Process>) -> Millis {
     Millis::new((context.steady() / MILLI) as i64)
 }
 
-impl Told {
+impl EventSink {
     /// Records an event that is happening now.
-    pub fn tell(&self, used: Use) {
-        self.uses.borrow_mut().push(used);
+    pub fn record(&self, used: RecipeEvent) {
+        self.events.borrow_mut().push(used);
     }
 }

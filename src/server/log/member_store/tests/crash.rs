@@ -3,19 +3,19 @@
 use super::*;
 
 /// The state that startup recovers from a disk.
-struct Found {
+struct RecoveredState {
     sessions: Vec<Zxid>,
     epochs: Epochs,
     generation: u64,
 }
 
-fn start(disk: &MemDisk, is_one_disk: bool) -> Found {
+fn start(disk: &MemDisk, is_one_disk: bool) -> RecoveredState {
     let (keeper, tree) = open_at(disk, is_one_disk);
     let found = sessions(&tree);
     assert_eq!(tree.last_zxid(), *found.last().expect("there is a state"));
     // The recovered store must also accept new entries.
     append_synced(&keeper, [zxid(9, 1)]);
-    Found { sessions: found, epochs: keeper.epochs(), generation: keeper.paths().generation }
+    RecoveredState { sessions: found, epochs: keeper.epochs(), generation: keeper.paths().generation }
 }
 
 /// Returns a copy of `disk` on which all existing files are durable and all further operations are recorded.
@@ -24,7 +24,7 @@ fn recorded(disk: &MemDisk) -> MemDisk {
     block_on(async {
         for path in disk.paths() {
             recorded.create_dir(path.parent().unwrap()).await.unwrap();
-            let file = recorded.open(&path, storage::disk::Open::Fresh, storage::Strategy::Buffered).await.unwrap();
+            let file = recorded.open(&path, storage::disk::OpenMode::Fresh, storage::Strategy::Buffered).await.unwrap();
             let bytes = disk.bytes(&path).unwrap();
             storage::disk::write_padded(&file, &bytes, 0).await.unwrap();
         }
@@ -81,7 +81,7 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
 }
 
 #[test]
-fn a_crash_leaves_the_log_whole_or_cut_and_no_snapshot_brings_back_what_was_cut_off() {
+fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncation() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=8));
@@ -114,7 +114,7 @@ fn a_crash_leaves_the_log_whole_or_cut_and_no_snapshot_brings_back_what_was_cut_
 
 /// Covers a crash while startup removes the leftovers of an earlier crash.
 #[test]
-fn a_start_that_crashes_can_be_started_again() {
+fn a_crash_during_startup_is_recoverable() {
     let disk = new_disk();
     let (keeper, _) = open(&disk);
     append_synced(&keeper, first(1..=3));
