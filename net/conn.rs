@@ -15,7 +15,7 @@
 //! and glommio's state (measured over 8,000 connections).
 
 mod handshake;
-mod sealed;
+mod tls_stream;
 
 use std::{
     cell::{Cell, OnceCell, RefCell, RefMut},
@@ -38,7 +38,7 @@ use rustix::{
 
 pub use handshake::Handshakes;
 use rustls::pki_types::CertificateDer;
-use sealed::TlsStream;
+use tls_stream::TlsStream;
 
 use crate::{
     buffer::{Blocks, Pool, ReceiveBuffer, ReplyBuffer},

@@ -22,9 +22,9 @@
 pub mod disk;
 pub mod error;
 pub mod generation;
+pub mod inspect;
 pub mod lock;
 pub mod log;
-pub mod look;
 #[cfg(test)]
 mod lost_pages;
 pub mod mem;
@@ -44,9 +44,9 @@ pub use error::{
     RepairError, SnapshotError, SyncError, TruncateError,
 };
 pub use generation::{generation_dir, prepare_generation, remove_generation};
+pub use inspect::{LogPresence, LogSummary};
 pub use lock::DirLock;
 pub use log::{Located, Log, LogCursor, LogOptions, Truncated};
-pub use look::{LogPresence, LogSummary};
 pub use mem::MemDisk;
 pub use os::OsDisk;
 pub use recover::{LogReader, LogScan, Recovered, TornTail};

@@ -10,9 +10,9 @@ use glommio::LocalExecutor;
 
 use crate::disk::{BLOCK, Disk, Strategy, UNREADABLE};
 use crate::error::{OpenError, ReadError, RegisterError, RepairError, SnapshotError, TruncateError};
+use crate::inspect::{LogPresence, inspect};
 use crate::log::tests::{SEGMENT_LEN, expected, open, open_from, options, write};
 use crate::log::{Log, LogOptions};
-use crate::look::{LogPresence, inspect};
 use crate::mem::{Call, MemDisk};
 use crate::os::OsDisk;
 use crate::register::Register;

@@ -18,17 +18,13 @@
 //! - Copy-on-write file systems always use a separate write and sync. On a full disk, a store into a map would kill the
 //!   process, and a combined write and sync could not be retried.
 
-mod room;
-
 use std::cell::{Cell, RefCell};
-use std::fs;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{LazyLock, mpsc};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
 use glommio::GlommioError;
 use glommio::io::{BufferedFile, Directory, DmaBuffer, DmaFile, OpenOptions};
@@ -36,7 +32,7 @@ use glommio::io::{BufferedFile, Directory, DmaBuffer, DmaFile, OpenOptions};
 use crate::disk::{BLOCK, Disk, DiskFile, Entry, FreeSpace, OpenMode, Strategy, Wait, write_zeros};
 use crate::error::is_no_space;
 use crate::sys::map::{ReadMap, WriteMap};
-use room::SpaceTracker;
+use space::SpaceTracker;
 
 /// The space of a removed large file is freed in steps of this size, at the interval below: 400 MB/s.
 const RECLAIM_STEP_BYTES: u64 = 4 << 20;
@@ -133,8 +129,8 @@ impl Disk for OsDisk {
 
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<OsFile> {
         let strategy = match strategy {
-            Strategy::DirectDsync if room::is_copy_on_write(path) => Strategy::Direct,
-            Strategy::Mapped if room::is_copy_on_write(path) => Strategy::Buffered,
+            Strategy::DirectDsync if space::is_copy_on_write(path) => Strategy::Direct,
+            Strategy::Mapped if space::is_copy_on_write(path) => Strategy::Buffered,
             strategy => strategy,
         };
         Ok(OsFile { access: self.open_by(path, open, strategy).await?, space: Rc::clone(&self.space) })
@@ -368,7 +364,7 @@ impl DiskFile for OsFile {
 
     async fn reserve(&self, len: u64) -> io::Result<bool> {
         if let Some(path) = self.path() {
-            room::overwrite_in_place(&path);
+            space::overwrite_in_place(&path);
         }
         let reserved = match &self.access {
             Access::Direct { file, .. } => file.pre_allocate(len, false).await,
@@ -449,5 +445,6 @@ fn sysfs_knows_queue(path: &Path) -> bool {
     !device.exists() || (device.join("queue/rotational").exists() && device.join("slaves").exists())
 }
 
+mod space;
 #[cfg(test)]
 mod tests;

@@ -46,7 +46,7 @@
 
 #[cfg(test)]
 mod crash;
-mod settle;
+mod finish;
 #[cfg(test)]
 mod tests;
 
@@ -58,9 +58,8 @@ use crate::error::{OpenError, VisitError};
 use crate::log::{LogOptions, SegmentInfo, State};
 use crate::record::{self, FLAG_CLOSES, Position, SegmentId};
 use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
-
-use settle::make_writable;
-pub(crate) use settle::{create, wipe};
+use finish::make_writable;
+pub(crate) use finish::{create, wipe};
 
 /// Bytes read between two calls of the progress callback.
 const PROGRESS_STEP: u64 = 1 << 20;

@@ -4,13 +4,13 @@
 //! only while it contains bytes.
 
 mod blocks;
-mod kept;
 mod pool;
 mod receive;
 mod reply;
+mod request_copier;
 
 pub use blocks::Blocks;
-pub use kept::RequestCopier;
 pub use pool::{BLOCK_BYTES, Pool};
 pub use receive::{Frame, ReceiveBuffer};
 pub use reply::{ReplyBuffer, ReplyFrame, ReplyTooLarge, SHARED_MIN_BYTES};
+pub use request_copier::RequestCopier;

@@ -12,7 +12,8 @@ use std::io;
 
 use runtime::blocking::ThreadPool;
 
-use super::{Connection, sealed::TlsStream};
+use super::Connection;
+use super::tls_stream::TlsStream;
 use crate::{
     buffer::ReceiveBuffer,
     tls::{Decrypted, HELD_MAX_BYTES, Session, record_len},

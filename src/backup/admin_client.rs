@@ -5,7 +5,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use client::secure;
+use client::transport;
 use http_client::Connection;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
@@ -63,8 +63,8 @@ impl AdminClient {
         let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await.map_err(|late| away(&late))?;
         let stream = stream.map_err(|error| away(&error))?;
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
-        let Some(settings) = secure::settings() else { return self.open(stream).await };
-        let name = secure::server_name(host.trim_matches(['[', ']'])).map_err(|error| away(&error))?;
+        let Some(settings) = transport::settings() else { return self.open(stream).await };
+        let name = transport::server_name(host.trim_matches(['[', ']'])).map_err(|error| away(&error))?;
         let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
         let sealed = sealed.map_err(|late| away(&late))?.map_err(|error| away(&error))?;
         self.open(sealed).await

@@ -24,20 +24,20 @@
 //! `state` loads that state for a restore or for `browse`, and `verify` checks all states.
 
 pub mod admin_client;
+pub mod browse;
 mod catalog;
 mod damage;
 mod history;
 mod log_reader;
 pub mod manifest;
-pub mod moment;
-pub mod past;
+pub mod point_in_time;
 mod private;
 mod prune;
 mod repair;
 mod replay;
+pub mod runner;
 pub mod source;
 pub mod state;
 pub mod store;
-pub mod take;
 pub mod timeline;
 pub mod verify;

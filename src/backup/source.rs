@@ -6,7 +6,7 @@ use std::io;
 use std::io::Write;
 use std::time::Duration;
 
-use client::secure;
+use client::transport;
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::HeaderValue;
@@ -217,7 +217,7 @@ impl SourceServer {
 /// Returns advice to append to `error`, if a new connection may have failed because of TLS.
 fn tls_hint(error: &str) -> &'static str {
     let has = |texts: &[&str]| texts.iter().any(|text| error.contains(text));
-    match secure::settings() {
+    match transport::settings() {
         None if has(&["reset", "closed", "invalid HTTP"]) => ". If the admin port uses HTTPS, pass --tls",
         Some(_) if has(&["peer certificate"]) => {
             ". Check that --tls has the server's CA, and that its certificate names this host"

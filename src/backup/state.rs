@@ -14,7 +14,7 @@ use tree::tree::TreeOptions;
 use crate::catalog::{Catalog, TimelineFiles, read_consistently};
 use crate::damage::{DamagedFile, restore_command};
 use crate::log_reader::end_of;
-use crate::moment::{FindError, PointInTime, locate};
+use crate::point_in_time::{FindError, PointInTime, locate};
 use crate::replay::Replay;
 
 /// Builds the tree at a point in time. `backups` is a backup directory, or one of its timelines.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use client::core::Reply;
 use client::znodes::decoded;
-use output::answer::print_item;
+use output::stdout::print_item;
 use output::{errln, outln};
 use proto::record::{
     Acl, Create2Response, CreateRequest, CreateResponse, CreateTtlRequest, DeleteRequest, GetAllChildrenNumberRequest,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use client::survey::{ClientConnectionStats, ServerStats, clients, server_stats, survey};
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use output::answer::is_pipe_closed;
 use output::outln;
+use output::stdout::is_pipe_closed;
 use proto::record::{AddWatchRequest, Request};
 use serde_json::json;
 

@@ -2,8 +2,8 @@
 
 use client::core::{Event, State};
 use client::watches::Change;
-use output::answer::is_pipe_closed;
 use output::dates::java_date;
+use output::stdout::is_pipe_closed;
 use output::{errln, outln};
 use proto::record::{AddWatchRequest, RemoveWatchesRequest, Request};
 use serde_json::json;

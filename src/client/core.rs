@@ -21,10 +21,10 @@
 //! | not reconnected in time | `Lost` | | `SessionLost` | dropped |
 //! | a server rejects the credentials | `AuthFailed` | `SessionLost` | `SessionLost` | dropped |
 
+mod authentication;
 pub mod frames;
 mod lease;
 mod messages;
-mod proof;
 
 use std::collections::VecDeque;
 

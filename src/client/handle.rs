@@ -24,7 +24,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::connect_string::Address;
 use crate::core::{Action, Core, Event, Failure, Reply, RequestId, SessionConfig, State};
-use crate::flaw::InjectedClientBug;
+use crate::injected_bug::InjectedClientBug;
 use crate::servers::Servers;
 
 /// How long `close` waits for the server's reply.

@@ -23,8 +23,8 @@ use zab::config::{EnsembleConfig, MemberSpec};
 use crate::connect_string::Address;
 use crate::core::Failure;
 use crate::error::ClientError;
+use crate::four_letter::send_command;
 use crate::handle::Client;
-use crate::word::send_command;
 use crate::znodes::decoded;
 
 /// The version that matches any configuration.

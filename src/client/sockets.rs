@@ -29,10 +29,10 @@ use sasl::gssapi::{self, GssContext, Service, Source};
 use crate::balance::Policy;
 use crate::connect_string::Address;
 use crate::core::{Action, Core, SessionConfig, State};
+use crate::four_letter::send_command;
 use crate::handle::Client;
-use crate::secure::{self, Stream};
 use crate::servers::Servers;
-use crate::word::send_command;
+use crate::transport::{self, Stream};
 
 /// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
@@ -259,7 +259,7 @@ impl DrivenSession {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        if let Some(why) = secure::explain(error) {
+        if let Some(why) = transport::explain(error) {
             self.client.set_connect_error(why);
         }
         self.disconnect();

@@ -11,7 +11,7 @@ use std::{io, thread};
 use futures_channel::oneshot;
 
 use crate::connect_string::Address;
-use crate::word::send_command;
+use crate::four_letter::send_command;
 
 /// The statistics that one server reports.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -5,8 +5,8 @@
 use ids::Sid;
 use proto::election as wire;
 use zab::config::MemberSpec;
+use zab::election_conns::DialAddress;
 use zab::origin::{EnsembleId, HeldData};
-use zab::switchboard::DialAddress;
 use zab::vote::{Notification, PeerState, Vote};
 
 /// The capability bit of a server that has data. Only Ringkeeper sends the capabilities field at all.

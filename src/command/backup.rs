@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use backup::moment::time_ago;
+use backup::point_in_time::time_ago;
+use backup::runner::{BackupRound, BackupRoundError, BackupRunner};
 use backup::source::{SourceError, SourceServer};
 use backup::store::{BackupStore, is_timeline};
-use backup::take::{BackupRound, BackupRoundError, BackupRunner};
 use clap::Args;
 use cli::command::credentials::{AuthFileParser, AuthParser};
 use cli::command::exit::Exit;

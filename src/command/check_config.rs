@@ -14,7 +14,7 @@ use tuning::Plan;
 use tuning::host::Severity;
 
 use super::defines::Defines;
-use super::refusal;
+use super::preflight;
 
 /// Validate a configuration, and show every setting with its origin.
 ///
@@ -57,19 +57,19 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 
 /// Checks whether a server would start on this host, and prints the errors and warnings that it would log.
 fn check_startup(config: &Config, plan: &Plan) -> Result<(), Exit> {
-    let findings = refusal::unmet_requirements(config, plan);
+    let findings = preflight::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {
             Severity::Stops => errln!("error: {finding}"),
             Severity::Warns => errln!("warning: {finding}"),
         }
     }
-    if let Some(exit) = refusal::exit_for(&findings) {
+    if let Some(exit) = preflight::exit_for(&findings) {
         return Err(exit);
     }
-    refusal::inspect(config).map_err(|error| {
+    preflight::inspect(config).map_err(|error| {
         errln!("error: {}", with_cause(&error));
-        refusal::exit_for_error(&error)
+        preflight::exit_for_error(&error)
     })
 }
 

@@ -1,12 +1,12 @@
 //! `cli`: reads and changes znodes, like zkCli.
 
-mod moments;
+mod backup_states;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use backup::past::{BackupBrowser, SCHEME};
+use backup::browse::{BackupBrowser, SCHEME};
 use clap::Args;
 use cli::command::client_arguments::{ClientArguments, CommandError, report_exit};
 use cli::command::input::lines;
@@ -93,7 +93,7 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
         let past = BackupBrowser::default();
         client.auth = Some((SCHEME.to_owned(), past.secret().to_owned()));
         (client.server, words) =
-            moments::resolve(&words, |moment| past.open(backups, moment).map_err(|error| error.to_string()))?;
+            backup_states::resolve(&words, |moment| past.open(backups, moment).map_err(|error| error.to_string()))?;
     }
     let wishes = client::core::SessionConfig { is_read_enough, ..client.session_config() };
     let cli = Cli::new(client.server.clone(), wishes, arguments.json);

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::{Args, Command};
 use clap_complete::Shell;
 use cli::command::exit::Exit;
-use output::answer::print;
 use output::errln;
+use output::stdout::print;
 
 /// Print a shell completion script.
 ///

@@ -14,20 +14,20 @@ use clap::Args;
 use cli::command::credentials::Credentials;
 use cli::command::exit::Exit;
 use client::connect_string::Address;
+use client::four_letter::send_command;
 use client::survey::survey;
-use client::word::send_command;
 use config::{Config, LoadError, LoadedConfig};
 use futures_lite::future;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
-use output::answer::print;
 use output::cause::with_cause;
+use output::stdout::print;
 use output::{errln, outln};
 use server::admin::own_address;
 use tokio::runtime;
 
 use super::defines::Defines;
-use super::{refusal, tune};
+use super::{preflight, tune};
 
 /// Write a diagnostic report about a server, its host and its ensemble.
 ///
@@ -94,7 +94,8 @@ fn gather(arguments: &Arguments) -> String {
     let LoadedConfig { config, warnings, effective } = &loaded;
     part("settings", &lines(&mut effective.iter().map(ToString::to_string)));
     part("configuration warnings", &lines(&mut warnings.iter().map(ToString::to_string)));
-    let started = refusal::inspect(config).map_or_else(|error| with_cause(&error), |()| "no problems found".to_owned());
+    let started =
+        preflight::inspect(config).map_or_else(|error| with_cause(&error), |()| "no problems found".to_owned());
     part("data directories", &started);
     for dir in directories(config) {
         part(&format!("files in {}", dir.display()), &files(&dir));
@@ -111,7 +112,7 @@ fn gather(arguments: &Arguments) -> String {
         None => part("server metrics", "not available, because admin.enableServer=false"),
     }
     part("members (srvr output)", &members(config));
-    let lacks = refusal::unmet_requirements(config, &plan);
+    let lacks = preflight::unmet_requirements(config, &plan);
     part("host check (ringkeeper tune)", &tune::host_report(config, &plan, lacks).1);
     text
 }

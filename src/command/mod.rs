@@ -24,7 +24,7 @@ mod import;
 mod manual;
 mod offline;
 mod package_files;
-mod refusal;
+mod preflight;
 mod repair;
 mod restore;
 mod server;
@@ -38,8 +38,8 @@ use ::cli::command::{
     barrier, config, counter, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
 };
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use output::answer::is_output_lost;
 use output::logging::{self, Format};
+use output::stdout::is_output_lost;
 use output::{errln, outln};
 
 /// Environment variables that configure logging if the corresponding option is not given.

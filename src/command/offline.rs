@@ -41,7 +41,7 @@ pub(super) fn run<T>(
         }
         Err(error) => {
             tracing::error!("{}", with_cause(&error));
-            super::refusal::exit_for_error(&error).into()
+            super::preflight::exit_for_error(&error).into()
         }
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use backup::moment::{FindError, PointInTime, StateLocation, find};
+use backup::point_in_time::{FindError, PointInTime, StateLocation, find};
 use backup::state;
 use clap::Args;
 use codec::java_dir::{ImportedState, UnreadableData};

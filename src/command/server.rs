@@ -20,7 +20,7 @@ use tuning::host::Severity;
 use tuning::{Machine, Plan, PlanOptions};
 
 use super::defines::Defines;
-use super::refusal;
+use super::preflight;
 
 /// Run a server in the foreground.
 ///
@@ -83,14 +83,14 @@ pub(super) fn plan(loaded: &LoadedConfig) -> Result<Plan, LoadError> {
 
 /// Logs the requirements that the host does not meet. Returns the exit code if any of them prevents a start.
 pub(super) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
-    let findings = refusal::unmet_requirements(config, plan);
+    let findings = preflight::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {
             Severity::Stops => tracing::error!("{finding}"),
             Severity::Warns => tracing::warn!("{finding}"),
         }
     }
-    refusal::exit_for(&findings).map_or(Ok(()), Err)
+    preflight::exit_for(&findings).map_or(Ok(()), Err)
 }
 
 fn serve(config: Config, settings: Vec<EffectiveSetting>, plan: &Plan, reloader: Option<Reloader>) -> ExitCode {
@@ -102,7 +102,7 @@ fn serve(config: Config, settings: Vec<EffectiveSetting>, plan: &Plan, reloader:
         Ok(Ended::Restored) => restart(),
         Err(error) => {
             tracing::error!("{}", with_cause(&error));
-            refusal::exit_for_error(&error).into()
+            preflight::exit_for_error(&error).into()
         }
     }
 }

@@ -12,9 +12,9 @@ use std::{env, fs};
 use clap::Args;
 use cli::command::exit::Exit;
 use config::{Config, LoadError, LoadedConfig};
-use output::answer::print;
 use output::cause::with_cause;
 use output::errln;
+use output::stdout::print;
 use server::serve::connection::tasks::accept_queue;
 use tuning::host::{self, Finding};
 use tuning::profile::{self, ProfileFile, Service};
@@ -23,7 +23,7 @@ use tuning::shell::quoted;
 use tuning::{Machine, Plan, knobs, systemd};
 
 use super::defines::Defines;
-use super::refusal;
+use super::preflight;
 use report::{HostMeasurements, TuneReport};
 
 /// Find host settings that make commits slow or unsafe, and show how to fix them.
@@ -68,13 +68,13 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             return Exit::Configuration.into();
         }
     };
-    let lacks = refusal::unmet_requirements(&config, &plan);
-    let stops = refusal::exit_for(&lacks);
+    let lacks = preflight::unmet_requirements(&config, &plan);
+    let stops = preflight::exit_for(&lacks);
     // Inspecting the directories needs io_uring, so skip it after a fatal host finding. The report below includes that
     // finding.
-    if let Some(error) = stops.is_none().then(|| refusal::inspect(&config).err()).flatten() {
+    if let Some(error) = stops.is_none().then(|| preflight::inspect(&config).err()).flatten() {
         errln!("error: {}", with_cause(&error));
-        return refusal::exit_for_error(&error).into();
+        return preflight::exit_for_error(&error).into();
     }
     let outcome = match &arguments.write {
         None => Ok(host_report(&config, &plan, lacks)),
@@ -99,7 +99,7 @@ fn directories(config: &Config) -> Vec<PathBuf> {
 /// Checks the host, and returns the exit code and the report.
 pub(super) fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
-    let stops = refusal::exit_for(&lacks);
+    let stops = preflight::exit_for(&lacks);
     let report = TuneReport {
         plan: plan.to_string(),
         figures: HostMeasurements::measure(&setup.volumes[0].directory),
@@ -120,7 +120,7 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     }
     fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut said = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
-    for place in refusal::host_requirements(config, plan).directories {
+    for place in preflight::host_requirements(config, plan).directories {
         said += &format!("  {}\n", place.give_to("ringkeeper"));
     }
     for ProfileFile { name, folder, text, activation } in files {
@@ -147,7 +147,7 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
         folder: if local.file.is_none() { folder } else { PathBuf::from("/") },
         directories: directories(config),
         configuration: local.file.clone(),
-        descriptors: host::descriptors_wanted(&refusal::host_requirements(config, plan)),
+        descriptors: host::descriptors_wanted(&preflight::host_requirements(config, plan)),
         accept_queue: accept_queue(local),
     };
     let paths = service.directories.iter().chain([&service.program, &service.folder]);

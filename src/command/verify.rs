@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use backup::moment::format_time;
+use backup::point_in_time::format_time;
 use backup::verify::{VerifiedRange, verify};
 use clap::Args;
 use cli::command::exit::Exit;

@@ -12,12 +12,12 @@ use crate::settings::Settings;
 use crate::storage::{LogStrategy, Purge, Retention, Storage};
 use crate::{Audit, Config, EnsembleSettings, LocalSettings, members};
 
+mod admin;
 mod auth;
 mod client_port;
 mod member_login;
 mod membership;
 mod memory;
-mod operators;
 mod sasl;
 mod segment;
 mod tls;
@@ -79,7 +79,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
             connection_throttle: connection_throttle(settings),
             whitelist: whitelist(settings),
             read_only_mode: settings.bool("readonlymode.enabled"),
-            operators: operators::build(settings),
+            operators: admin::build(settings),
             tls,
             auth: auth::build(settings, logins.as_ref()),
             storage: storage(settings),

@@ -13,6 +13,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+mod admin;
 mod audit;
 mod auth;
 mod build;
@@ -24,7 +25,6 @@ mod limits;
 mod load;
 mod members;
 mod membership;
-mod operators;
 mod origin;
 mod properties;
 mod rewrite;
@@ -33,6 +33,7 @@ mod storage;
 mod tls;
 mod value;
 
+pub use admin::{AdminSettings, AdminTlsSettings};
 pub use audit::Audit;
 pub use auth::{
     Auth, DigestAlgorithm, MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Sasl, Secret, TicketVerifier,
@@ -40,7 +41,6 @@ pub use auth::{
 pub use limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, without_secrets};
 pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
-pub use operators::{AdminSettings, AdminTlsSettings};
 pub use origin::{ConfigDiagnostic, Origin};
 pub use rewrite::rewrite;
 pub use settings::{Define, EffectiveSetting};

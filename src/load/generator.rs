@@ -17,10 +17,10 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::count::SecondStats;
 use crate::fault::Faults;
-use crate::fleet::SessionPool;
 use crate::outcome::MixResult;
 use crate::plan::{Load, LoadError};
 use crate::search::RateSearch;
+use crate::session_pool::SessionPool;
 use crate::workload::{Mix, Operation, Pace};
 
 /// The phases of a benchmark, in order. Warm-up and measurement repeat for each mix.

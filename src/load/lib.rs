@@ -10,7 +10,6 @@
 pub mod chart;
 pub mod count;
 pub mod fault;
-mod fleet;
 pub mod generator;
 pub mod hdr;
 pub mod host;
@@ -21,5 +20,6 @@ mod recipe;
 pub mod report;
 mod search;
 mod session;
+mod session_pool;
 pub mod template;
 pub mod workload;

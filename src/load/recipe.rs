@@ -9,9 +9,9 @@ use std::time::Instant;
 use glommio::channels::local_channel::LocalReceiver;
 use proto::record::{CreateResponse, GetChildrenResponse};
 
-use crate::fleet::{SessionPool, with_timeout};
 use crate::plan::{LoadError, RESPONSE_TIMEOUT};
 use crate::session::{Lost, Session, record};
+use crate::session_pool::{SessionPool, with_timeout};
 use crate::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get, set};
 use crate::workload::{Operation, Task};
 

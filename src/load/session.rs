@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use client::balance::Policy;
 use client::connect_string::Address;
 use client::core::{Action, Core, Failure, Reply, RequestId, SessionConfig, State};
-use client::secure;
 use client::servers::Servers as Order;
+use client::transport;
 use futures_lite::future;
 use glommio::channels::local_channel::{LocalReceiver, LocalSender, new_bounded};
 use glommio::timer::sleep;
@@ -63,7 +63,7 @@ impl LoadTargets {
     async fn connect(&self, address: SocketAddr, limit: Duration) -> io::Result<Connection> {
         let connection = Connection::connect(address, limit, ConnectionOptions::default(), &self.pool).await?;
         if let Some(settings) = self.tls.clone() {
-            let session = TlsSession::client(settings, secure::server_name(&address.ip().to_string())?)
+            let session = TlsSession::client(settings, transport::server_name(&address.ip().to_string())?)
                 .map_err(io::Error::other)?;
             // Box the handshake future, so that its few KiB are not a permanent part of each session.
             Box::pin(self.handshakes.secure(&connection, session, ReceiveBuffer::new(&self.pool))).await?;

@@ -3,15 +3,15 @@
 //! Use [`outln!`] and [`errln!`] instead of `println!` and `eprintln!`, which panic if the stream is closed or full. Clippy rejects
 //! the standard macros outside of tests.
 
-pub mod answer;
 pub mod cause;
 pub mod dates;
 pub mod logging;
+pub mod stdout;
 
 /// Prints a line to standard output. A failed write is reported once, and changes the exit code.
 #[macro_export]
 macro_rules! outln {
-    ($($part:tt)*) => { $crate::answer::print_line(format_args!($($part)*)) };
+    ($($part:tt)*) => { $crate::stdout::print_line(format_args!($($part)*)) };
 }
 
 /// Prints a line to standard error, in order with the log. Never blocks: the line is dropped if the buffer is full.

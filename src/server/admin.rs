@@ -8,7 +8,6 @@
 //! `admin.idleTimeout`.
 
 mod access;
-mod answers;
 mod caller;
 mod commands;
 mod dispatch;
@@ -17,10 +16,11 @@ mod log;
 mod page;
 mod prometheus;
 mod request_log;
+mod responses;
 mod restore;
 mod route;
-pub mod secure;
 mod snapshot;
+pub mod tls;
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -49,16 +49,16 @@ use crate::backup_source::BackupChannels;
 use crate::executor::shared::Shared;
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
-use crate::serve::four_letter::known::StatusReport;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::task::request_channel::RequestChannel;
 use dispatch::Connection;
 pub use page::fuzz_page;
-pub use page::record::PageHistory;
+pub use page::history::PageHistory;
 pub use restore::RestoreGate;
 pub use route::routes;
-use secure::{AdminTls, Certificate, Peer, Stream};
+use tls::{AdminTls, Certificate, Peer, Stream};
 
 /// Maximum number of connections per port.
 const CONNECTIONS_MAX: usize = 64;
@@ -218,8 +218,8 @@ fn run(office: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
         let mut tasks = Vec::new();
         if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
             tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&office))));
-            tasks.push(tokio::spawn(page::record::poll_server(Arc::clone(&office))));
-            tasks.push(tokio::spawn(page::record::poll_members(Arc::clone(&office))));
+            tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&office))));
+            tasks.push(tokio::spawn(page::history::poll_members(Arc::clone(&office))));
         }
         for (port, listener) in listeners {
             match tokio::net::TcpListener::from_std(listener) {

@@ -6,12 +6,12 @@
 //! Invariant: shutdown follows the flow of messages. The replica stops accepting requests and waits for those in
 //! flight. It then sends `End` to the serving cores and the log, which stop after receiving it.
 
-mod doing;
-mod end;
 mod founder;
 mod member;
 mod roles;
 pub mod shared;
+mod shutdown;
+mod status;
 pub mod turn;
 pub mod wiring;
 
@@ -41,8 +41,8 @@ use crate::mailbox::messages::FromLog;
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
 use crate::security::certificates::Certificates;
-use crate::serve::four_letter::known::StatusReport;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::start::dump::DumpEntry;
 use crate::task::notify::Notify;

@@ -12,8 +12,8 @@
 //! - Every entry that arrives is eventually appended, in order, or the server exits without acknowledging it.
 //! - Entries are reported as durable before any result that depends on their durability.
 
+mod commands;
 pub mod member_store;
-mod orders;
 pub mod recovery;
 pub mod server_log;
 pub mod wait;

@@ -16,9 +16,9 @@
 //! Gauges are not stored here: they are read from the server's state when `mntr` runs.
 
 pub mod families;
-mod figures;
 pub mod interval;
 mod names;
+mod stats;
 pub mod window;
 
 use std::collections::BTreeMap;
@@ -26,9 +26,9 @@ use std::time::Duration;
 
 use ids::Sid;
 
-use figures::LATENCY_MAX_US;
-pub use figures::{LatencyHistogram, RequestLatency, Sizes, SummaryStats, ValueHistogram, decimal_text};
 pub use names::{Counter, Latency, Summary};
+use stats::LATENCY_MAX_US;
+pub use stats::{LatencyHistogram, RequestLatency, Sizes, SummaryStats, ValueHistogram, decimal_text};
 
 /// Maximum number of top-level znodes whose quota violations are counted separately.
 const NAMESPACES_MAX: usize = 1000;

@@ -10,7 +10,6 @@
 //! Client connections belong to the serve role, and disk I/O to the log role.
 
 mod announce;
-mod doing;
 pub mod housekeeping;
 pub mod log_port;
 pub mod member;
@@ -18,6 +17,7 @@ pub mod member;
 mod replay_tests;
 mod sessions;
 pub mod snapshots;
+mod status;
 mod syncs;
 
 use std::cell::RefCell;
@@ -46,8 +46,8 @@ use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, StageTimes, ToReplica, ToServe, Write};
 use crate::metrics::{Counter, Latency, Metrics};
-use crate::serve::four_letter::facts::{ReplicaStatus, RoleStatus, StatusQueryId};
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status::{ReplicaStatus, RoleStatus, StatusQueryId};
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 use log_port::LogPort;

@@ -9,16 +9,16 @@
 //!
 //! No method here waits. The tasks in `connections` and on the executor do all the awaiting.
 
-pub mod answer;
 pub mod auth;
 pub mod connection;
 mod dispatch;
 pub mod four_letter;
+mod from_replica;
 pub mod inspect;
 pub mod limits;
-mod mail;
 pub mod queue;
 mod read;
+pub mod reply;
 pub mod settings;
 #[cfg(test)]
 mod tests;
@@ -131,7 +131,7 @@ pub struct Frontend {
     /// Throttles warnings about peers that use the wrong protocol.
     wrong_protocol_log: connection::wrong_protocol::WrongProtocolLog,
     /// Verifies Kerberos tickets.
-    pub tickets: auth::tickets::KerberosVerifier,
+    pub tickets: auth::kerberos::KerberosVerifier,
     /// Throttles warnings about rejected certificates and passwords.
     auth_failure_log: LogThrottle,
     /// Notified when `long_answers` gets its first entry.
@@ -152,7 +152,7 @@ pub struct Frontend {
     audit: auth::audit::Auditor,
     /// When the server entered its current mode.
     mode_since: Millis,
-    status_queries: inspect::survey::StatusQueries,
+    status_queries: inspect::status_query::StatusQueries,
     /// Samples requests to find the busiest clients and paths.
     sampler: RequestSampler,
     /// The digest after each transaction whose zxid is a multiple of 128, oldest first.
@@ -201,7 +201,7 @@ impl Frontend {
             long_answers: Vec::new(),
             handshakes,
             wrong_protocol_log: connection::wrong_protocol::WrongProtocolLog::default(),
-            tickets: auth::tickets::KerberosVerifier::default(),
+            tickets: auth::kerberos::KerberosVerifier::default(),
             auth_failure_log: LogThrottle::of_clients(),
             listing_work: Rc::new(Notify::default()),
             flush_work: Rc::new(Notify::default()),
@@ -213,7 +213,7 @@ impl Frontend {
             slow: inspect::slow::SlowLog::default(),
             audit: auth::audit::Auditor::default(),
             mode_since: stands_since,
-            status_queries: inspect::survey::StatusQueries::default(),
+            status_queries: inspect::status_query::StatusQueries::default(),
             sampler: RequestSampler::new(),
             digests: VecDeque::new(),
             tree_replacements: 0,

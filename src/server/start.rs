@@ -11,14 +11,14 @@ pub mod port;
 use std::sync::{Arc, Mutex};
 use std::{process, thread};
 
-use client::secure;
+use client::transport;
 use config::{Config, EffectiveSetting, Membership, TlsStores, without_secrets};
 use output::cause::with_cause;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tls::verify::explain_to_client;
 use tuning::{Plan, Role};
 
-use crate::admin::secure::AdminTls;
+use crate::admin::tls::AdminTls;
 use crate::admin::{self, AdminState, PageHistory, RestoreGate};
 use crate::backup_source::BackupChannels;
 use crate::error::RunError;
@@ -66,7 +66,7 @@ pub fn run(
     let tls = config.local.tls.as_ref();
     let certificates = tls.map(|tls| certificates_of(&tls.stores, "clients")).transpose()?;
     if let Some(certificates) = certificates.clone().filter(|_| config.local.client_port == 0) {
-        secure::enable(move || certificates.client(), explain_to_client);
+        transport::enable(move || certificates.client(), explain_to_client);
     }
     let dump = ThreadDump::default();
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);

@@ -20,7 +20,7 @@ use crate::effects::{ChangeKind, Effects};
 use crate::node_hashes::NodeHashes;
 use crate::node_ref::NodeRef;
 use crate::path;
-use crate::place::PathCursor;
+use crate::path_cursor::PathCursor;
 use crate::prep::is_special;
 use crate::request::CreateKind;
 use crate::stat::Stat;

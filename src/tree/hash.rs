@@ -9,7 +9,7 @@
 use alloc::vec::Vec;
 use core::hash::{BuildHasher, Hasher};
 
-use crate::place::DEEP_PATH_LEN;
+use crate::path_cursor::DEEP_PATH_LEN;
 
 const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
 const ODD_TOO: u64 = 0xd6e8_feb8_6659_fd93;

@@ -16,7 +16,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::place::PathCursor;
+use crate::path_cursor::PathCursor;
 use crate::znode::{NONE, NodeId, ROOT, Slab};
 
 /// The number of hash bits that select the shard, in a small tree and in a large one.

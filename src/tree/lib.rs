@@ -59,6 +59,7 @@ pub mod acl;
 pub mod code;
 pub mod owner;
 pub mod path;
+mod path_cursor;
 pub mod request;
 pub mod stat;
 pub mod txn;
@@ -101,7 +102,6 @@ mod arena;
 mod hash;
 mod idset;
 mod index;
-mod place;
 pub mod x500;
 mod znode;
 

@@ -21,7 +21,7 @@ use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
 use crate::idset::IdSet;
-use crate::place::PathCursor;
+use crate::path_cursor::PathCursor;
 use crate::stat::StatPersisted;
 use crate::tree::{Tree, write_path};
 use crate::znode::{Data, NodeId, ROOT, Slab};

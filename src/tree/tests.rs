@@ -9,7 +9,7 @@ use std::format;
 
 use crate::fixture::{Server, create, delete, set};
 use crate::loader::TreeLoader;
-use crate::place::DEEP_PATH_LEN;
+use crate::path_cursor::DEEP_PATH_LEN;
 use crate::snapshot::SnapshotItem;
 use crate::tree::{Tree, TreeOptions};
 use crate::watch::Watch;

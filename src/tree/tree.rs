@@ -23,13 +23,12 @@ use crate::listing::Listings;
 use crate::node_hashes::NodeHashes;
 use crate::node_ref::NodeRef;
 use crate::owner::{Owner, OwnerRules};
-use crate::path;
-use crate::place::{DEEP_PATH_LEN, PathCursor};
+use crate::path_cursor::{DEEP_PATH_LEN, PathCursor};
 use crate::quota::QuotaPaths;
 use crate::snapshot::SnapshotRun;
 use crate::stat::StatPersisted;
 use crate::znode::{NONE, Node, NodeId, ROOT, Slab};
-use crate::{digest, quota};
+use crate::{digest, path, quota};
 
 /// Options that must be the same on all members of an ensemble.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

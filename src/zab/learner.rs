@@ -14,12 +14,12 @@
 //! Entries are logged as they arrive, even before NEWLEADER, whereas Java keeps them in memory until then. This is safe
 //! because they are a prefix of an elected leader's history.
 
-mod members;
 mod origin;
+mod reconfig;
 
 use ids::{Epoch, Millis, Sid, Zxid};
 
-pub use members::is_observer;
+pub use reconfig::is_observer;
 
 use crate::electorate::Electorate;
 use crate::history::History;

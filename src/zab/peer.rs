@@ -8,10 +8,10 @@
 //! Inputs are the `on_*` methods, and outputs are `Action`s. The caller passes a packet only while `takes_packets` is
 //! true. It also handles clients, sessions, encoding and election connections (`election_conns`).
 
-mod early;
-mod members;
+mod early_learners;
 mod newcomer;
-mod rest;
+mod observer_delay;
+mod reconfig;
 mod tick;
 
 use alloc::boxed::Box;
@@ -99,8 +99,8 @@ pub struct Peer {
     first_counter: u32,
     newcomer: newcomer::Newcomer,
     next_link: u64,
-    early: early::EarlyLearners,
-    delay: rest::ObserverDelay,
+    early: early_learners::EarlyLearners,
+    delay: observer_delay::ObserverDelay,
 }
 
 impl Peer {
@@ -133,8 +133,8 @@ impl Peer {
             first_counter,
             newcomer: newcomer::Newcomer::new(new_id, may_begin),
             next_link: 1,
-            early: early::EarlyLearners::new(),
-            delay: rest::ObserverDelay::new(me, new_id),
+            early: early_learners::EarlyLearners::new(),
+            delay: observer_delay::ObserverDelay::new(me, new_id),
         }
     }
 

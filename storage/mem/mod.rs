@@ -13,10 +13,10 @@
 //! A failed sync loses the data that it should have made durable, and the next sync succeeds without it. Linux behaves
 //! the same way, which is why a failed sync must never be retried.
 
+mod copy_on_write;
 mod drive;
 mod image;
 mod map;
-mod room;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

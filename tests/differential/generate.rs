@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use super::answer::{Frame, Value};
-use super::guess::TreeModel;
 use super::play::{Outcome, SLOTS};
 use super::request::{AclList, Corruption, Data, Op, Path, RelativeZxid, Request};
 use super::step::{HandshakeSpec, LastZxid, Password, Plan, Profile, SessionChoice, Step};
+use super::tree_model::TreeModel;
 use super::{defect, pool};
 use crate::random::Random;
 use crate::wire::{code, opcode};

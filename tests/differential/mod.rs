@@ -13,13 +13,13 @@ pub mod answer;
 pub mod compare;
 pub mod defect;
 pub mod generate;
-pub mod guess;
 pub mod play;
 pub mod pool;
 pub mod report;
 pub mod request;
 pub mod shrink;
 pub mod step;
+pub mod tree_model;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

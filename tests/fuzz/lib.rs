@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
 pub mod budget;
-pub mod mend;
+pub mod checksums;
 mod null_cipher;
 pub mod tls_records;
 

@@ -8,7 +8,7 @@
 //! Membership changes are not faults. Clients request them like any other operation.
 
 mod draw;
-mod relay;
+mod elections;
 mod wipes;
 
 use std::fmt;

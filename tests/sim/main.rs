@@ -23,7 +23,7 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use client::flaw::InjectedClientBug;
+use client::injected_bug::InjectedClientBug;
 use sim::ensemble::trial::EnsembleTrial;
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};
@@ -31,7 +31,7 @@ use sim::faults::Profile;
 use sim::paxos::Bug;
 use sim::paxos::trial::PaxosTrial;
 use sim::run::{Failure, Range, Trial, run_seeds};
-use sim::story::Detail;
+use sim::trace::Detail;
 
 /// The number of trace lines printed for a failing seed. The failure is at the end of the trace.
 const TAIL_LINES: usize = 120;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use crate::faults::FaultPlan;
-use crate::story::{Detail, Trace};
+use crate::trace::{Detail, Trace};
 
 /// The maximum number of runs spent on shrinking a plan.
 const SHRINK_PLAYS_MAX: usize = 200;

@@ -9,9 +9,9 @@
 //! The world knows no protocol and checks nothing itself. A `Checker` evaluates what the nodes report.
 
 mod context;
+mod inject;
 #[cfg(test)]
 mod tests;
-mod weather;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -24,9 +24,9 @@ use crate::disk::SimDisk;
 use crate::faults::{Crash, FaultPlan};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
-use crate::story::{Detail, Trace};
 use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Streams};
 use crate::time::Clock;
+use crate::trace::{Detail, Trace};
 
 pub use context::Context;
 use context::Output;

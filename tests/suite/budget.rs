@@ -1,16 +1,15 @@
 //! Limits on connection memory and fairness between clients: one client's load must not cause another's outage.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
+use std::{fs, thread};
 
 use support::client::{Connection, Handshake, Session};
 use support::server::{Server, Settings};
 use support::wire::{Writer, code, opcode};
 
+use crate::disk_space::metric;
 use crate::layouts::on_each_layout;
 use crate::reaping::until;
-use crate::room::metric;
 use crate::start;
 
 /// A value length close to the maximum that a request may carry.

@@ -16,8 +16,8 @@ use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
 
-use crate::advice::{install, install_script};
 use crate::reaping::until;
+use crate::suggested_commands::{install, install_script};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// A user that exists on every Linux system.

@@ -1,17 +1,16 @@
 //! The file systems that operators use. The server must run on each, and on a full disk it must reject writes, serve
 //! reads, and lose no data.
 
-use std::fs;
-use std::thread;
+use std::{fs, thread};
 
 use support::client::Session;
 use support::disk::FileSystem;
 use support::server::{Server, Settings};
 use support::wire::code;
 
+use crate::disk_space::metric;
 use crate::layouts::on_each_layout;
 use crate::reaping::until;
-use crate::room::metric;
 use crate::start;
 
 /// mkfs.xfs needs at least 300 MiB.

@@ -15,8 +15,8 @@ use support::four_letter::{ask, ask_bytes};
 use support::server::{Kind, Server, Settings};
 use support::wire::{Writer, opcode};
 
+use crate::disk_space::metric;
 use crate::reaping::until;
-use crate::room::metric;
 use crate::{start, under_test};
 
 /// How long the outputs may take to agree. This is well below the session timeout, and only a bug comes close to it.

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::four_letter::masked;
 use crate::reaping::until;
-use crate::{agents, under_test};
+use crate::{monitoring_agents, under_test};
 
 /// The interval between two checks of a condition. No result depends on it.
 const POLL: Duration = Duration::from_millis(20);
@@ -182,7 +182,7 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
                 let is_lived = ROLE_DEPENDENT.contains(name);
                 assert!(!is_lived || (ours == "0") == (*value == "0"), "{mode:?}: {name} is {ours}, not {value}");
             }
-            None => assert!(!agents::is_read(name), "{mode:?}: {name} is missing"),
+            None => assert!(!monitoring_agents::is_read(name), "{mode:?}: {name} is missing"),
         }
     }
     if mode == Mode::Follower {

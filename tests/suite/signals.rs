@@ -10,8 +10,8 @@ use support::four_letter::ask;
 use support::server::{Kind, Server, Settings};
 use tempfile::TempDir;
 
-use crate::advice::install_script;
 use crate::reaping::until;
+use crate::suggested_commands::install_script;
 
 fn start() -> Server {
     Server::start(&Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()), Settings::new())

@@ -2,8 +2,8 @@
 //!
 //! Each test lists all violations that it finds, so one run shows everything.
 
-mod circles;
 mod crates;
+mod cycles;
 mod functions;
 mod settings;
 

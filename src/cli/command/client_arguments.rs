@@ -9,11 +9,11 @@ use client::core::SessionConfig;
 use client::error::ClientError;
 use client::handle::Client;
 use client::members::follow;
-use client::{secure, sockets};
+use client::{sockets, transport};
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
-use output::answer::is_pipe_closed;
 use output::errln;
+use output::stdout::is_pipe_closed;
 use proto::record::Acl;
 use sasl::gssapi::Service;
 use signal_hook::consts::SIGTERM;
@@ -172,7 +172,7 @@ impl ClientArguments {
             };
             let followed = async {
                 // The member list only has plaintext ports, so it is not followed when TLS is used.
-                match secure::settings() {
+                match transport::settings() {
                     Some(_) => future::pending().await,
                     None => match follow(client, &self.server.servers).await {},
                 }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use output::answer::{is_output_lost, is_pipe_closed, print_item};
+use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
 use recipe::queue::{Item, PRIORITY, PRIORITY_MAX, Queue};
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use client::connect_string::Address;
 use client::survey::{ServerStats, server_stats, survey};
-use client::{members, secure};
+use client::{members, transport};
 use futures_lite::future;
 use output::{errln, outln};
 use serde_json::json;
@@ -43,7 +43,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     if !arguments.all {
         return future::block_on(print_status(arguments, named));
     }
-    if secure::settings().is_some() {
+    if transport::settings().is_some() {
         errln!(
             "error: --all cannot be used with --tls, because the member list has only plaintext ports; list all \
              members in --server"

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use client::secure;
+use client::transport;
 use tls::settings::{ClientAuth, StoreContents, TlsRules, client, identities};
 use tls::store::{self, Store};
 use tls::verify::explain_to_client;
@@ -59,7 +59,7 @@ impl TlsArguments {
         let rules = TlsRules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
         let contents = StoreContents { identities: own, trusted: trusted_by_us };
         let settings = Arc::new(client(&contents, &rules, true).map_err(|error| error.to_string())?);
-        secure::enable(move || Arc::clone(&settings), explain_to_client);
+        transport::enable(move || Arc::clone(&settings), explain_to_client);
         Ok(())
     }
 }

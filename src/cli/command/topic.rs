@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::error::ClientError;
-use output::answer::{is_output_lost, is_pipe_closed, print_item};
+use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
 use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
 use serde_json::json;

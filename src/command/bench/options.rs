@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clap::Args;
-use client::secure;
+use client::transport;
 use load::fault::Fault;
 use load::plan::Load;
 use load::workload::{KeyDistribution, Mixes, Pace, ValueLengths};
@@ -194,7 +194,7 @@ impl Options {
         load.values = self.value_len.unwrap_or(load.values);
         load.faults = self.fault;
         load.keep = self.keep;
-        load.tls = secure::settings();
+        load.tls = transport::settings();
         if load.p99_max.is_some() && !load.faults.is_empty() {
             return Err("--find-max cannot be combined with --fault".to_owned());
         }

@@ -10,8 +10,8 @@ use tls::settings::{ClientAuth, SettingsError, StoreContents, TlsRules, server};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 use super::{absolute, client_port, comma_list};
+use crate::admin::AdminTlsSettings;
 use crate::auth::Secret;
-use crate::operators::AdminTlsSettings;
 use crate::settings::Settings;
 use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, TlsStores, read};
 

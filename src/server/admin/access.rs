@@ -16,10 +16,10 @@ use tree::acl::{Acl, AclList, Identity, perms};
 use tree::scheme::Schemes;
 
 use super::caller::{Caller, Header};
-use super::secure::{Certificate, Peer};
+use super::tls::{Certificate, Peer};
 use super::{ACCEPT_RETRY_PAUSE, AdminState, host_name, query_status};
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
 use crate::serve::settings::schemes;
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.

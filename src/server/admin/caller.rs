@@ -20,7 +20,7 @@ use hyper::header::AUTHORIZATION;
 use sha2::{Digest as _, Sha256};
 use tree::acl::Identity;
 
-use super::secure::{Certificate, Peer};
+use super::tls::{Certificate, Peer};
 use crate::serve::auth::{AuthOutcome, authenticate, java_address, login};
 
 /// What the `Authorization` header of a request proves.

@@ -8,11 +8,11 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::access::Access::{self, Change, Data, Status};
-use super::answers::{self as answer, Fields};
+use super::responses::{self as answer, Fields};
 use super::{AdminResponse, AdminState, JSON, query_status};
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::known::StatusReport;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status_report::StatusReport;
 
 /// One command.
 pub(super) struct Command {

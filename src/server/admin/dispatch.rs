@@ -11,13 +11,13 @@ use super::caller::{Caller, Header};
 use super::request_log::{self, Entry};
 use super::restore::{self, PendingReply};
 use super::route::{self, Route};
-use super::secure::Peer;
+use super::tls::Peer;
 use super::{
     AdminResponse, AdminState, HTML, HttpPort, PROMETHEUS, commands, log, not_responding, page, prometheus,
     query_status, snapshot,
 };
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
 
 /// The state that the requests of one HTTP connection share.
 pub(super) struct Connection {

@@ -25,7 +25,7 @@ use super::{AdminResponse, AdminState, BYTES, not_responding, query_status};
 use crate::backup_source::LogRange;
 use crate::backup_source::retention::BackupPosition;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
 use crate::task::clock::Now;
 
 /// Timeout of a sync, unless a tick is longer. A leader hears from an idle Java follower only twice per tick.

@@ -8,10 +8,10 @@
 
 mod change;
 mod connections;
-mod heaviest;
+pub(super) mod history;
 mod members;
 mod node;
-pub(super) mod record;
+mod top;
 
 use std::sync::LazyLock;
 
@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use super::caller::{self, Caller};
 use super::{AdminResponse, AdminState, HTML, JSON, QUERY_TIMEOUT, host_name, not_responding, query_status};
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
 
 /// Maximum request body in bytes: enough for node data of the default maximum size with every second byte escaped.
 const REQUEST_BODY_LEN_MAX: usize = 2 << 20;

@@ -30,7 +30,7 @@ use super::{AdminResponse, AdminState, QUERY_TIMEOUT, commands, query_status};
 use crate::log::recovery::restored;
 use crate::metrics::Counter;
 use crate::process::signals::StopReason;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
 
 const COMMAND: &str = "restore";
 const UPLOAD_NAME: &str = "received";

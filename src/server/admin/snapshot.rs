@@ -18,7 +18,7 @@ use super::{AdminResponse, AdminState, BYTES, commands, query_status};
 use crate::mailbox::messages::Mode;
 use crate::metrics::Counter;
 use crate::replica::snapshots::parse_metadata;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
 
 const COMMAND: &str = "snapshot";
 

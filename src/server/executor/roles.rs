@@ -15,7 +15,7 @@ use tree::session::SessionTracker;
 use tree::tree::Tree;
 use zab::outbox::Epochs;
 
-use super::end::DRAIN_PAUSE;
+use super::shutdown::DRAIN_PAUSE;
 use super::{ExecutorContext, ExecutorState, member};
 use crate::backup_source::barrier;
 use crate::error::RunError;
@@ -30,7 +30,7 @@ use crate::replica::log_port::LogPort;
 use crate::replica::member::MemberParts;
 use crate::replica::{Replica, ReplicaParts};
 use crate::serve::Frontend;
-use crate::serve::connection::arrival::IncomingConnection;
+use crate::serve::connection::incoming::IncomingConnection;
 use crate::serve::connection::tasks::{self, Connections};
 use crate::serve::connection::tls::ClientTlsAcceptor;
 use crate::serve::settings::ServeSettings;

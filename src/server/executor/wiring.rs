@@ -20,7 +20,7 @@ use crate::link::messages::{FromLink, ToLink};
 use crate::log::recovery::generation::RecoveryStats;
 use crate::mailbox::messages::{FromLog, ToLog, ToReplica, ToServe};
 use crate::mailbox::{Inlet, MailboxEnds, Outlet, Weigh};
-use crate::serve::connection::arrival::IncomingConnection;
+use crate::serve::connection::incoming::IncomingConnection;
 use crate::task::notify::Notify;
 
 /// One executor's unconnected mailbox ends, and the channel on which it receives its tree.

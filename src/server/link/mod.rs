@@ -23,13 +23,13 @@ mod login;
 pub mod messages;
 mod names;
 mod reason;
-mod secure;
 mod socket;
 mod tickets;
+mod tls;
 
 use std::fmt;
 
-pub use secure::LinkTls;
+pub use tls::LinkTls;
 
 use config::MemberLogin;
 

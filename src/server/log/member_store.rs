@@ -12,11 +12,11 @@
 //! Appending and syncing belong to `ServerLog` and continue between these operations. An operation that needs exclusive
 //! access locks the mutexes of `ServerLog`.
 
-mod cut;
 mod reading;
 mod stage;
 #[cfg(test)]
 mod tests;
+mod truncate;
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -38,8 +38,8 @@ use crate::task::mutex::{Mutex, MutexGuard};
 use reading::Readers;
 use stage::Staged;
 
-pub use cut::Truncation;
 pub use reading::BACKUP_LINK;
+pub use truncate::Truncation;
 
 /// How long lengthy operations sleep to let other tasks run.
 const YIELD_PAUSE: Duration = Duration::from_micros(1);

@@ -13,18 +13,18 @@
 //! register is read.
 
 mod advice;
-pub mod ahead;
 mod copy;
 pub mod data_paths;
 pub mod detach;
+mod dir_check;
 pub mod epochs;
 pub mod export;
-mod fit;
 mod foreign;
 pub mod generation;
 mod identity;
 pub mod import;
 pub mod load;
+pub mod read_ahead;
 pub mod repair;
 pub mod replay;
 pub mod restored;
@@ -39,7 +39,7 @@ use tree::txn::{Txn, TxnOp};
 use zab::outbox::Epochs;
 
 use advice::DirAdvice;
-use fit::DirMismatch;
+use dir_check::DirMismatch;
 pub use foreign::refuse_foreign_data;
 use identity::{Identity, IdentityFile};
 
@@ -90,8 +90,8 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
 }
 
 /// Examines the directories, and fails if they do not belong together.
-async fn check_directories(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<fit::DirCheck, RunError> {
-    let finding = fit::check(disk, config, paths).await?;
+async fn check_directories(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<dir_check::DirCheck, RunError> {
+    let finding = dir_check::check(disk, config, paths).await?;
     match &finding.misfit {
         None => Ok(finding),
         Some(misfit) => Err(RunError::DataDirectory(DirAdvice { config, paths: &finding.paths }.on(misfit).into())),
@@ -116,7 +116,7 @@ pub struct Recovery {
 /// If the directories do not belong together, no tree can be built from them, or the epochs cannot be read.
 pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> Result<Recovery, RunError> {
     let disk = OsDisk::new();
-    let fit::DirCheck { paths, mut kept, is_new, .. } = check_directories(&disk, config, paths).await?;
+    let dir_check::DirCheck { paths, mut kept, is_new, .. } = check_directories(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
     if is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
@@ -140,7 +140,7 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
     }
     let identity = Identity {
         member: config.membership.as_ref().map(|membership| membership.my_id),
-        log: fit::log_id(&disk, &paths).await?,
+        log: dir_check::log_id(&disk, &paths).await?,
         reached: if is_alone { tree.last_zxid() } else { Zxid::ZERO },
         skip_to: Zxid::ZERO,
         other_dir: config.local.data_log_dir.clone(),

@@ -9,9 +9,9 @@ use tree::txn::{Txn, TxnOp};
 use zab::message::LinkId;
 use zab::outbox::Epochs;
 
-use super::recovery::ahead::LoadThreads;
 use super::recovery::data_paths::DataPaths;
 use super::recovery::generation::StoreOptions;
+use super::recovery::read_ahead::LoadThreads;
 use super::*;
 use crate::mailbox::near;
 use crate::replica::snapshots;

@@ -27,8 +27,8 @@ use zab::outbox::Epochs;
 use zab::sync::LogLookup;
 
 use super::Weigh;
-use crate::serve::four_letter::facts::{RoleStatus, StatusQueryId};
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status::{RoleStatus, StatusQueryId};
 
 /// Identifies a connection by its slot on a serving core. The generation distinguishes it from earlier users of the
 /// slot.

@@ -6,8 +6,8 @@
 use std::fmt::Write as _;
 
 use super::Metrics;
-use super::figures::{LatencyHistogram, SummaryStats, decimal_text};
 use super::names::{Counter, Latency, Summary};
+use super::stats::{LatencyHistogram, SummaryStats, decimal_text};
 
 /// A named metric.
 #[derive(Debug)]

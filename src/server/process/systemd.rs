@@ -17,8 +17,8 @@ use std::{env, io, thread};
 use futures_lite::future;
 
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::known::StatusReport;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::task::request_channel::RequestChannel;
 
 const VARIABLE: &str = "NOTIFY_SOCKET";

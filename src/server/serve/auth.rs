@@ -5,9 +5,9 @@
 //! rejected as ZooKeeper rejects an unknown one.
 
 pub(crate) mod audit;
+pub mod kerberos;
 pub mod login;
 pub(crate) mod sasl;
-pub mod tickets;
 
 use std::net::IpAddr;
 

@@ -2,9 +2,9 @@
 //!
 //! Invariant: replies are sent in request order. A request stays in `queue` while an earlier one is unanswered.
 
-pub mod arrival;
 pub mod client_link;
 pub(crate) mod handshake;
+pub mod incoming;
 pub(crate) mod lifecycle;
 pub mod tasks;
 pub mod tls;

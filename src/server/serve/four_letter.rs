@@ -1,14 +1,14 @@
 //! Four-letter commands. Those that need only this core's state are answered immediately; the others need a status
 //! query of all cores.
 
+pub mod command;
 pub(crate) mod conf;
-pub mod facts;
 pub mod host;
-pub mod known;
 pub mod mntr;
 pub mod report;
 pub mod samples;
-pub mod word;
+pub mod status;
+pub mod status_report;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,16 +24,16 @@ use tree::tree::{CONFIG, Tree};
 use tree::watch::WatchTotals;
 
 use super::connection::{Conn, Phase};
-use super::inspect::survey::StatusQuery;
+use super::inspect::status_query::StatusQuery;
 use super::{Frontend, ReaderAction};
 use crate::mailbox::messages::{ConnId, Mode};
 use crate::metrics::families::line;
 use crate::metrics::{Counter, decimal_text};
 use crate::task::clock::Now;
-use facts::{Expiries, ServeStatus};
-use known::StatusReport;
+use command::FourLetterCommand;
 use report::{Bucket, ConnSessionStatus, ConnStatus, GlobalSessions, ServerSummary, Sessions};
-use word::FourLetterCommand;
+use status::{Expiries, ServeStatus};
+use status_report::StatusReport;
 
 /// ZooKeeper's default trace mask.
 pub const TRACE_MASK_DEFAULT: i64 = 306;

@@ -3,5 +3,5 @@
 pub(crate) mod activity;
 pub mod browse;
 pub(crate) mod slow;
-pub mod survey;
+pub mod status_query;
 pub mod top;

@@ -3,10 +3,10 @@
 //!
 //! Invariant: a watch is registered in the same turn as its read, so that any later change fires it.
 
+pub mod chunked_reply;
 pub mod listing;
 pub mod multi_read;
 pub(crate) mod pending;
-pub mod pieces;
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -29,7 +29,7 @@ use super::Frontend;
 use super::connection::RequestContext;
 use crate::mailbox::messages::ConnId;
 use crate::task::clock::Now;
-use pieces::Sink;
+use chunked_reply::Sink;
 
 impl Frontend {
     /// Answers one read. A long one is put at the head of the queue instead.

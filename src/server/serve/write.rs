@@ -7,8 +7,8 @@ use tree::apply::OpResult;
 use tree::txn::TxnOp;
 
 use super::Frontend;
-use super::answer::encode_result;
 use super::queue::Wait;
+use super::reply::encode_result;
 use crate::mailbox::messages::{Committed, Mode, ReplyTo};
 use crate::metrics::Counter;
 use crate::task::clock::Now;

@@ -1,5 +1,7 @@
 //! Tests of the order of checks, and of writes prepared before earlier ones are applied.
 
+mod overflow;
+
 use super::*;
 use crate::acl::AclEntry;
 use crate::apply::OpResult;
@@ -10,8 +12,6 @@ use crate::owner::OwnerRules;
 use crate::request::{Create, CreateKind};
 use crate::session::SessionState;
 use crate::txn::SetDataTxn;
-
-mod border;
 
 const NOTHING: AclEntry<'static> = AclEntry { perms: 0, scheme: Some("world"), id: Some("anyone") };
 

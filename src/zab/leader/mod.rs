@@ -10,13 +10,13 @@
 //!
 //! Requests, sessions and encoding are handled by the caller. There are no retries: a learner that fails reconnects.
 
-mod crowd;
+mod epoch_wait;
 mod handler;
 mod handover;
-mod members;
 mod origin;
+mod reconfig;
+mod sync_limit;
 mod tick;
-mod waiting;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -11,10 +11,10 @@ use crate::origin::DataOrigin;
 mod defects;
 mod handover;
 mod lag;
-mod members;
 mod newcomer;
-mod patience;
+mod reconfig;
 mod restored;
+mod timeouts;
 
 /// A link's two ends: the dialling member first.
 type Ends = ((u64, LinkId), (u64, LinkId));

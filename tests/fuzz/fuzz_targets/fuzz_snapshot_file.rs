@@ -2,15 +2,15 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use fuzz_support::{budget, mend};
+use fuzz_support::{budget, checksums};
 use libfuzzer_sys::{fuzz_mutator, fuzz_target, fuzzer_mutate};
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::STORED, bytes, storage::snapshot::fuzz_snapshot));
 
 fuzz_mutator!(|bytes: &mut [u8], len: usize, len_max: usize, seed: u32| {
     let len = fuzzer_mutate(bytes, len, len_max);
-    if mend::should_fix(seed) {
-        mend::fix_snapshot_file(&mut bytes[..len]);
+    if checksums::should_fix(seed) {
+        checksums::fix_snapshot_file(&mut bytes[..len]);
     }
     len
 });

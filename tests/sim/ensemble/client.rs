@@ -14,7 +14,7 @@ use proto::jute::{Record as _, decode};
 use proto::record::{ConnectRequest, ConnectResponse, ReplyHeader, WatcherEvent, xid};
 use tree::session::password;
 
-use super::speech::{self, ClientOp};
+use super::frames::{self, ClientOp};
 use super::{CLIENT_PORT, Process, Report, Setup};
 use crate::check::{Answer, Call, CheckEvent, Path, Session, WriteId, Xid, Zxid};
 use crate::network::NodeId;
@@ -147,7 +147,7 @@ impl Client {
             password: Some(&secret),
             read_only: None,
         };
-        self.send(speech::frame(|writer| request.encode(writer)), context);
+        self.send(frames::frame(|writer| request.encode(writer)), context);
     }
 
     fn send(&mut self, bytes: Vec<u8>, context: &mut Context<'_, Process>) {
@@ -201,7 +201,7 @@ impl Client {
             return;
         }
         if now > self.sent_at + patience / 3 {
-            self.send(speech::encode_request(WriteId { session: 0, xid: 0 }, ClientOp::Ping), context);
+            self.send(frames::encode_request(WriteId { session: 0, xid: 0 }, ClientOp::Ping), context);
         }
     }
 
@@ -248,12 +248,12 @@ impl Client {
         };
         context.report(Report::Check(CheckEvent::Invoked { session, xid, call }));
         self.outstanding.push_back(PendingRequest { xid, op: wish });
-        self.send(speech::encode_request(WriteId { session, xid }, wish), context);
+        self.send(frames::encode_request(WriteId { session, xid }, wish), context);
     }
 
     fn on_frames(&mut self, context: &mut Context<'_, Process>) {
         while self.conn.is_some()
-            && let Some(frame) = speech::next_frame(&mut self.received)
+            && let Some(frame) = frames::next_frame(&mut self.received)
         {
             self.received_at = context.steady();
             if self.phase == Phase::Connected {
@@ -286,14 +286,14 @@ impl Client {
 
     fn on_reply(&mut self, frame: &[u8], context: &mut Context<'_, Process>) {
         let (session, _) = self.session.expect("a connected client has a session");
-        let (header, body): (ReplyHeader, _) = speech::split(frame).expect("the server sends a valid reply header");
+        let (header, body): (ReplyHeader, _) = frames::split(frame).expect("the server sends a valid reply header");
         let at = header.zxid as Zxid;
         self.last_zxid = self.last_zxid.max(at);
         match header.xid {
             xid::PING => return,
             xid::NOTIFICATION => {
                 let event: WatcherEvent<'_> = decode(body).expect("the server sends a valid watch event");
-                let path = speech::number(&event.path).expect("clients only watch numbered znodes");
+                let path = frames::number(&event.path).expect("clients only watch numbered znodes");
                 self.watched.remove(&path);
                 return context.report(Report::Check(CheckEvent::Notified { session, path }));
             }
@@ -303,7 +303,7 @@ impl Client {
         let xid = header.xid as Xid;
         let wish = asked.filter(|asked| asked.xid == xid).map(|asked| asked.op);
         // A reply that is out of order is reported anyway, and the checks reject it.
-        let answer = wish.map_or(Answer::Refused, |wish| speech::decode_reply(wish, header.err, body));
+        let answer = wish.map_or(Answer::Refused, |wish| frames::decode_reply(wish, header.err, body));
         if let (Some(ClientOp::Read(path, true)), Answer::Value(None)) = (wish, answer) {
             self.watched.remove(&path);
         }

@@ -16,26 +16,26 @@
 //!
 //! Mailboxes between executors are not simulated. All roles of a server share one executor.
 
+pub mod checker;
 pub mod client;
 pub mod client_link;
 pub mod connections;
-pub mod judge;
+pub mod frames;
 pub mod lineage;
-pub mod lines;
-pub mod lookout;
-pub mod naming;
+pub mod log_capture;
 pub mod operator;
-pub mod overheard;
 pub mod parts;
+pub mod quorum_tap;
 pub mod roles;
 pub mod runtime;
+pub mod serve_monitor;
 pub mod server;
 pub mod snapshots;
 pub mod sockets;
-pub mod speech;
 #[cfg(test)]
 mod tests;
 pub mod trial;
+pub mod txn_summary;
 pub mod users;
 
 use std::sync::Arc;

@@ -30,13 +30,13 @@ use tree::tree::Tree;
 use zab::origin::EnsembleId;
 
 use super::connections::Connections;
-use super::lookout::{ServeMonitor, ServerView};
 use super::operator::{SharedOperator, persist_members};
 use super::parts::{member_parts, prep_settings, serve_settings};
 use super::runtime::SimRuntime;
+use super::serve_monitor::{ServeMonitor, ServerView};
 use super::snapshots::Snapshotter;
 use super::sockets::Sockets;
-use super::{Process, Report, Setup, naming};
+use super::{Process, Report, Setup, txn_summary};
 use crate::check::CheckEvent;
 use crate::disk::SimDisk;
 use crate::world::Context;
@@ -248,7 +248,7 @@ impl Roles {
             operator.borrow_mut().on_proposed(config);
         }
         let txn = codec::txn::decode(entry, Some(entry)).expect("the replica encoded a valid transaction");
-        let named = naming::summarize(&txn, txn.digest.unwrap_or(0));
+        let named = txn_summary::summarize(&txn, txn.digest.unwrap_or(0));
         let txn = named.unwrap_or_else(|problem| panic!("{problem}"));
         context.report(Report::Proposed { txn, prev: *prev });
         *prev = zxid.to_u64();

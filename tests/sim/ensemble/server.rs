@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use ids::Millis;
 use server::log::member_store::MemberStore;
-use server::log::recovery::ahead::LoadThreads;
 use server::log::recovery::data_paths::DataPaths;
 use server::log::recovery::generation::StoreOptions;
+use server::log::recovery::read_ahead::LoadThreads;
 use server::mailbox::messages::Mode;
 use server::process::signals::StopReason;
 use server::serve::limits::budget::CHECK_INTERVAL;
@@ -27,7 +27,7 @@ use super::operator::{Start, write_list};
 use super::roles::{RECORD_LEN_MAX, Roles};
 use super::runtime::SimRuntime;
 use super::sockets::Sockets;
-use super::{CLIENT_PORT, ELECTION_PORT, Process, QUORUM_PORT, Report, Setup, lines};
+use super::{CLIENT_PORT, ELECTION_PORT, Process, QUORUM_PORT, Report, Setup, log_capture};
 use crate::check::CheckEvent;
 use crate::check::promises::DurableState;
 use crate::disk::SimDisk;
@@ -109,7 +109,7 @@ impl Server {
         if !context.wants_notes() {
             return self.handle(event, context);
         }
-        let lines = lines::capture(|| self.handle(event, context));
+        let lines = log_capture::capture(|| self.handle(event, context));
         lines.into_iter().for_each(|line| context.note(|| line));
     }
 

@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use bytes::Bytes;
 use server::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 
-use super::overheard::QuorumTap;
+use super::quorum_tap::QuorumTap;
 use super::{ELECTION_PORT, Process, QUORUM_PORT, Report, node_of};
 use crate::network::NodeId;
 use crate::schedule::MILLI;

@@ -3,7 +3,7 @@
 use super::trial::EnsembleTrial;
 use crate::faults::Profile;
 use crate::run::{Range, Trial, run_seeds};
-use crate::story::Detail;
+use crate::trace::Detail;
 
 /// The number of seeds per profile. In a test build, all together take at most a minute on two CPUs.
 const SEEDS: u64 = 50;

@@ -12,16 +12,16 @@ use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
 use zab::settings::ZabLimits;
 
-use super::judge::EnsembleChecker;
+use super::checker::EnsembleChecker;
 use super::lineage::LineageChecker;
 use super::operator::Operator;
-use super::{Process, Setup, line, lines, speech};
+use super::{Process, Setup, frames, line, log_capture};
 use crate::check::{CheckEvent, Path, Session};
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
 use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
-use crate::story::Detail;
+use crate::trace::Detail;
 use crate::world::{World, WorldConfig};
 
 /// The duration of the fault phase: the minimum and the random spread.
@@ -237,7 +237,7 @@ impl Trial for EnsembleTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        lines::fail_on_protocol_violation();
+        log_capture::fail_on_protocol_violation();
         let RunParams { setup, nodes, quality, .. } = self.draw(&mut Random::new(seed));
         let servers = setup.servers;
         if self.profile == Profile::Wipes {
@@ -279,7 +279,7 @@ fn tree_contents(member: NodeId, tree: &Tree) -> (CheckEvent, BTreeMap<String, S
     sessions.sort_unstable();
     let mut ephemerals: Vec<(Path, Session)> = Vec::new();
     for (owner, paths) in tree.ephemeral_owners() {
-        ephemerals.extend(paths.filter_map(|path| Some((speech::number(&path)?, owner.to_i64() as u64))));
+        ephemerals.extend(paths.filter_map(|path| Some((frames::number(&path)?, owner.to_i64() as u64))));
     }
     ephemerals.sort_unstable();
     let mut znodes = BTreeMap::new();

@@ -6,14 +6,14 @@
 //!
 //! Invariant: a client reports each action at the instant at which it performs it. A paused client does nothing.
 
-pub mod judge;
-pub mod play;
+pub mod checker;
 #[cfg(test)]
 mod tests;
 pub mod trial;
 pub mod user;
+pub mod workload;
 
-use client::flaw::InjectedClientBug;
+use client::injected_bug::InjectedClientBug;
 
 /// The root path of the recipes' znodes.
 pub const ROOT: &str = "/r";

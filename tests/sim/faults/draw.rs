@@ -2,7 +2,7 @@
 
 use support::random::Random;
 
-use super::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, relay, wipes};
+use super::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, wipes};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
@@ -70,7 +70,7 @@ impl FaultPlan {
     /// Generates a random plan for `profile`.
     pub fn draw(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
         if matches!(profile, Profile::Elections | Profile::Wipes) {
-            let draw = if profile == Profile::Wipes { wipes::draw } else { relay::draw };
+            let draw = if profile == Profile::Wipes { wipes::draw } else { elections::draw };
             let mut faults = draw(random, shape);
             faults.sort_by_key(|planned| planned.begin);
             return Self { faults, quiet_from: shape.span };

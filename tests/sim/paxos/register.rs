@@ -13,7 +13,7 @@ use storage::disk::{BLOCK, Disk};
 
 use super::{Ballot, Record};
 use crate::disk::SimDisk;
-use crate::story::Fingerprint;
+use crate::trace::Fingerprint;
 
 /// The directory of the register.
 pub const DIR: &str = "/paxos";

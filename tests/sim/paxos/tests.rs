@@ -4,7 +4,7 @@ use super::trial::PaxosTrial;
 use super::*;
 use crate::faults::Profile;
 use crate::run::{Range, Trial, run_seeds};
-use crate::story::Detail;
+use crate::trace::Detail;
 
 #[test]
 fn members_agree_under_every_profile() {

@@ -11,7 +11,7 @@ use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFaul
 use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
-use crate::story::Detail;
+use crate::trace::Detail;
 use crate::world::{Checker, World, WorldConfig};
 
 /// The minimum duration of the fault phase. A decision takes about 10 ms, and only faults around that time matter.

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
-use crate::serve::four_letter::known::StatusReport;
 use crate::serve::four_letter::report::ConnStatus;
+use crate::serve::four_letter::status_report::StatusReport;
 
 /// Maximum number of connections listed.
 const ROWS_MAX: usize = 500;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use client::connect_string::Address;
 use client::members::client_address;
-use client::secure;
 use client::survey::ServerStats;
+use client::transport;
 use config::Config;
 use ids::{Sid, Zxid};
 use proto::VERSION_TEXT;
@@ -25,8 +25,8 @@ use zab::config::{EnsembleConfig, MemberSpec};
 
 use crate::admin::own_address;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::facts::LearnerStatus;
-use crate::serve::four_letter::known::StatusReport;
+use crate::serve::four_letter::status::LearnerStatus;
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::task::clock::Now;
 
 /// Timeout for one member's response.
@@ -128,8 +128,8 @@ fn error_text(error: &io::Error) -> String {
 
 async fn srvr(address: &Address) -> io::Result<ServerStats> {
     let stream = TcpStream::connect((&*address.host, address.port)).await?;
-    let Some(settings) = secure::settings() else { return send_srvr(stream).await };
-    send_srvr(TlsConnector::from(settings).connect(secure::server_name(&address.host)?, stream).await?).await
+    let Some(settings) = transport::settings() else { return send_srvr(stream).await };
+    send_srvr(TlsConnector::from(settings).connect(transport::server_name(&address.host)?, stream).await?).await
 }
 
 async fn send_srvr(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<ServerStats> {

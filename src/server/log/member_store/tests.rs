@@ -18,7 +18,7 @@ use zab::message::LinkId;
 use zab::sync::LogLookup;
 
 use super::*;
-use crate::log::recovery::ahead::LoadThreads;
+use crate::log::recovery::read_ahead::LoadThreads;
 use crate::replica::snapshots;
 
 const SEGMENT_LEN: u64 = 64 << 10;

@@ -8,7 +8,7 @@ use config::Config;
 use tuning::shell::quoted;
 
 use super::data_paths::{DataPaths, is_same_dir};
-use super::fit::DirMismatch;
+use super::dir_check::DirMismatch;
 
 /// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]

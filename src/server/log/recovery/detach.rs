@@ -15,7 +15,7 @@ use tree::tree::Tree;
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
-use super::fit::{self, DirCheck, DirMismatch};
+use super::dir_check::{self, DirCheck, DirMismatch};
 use super::identity::IdentityFile;
 use super::{
     ends_before_snapshot, epochs, import, lock, open_unchanged, repair, restored, strategy, with_repair_advice,
@@ -80,7 +80,7 @@ async fn load(disk: &OsDisk, advice: DirAdvice<'_>, kept: &IdentityFile<OsDisk>)
 async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
     // A copy of any member may become any member, so the member number is not compared.
     let standalone = Config { membership: None, ..config.clone() };
-    let finding = fit::check(disk, &standalone, &DataPaths::new(config)).await?;
+    let finding = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
     let problem = match &finding.misfit {
         None if finding.is_new => format!(
             "there is no data in {}: copy the dataDir and the dataLogDir of the original first",

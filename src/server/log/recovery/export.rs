@@ -16,7 +16,7 @@ use tree::tree::Tree;
 use zab::outbox::Epochs;
 
 use super::data_paths::DataPaths;
-use super::{Recovery, fit, lock, recover, strategy};
+use super::{Recovery, dir_check, lock, recover, strategy};
 use crate::error::RunError;
 use crate::replica::snapshots::SnapshotBody;
 
@@ -47,7 +47,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
             dir.display()
         ));
     }
-    if fit::check(&storage::OsDisk::new(), config, &paths).await?.is_new {
+    if dir_check::check(&storage::OsDisk::new(), config, &paths).await?.is_new {
         return refuse(format!("there is no data in {}", config.local.data_dir.display()));
     }
     let _locks = lock(&paths, config)?;

@@ -8,8 +8,8 @@ use output::cause::with_cause;
 use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
 use tree::tree::{Tree, TreeOptions};
 
-use super::ahead::LoadThreads;
 use super::data_paths::DataPaths;
+use super::read_ahead::LoadThreads;
 use super::{load, replay};
 use crate::error::RunError;
 use crate::mailbox::messages::READ_MAX_BYTES;

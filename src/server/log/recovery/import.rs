@@ -25,7 +25,7 @@ use super::data_paths::DataPaths;
 use super::epochs::EpochRecord;
 use super::identity::{Identity, IdentityFile};
 use super::repair::first_unused_zxid;
-use super::{copy, fit, lock};
+use super::{copy, dir_check, lock};
 use crate::error::RunError;
 use crate::replica::snapshots::{SnapshotBody, metadata};
 use crate::serve::settings::tree_options;
@@ -41,7 +41,7 @@ pub async fn import(
 ) -> Result<ImportedState, RunError> {
     let (disk, paths) = (OsDisk::new(), DataPaths::new(config));
     let _locks = lock(&paths, config)?;
-    if !fit::check(&disk, config, &paths).await?.is_new {
+    if !dir_check::check(&disk, config, &paths).await?.is_new {
         let text = format!(
             "{} already contains data: nothing was changed. Specify another dataDir, or move that directory away",
             paths.base.display()

@@ -10,7 +10,7 @@ use tree::node_hashes::{NodeHasher, NodeHashes};
 use tree::stat::StatPersisted;
 use tree::tree::{Tree, TreeOptions};
 
-use super::ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
+use super::read_ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
 use crate::replica::snapshots::parse_metadata;
 
 /// Decoded items in order. Their paths and their data are concatenated in one buffer each.

@@ -14,12 +14,12 @@ use std::{fmt, fs};
 
 use config::Config;
 use ids::{Epoch, Zxid};
-use storage::{LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, look};
+use storage::{LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, inspect};
 use tree::tree::Tree;
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
-use super::fit::{self, DirCheck, DirMismatch};
+use super::dir_check::{self, DirCheck, DirMismatch};
 use super::generation::StoreOptions;
 use super::identity::{Identity, IdentityFile};
 use super::{load, lock};
@@ -90,7 +90,7 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
         return Err(nothing());
     }
     let _locks = lock(&first, config)?;
-    let DirCheck { paths, mut kept, misfit, is_new } = fit::check(&disk, config, &first).await?;
+    let DirCheck { paths, mut kept, misfit, is_new } = dir_check::check(&disk, config, &first).await?;
     let case = DirRepair { disk: &disk, advice: DirAdvice { config, paths: &paths } };
     match &misfit {
         None if is_new => Err(nothing()),
@@ -100,8 +100,8 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
             case.accept(&mut kept, &case.log_gone(from, reached.max(from)), Some(from), agree).await
         }
         Some(DirMismatch::DataGone { .. }) => {
-            let has_log = fit::log_id(&disk, &paths).await?.is_some();
-            let last = look::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
+            let has_log = dir_check::log_id(&disk, &paths).await?.is_some();
+            let last = inspect::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
             let last = last.ok_or_else(|| RunError::DataDirectory(case.unrecoverable_message().into()))?;
             case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree).await
         }
@@ -122,10 +122,10 @@ pub(super) async fn snapshot_of_copy(
     kept: &IdentityFile<OsDisk>,
 ) -> Result<Option<Tree>, RunError> {
     let dir = advice.paths.log();
-    let Ok(LogPresence::Log(Some(sign))) = look::inspect(disk, &dir).await else { return Ok(None) };
+    let Ok(LogPresence::Log(Some(sign))) = inspect::inspect(disk, &dir).await else { return Ok(None) };
     let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else { return Ok(None) };
     // An error means that the last segment is full, and the next one was not copied.
-    let ends = look::last_seq(disk, &dir, sign.prev_seq).await.map_or(tree.last_zxid(), Zxid::from_u64);
+    let ends = inspect::last_seq(disk, &dir, sign.prev_seq).await.map_or(tree.last_zxid(), Zxid::from_u64);
     Ok(kept.identity.as_ref().is_none_or(|identity| ends >= identity.reached).then_some(tree))
 }
 
@@ -156,7 +156,7 @@ impl DirRepair<'_> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
         let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
-        match look::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
+        match inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
             Ok(ends) if self.is_standalone() && ends < reached => {
                 return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;
             }
@@ -173,7 +173,7 @@ impl DirRepair<'_> {
         }
         // Keep the salt, so that the log keeps its identity however much is removed.
         let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
-        options.salt = fit::log_id(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
+        options.salt = dir_check::log_id(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
         // Each round after the first sets one segment aside.
         let rounds_max = 1 + fs::read_dir(paths.log()).map_or(0, Iterator::count);
         let mut rounds = 0;
@@ -213,7 +213,7 @@ impl DirRepair<'_> {
         let known = kept.identity.clone().unwrap_or_default();
         let skip_to =
             last.filter(|_| self.is_standalone()).map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
-        let log = fit::log_id(self.disk, self.advice.paths).await?;
+        let log = dir_check::log_id(self.disk, self.advice.paths).await?;
         let identity = Identity { log, reached: Zxid::ZERO, skip_to: skip_to.max(known.skip_to), ..known };
         kept.save(self.disk, identity).await
     }

@@ -14,7 +14,7 @@ use tree::node_hashes::{NodeHasher, NodeHashes};
 use tree::tree::Tree;
 use tree::txn::Txn;
 
-use super::ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
+use super::read_ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
 
 /// Decoded transactions in order.
 #[derive(Default)]

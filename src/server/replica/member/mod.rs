@@ -9,21 +9,21 @@
 //!
 //! This module uses no sockets or files, so the simulator can run and replay it.
 
-mod ballots;
-mod change;
 mod clients;
 mod connections;
-mod facts;
+mod election_port;
+mod event_log;
 mod handover;
-mod hear;
+mod incoming;
 mod leading;
 mod learning;
 mod local;
-mod news;
+mod persistence;
 mod read_only;
 mod receiving;
+mod reconfig;
 mod sending;
-mod state;
+mod stats;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,13 +36,13 @@ use config::LocalSessions;
 use ids::{Millis, Sid, Zxid};
 use zab::config::{EnsembleConfig, MemberSpec};
 use zab::election::ElectionSettings;
+use zab::election_conns::ElectionConnManager;
 use zab::electorate::ConfigReader;
 use zab::message::{LinkId, Packet};
 use zab::origin::EnsembleId;
 use zab::outbox::{Action, Epochs, Outbox, ServingState, ZabEvent};
 use zab::peer::{Peer, PeerInit};
 use zab::settings::ZabLimits;
-use zab::switchboard::ElectionConnManager;
 
 use super::Replica;
 use crate::executor::shared::LogRoom;
@@ -51,10 +51,10 @@ use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Committed, FromLog, Mode, StageTimes, ToLog, ToServe};
 use crate::process::signals::{Stop, StopReason};
 use crate::task::clock::Now;
-pub use change::config_in_tree;
 use clients::Clients;
 use connections::QuorumConnections;
-use news::{log_close, log_event, refusal};
+use event_log::{log_close, log_event, refusal};
+pub use reconfig::config_in_tree;
 
 /// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
 /// listening, so that time must not count as silence of its peers.
@@ -115,7 +115,7 @@ pub struct Member {
     todo: VecDeque<Action>,
     link: Outlet<ToLink>,
     connections: QuorumConnections,
-    election_connections: ballots::ElectionConnections,
+    election_connections: election_port::ElectionConnections,
     /// Connections whose next packet cannot be handled yet.
     blocked: Vec<SocketId>,
     /// The election state last reported to the switchboard.
@@ -148,7 +148,7 @@ pub struct Member {
     left_behind: u64,
     /// When the warning about too many concurrent observer syncs was last logged.
     sync_limit_logged_at: Option<Millis>,
-    stats: facts::MemberStats,
+    stats: stats::MemberStats,
 }
 
 impl Member {
@@ -178,14 +178,14 @@ impl Member {
             peer: Peer::new(start),
             config_text: config.to_text().into(),
             wall: Millis::default(),
-            switchboard: ballots::switchboard(me, &config, now),
+            switchboard: election_port::switchboard(me, &config, now),
             own: config.member(me).expect("the initial configuration contains this server").clone(),
             voters_min: parts.voters_min,
             config,
             todo: VecDeque::new(),
             link: parts.link,
             connections: QuorumConnections::new(packet_limits),
-            election_connections: ballots::ElectionConnections::new(),
+            election_connections: election_port::ElectionConnections::new(),
             blocked: Vec::new(),
             is_looking: false,
             dial_timeout_ms: parts.dial_timeout_ms,
@@ -208,7 +208,7 @@ impl Member {
             suspicions: 0,
             left_behind: 0,
             sync_limit_logged_at: None,
-            stats: facts::MemberStats::default(),
+            stats: stats::MemberStats::default(),
         }
     }
 
@@ -283,8 +283,8 @@ impl Replica {
             Action::Deliver { upto } => self.committed = self.committed.max(upto),
             Action::Pause => self.member_mut().is_paused = true,
             Action::Refuse { leader, ours, theirs } => self.refuse_to_join(refusal(leader, ours, theirs)),
-            Action::KeepRestoredData { leader } => self.refuse_to_join(news::restored_data_refusal(leader)),
-            Action::KeepOldData { leader } => self.refuse_to_join(news::old_data_refusal(leader)),
+            Action::KeepRestoredData { leader } => self.refuse_to_join(event_log::restored_data_refusal(leader)),
+            Action::KeepOldData { leader } => self.refuse_to_join(event_log::old_data_refusal(leader)),
             Action::Stand(standing) => self.set_standing(standing),
             Action::Tell(news) => {
                 self.note_news(&news);

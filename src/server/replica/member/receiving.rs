@@ -16,7 +16,7 @@ use tree::tree::Tree;
 use zab::message::LinkId;
 use zab::outbox::CloseReason;
 
-use super::state::PIECE_TIMEOUT_MS;
+use super::persistence::PIECE_TIMEOUT_MS;
 use crate::mailbox::messages::ToLog;
 use crate::replica::{Replica, snapshots};
 use crate::task::clock::Now;

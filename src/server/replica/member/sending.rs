@@ -15,7 +15,7 @@ use tree::snapshot::SnapshotHead;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
-use super::state::PIECE_TIMEOUT_MS;
+use super::persistence::PIECE_TIMEOUT_MS;
 use crate::mailbox::messages::ToLog;
 use crate::replica::{Replica, snapshots};
 use crate::task::clock::Now;

@@ -367,5 +367,5 @@ fn silent_connections_time_out_on_both_ports() {
     };
     assert_eq!(stand(HELLO_MS), (true, true));
     assert_eq!(stand(10), (false, true));
-    assert_eq!(stand(hear::IDENTIFY_TIMEOUT_MS), (false, false));
+    assert_eq!(stand(incoming::IDENTIFY_TIMEOUT_MS), (false, false));
 }

@@ -6,8 +6,8 @@ use proto::jute::decode;
 use proto::record::{ReplyHeader, SaslRequest, SaslResponse};
 use tree::code::Code;
 
+use super::kerberos::VerifyRequest;
 use super::login::{SaslStep, identities};
-use super::tickets::VerifyRequest;
 use crate::serve::connection::RequestContext;
 use crate::serve::{Frontend, ReaderAction};
 

@@ -13,7 +13,7 @@ use rustls::pki_types::CertificateDer;
 use tls::{name, verify};
 use tree::acl::Identity;
 
-use super::arrival::PortTlsMode;
+use super::incoming::PortTlsMode;
 use crate::executor::shared::Shared;
 use crate::mailbox::messages::ConnId;
 use crate::metrics::Counter;

@@ -11,8 +11,8 @@ use tls::expiry;
 use tree::quota::QuotaText;
 use tree::tree::Tree;
 
-use super::facts::{EnsembleStatus, LearnerStatus, MemberState};
 use super::samples;
+use super::status::{EnsembleStatus, LearnerStatus, MemberState};
 use crate::mailbox::messages::Mode;
 use crate::metrics::families::{self, line};
 use crate::metrics::{Metrics, Sizes};

@@ -17,8 +17,8 @@ use tree::acl::Identity;
 use tree::code::Code;
 use tree::watch::Watch;
 
+use super::chunked_reply::{ChunkedReply, Sink as _};
 use super::pending::PendingListing;
-use super::pieces::{ChunkedReply, Sink as _};
 use crate::mailbox::messages::ConnId;
 use crate::serve::Frontend;
 use crate::serve::connection::RequestContext;

@@ -25,8 +25,8 @@ use tree::node_ref::NodeRef;
 use tree::scheme::Schemes;
 use tree::tree::Tree;
 
+use super::chunked_reply::{ChunkedReply, Sink};
 use super::pending::PendingMultiRead;
-use super::pieces::{ChunkedReply, Sink};
 use super::{put_data, put_names};
 use crate::mailbox::messages::ConnId;
 use crate::serve::Frontend;

@@ -8,7 +8,7 @@ use proto::record::Stat as WireStat;
 use tree::acl::Identity;
 use tree::listing::ListingId;
 
-use super::pieces::ChunkedReply;
+use super::chunked_reply::ChunkedReply;
 
 /// A listing in progress.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Regression tests for ZooKeeper's known agreement bugs. `DEFECTS.md` has the full list, including tests in other
 //! files.
 
-use super::patience::parts;
+use super::timeouts::parts;
 use super::*;
 use crate::learner::Learner;
 

@@ -1,6 +1,6 @@
 //! Tests that a handover is immediate and loses nothing, and that an election follows if it fails.
 
-use super::patience::parts;
+use super::timeouts::parts;
 use super::*;
 use crate::learner::Learner;
 

@@ -1,6 +1,6 @@
 //! Runs a few seeds of every recipe, and checks that injected bugs are detected. Use `bin/sim.rs` to run more.
 
-use client::flaw::InjectedClientBug;
+use client::injected_bug::InjectedClientBug;
 
 use super::trial::RecipeTrial;
 use super::{ClientBug, Recipe};

@@ -3,14 +3,14 @@
 use support::random::Random;
 use tree::tree::Tree;
 
-use super::judge::RecipeChecker;
+use super::checker::RecipeChecker;
 use super::{ClientBug, ROOT, Recipe, RecipeSetup};
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
-use crate::ensemble::{Process, Setup, lines};
+use crate::ensemble::{Process, Setup, log_capture};
 use crate::faults::{FaultPlan, PlanLimits, Profile};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{Micros, SECOND};
-use crate::story::Detail;
+use crate::trace::Detail;
 use crate::world::{World, WorldConfig};
 
 /// The time after the last fault within which all clients must finish. An election takes up to 10 s, and an abandoned
@@ -47,7 +47,7 @@ impl Trial for RecipeTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        lines::fail_on_protocol_violation();
+        log_capture::fail_on_protocol_violation();
         let (_, RunParams { setup, quality, .. }, usage) = self.draw(seed);
         let (servers, setup) = (setup.servers, Setup { usage: Some(usage), ..setup });
         let nodes = servers + usage.users;

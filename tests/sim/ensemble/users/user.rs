@@ -10,7 +10,7 @@ use client::handle::Client;
 use client::servers::Servers;
 use ids::Millis;
 
-use super::play::{EventSink, run_workload};
+use super::workload::{EventSink, run_workload};
 use super::{ClientBug, RecipeEvent, RecipeSetup};
 use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
 use crate::schedule::{MILLI, Micros, SECOND};

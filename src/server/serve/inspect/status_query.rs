@@ -17,9 +17,9 @@ use crate::mailbox::messages::{ConnId, ToReplica};
 use crate::metrics::Metrics;
 use crate::serve::Frontend;
 use crate::serve::connection::Phase;
-use crate::serve::four_letter::facts::{ReplicaStatus, RoleStatus, ServeStatus, StatusQueryId};
-use crate::serve::four_letter::known::StatusReport;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status::{ReplicaStatus, RoleStatus, ServeStatus, StatusQueryId};
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::task::clock::Now;
 
 /// How long a query waits for an unresponsive core. A core should never need even 1% of this.

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 
 use config::Config;
 use ids::{Sid, Zxid};
-use storage::{LogPresence, LogSummary, OsDisk, look};
+use storage::{LogPresence, LogSummary, OsDisk, inspect};
 
 use super::data_paths::{DataPaths, is_same_dir};
 use super::identity::{Identity, IdentityFile, LogId};
@@ -171,7 +171,7 @@ impl Search<'_> {
                 continue;
             }
             let end = async |paths: &DataPaths, sign: LogSummary| {
-                look::last_seq(self.disk, &paths.log(), sign.prev_seq).await
+                inspect::last_seq(self.disk, &paths.log(), sign.prev_seq).await
             };
             // A log that cannot be read to its end is not considered longer.
             if let (Ok(there_ends), Ok(here_ends)) = (end(&there, sign).await, end(self.paths, here).await)
@@ -249,7 +249,7 @@ fn has_data(paths: &DataPaths) -> bool {
 async fn inspect_log(disk: &OsDisk, paths: &DataPaths) -> Result<LogPresence, RunError> {
     let dir = paths.log();
     let fail = |error| RunError::DataDirectory(format!("cannot read the log in {}: {error}", dir.display()).into());
-    look::inspect(disk, &dir).await.map_err(fail)
+    inspect::inspect(disk, &dir).await.map_err(fail)
 }
 
 /// Returns whether a log of any generation exists.

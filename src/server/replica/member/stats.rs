@@ -15,7 +15,7 @@ use super::Member;
 use crate::mailbox::messages::Mode;
 use crate::metrics::{Counter, Sizes, Summary};
 use crate::replica::Replica;
-use crate::serve::four_letter::facts::{EnsembleStatus, LearnerStatus, MemberState};
+use crate::serve::four_letter::status::{EnsembleStatus, LearnerStatus, MemberState};
 use crate::task::clock::Now;
 
 /// How long a member may be behind before it is reported as lagging, in ms.

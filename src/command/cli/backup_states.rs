@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use backup::moment::PointInTime;
+use backup::point_in_time::PointInTime;
 use client::connect_string::{Address, ConnectString};
 
 /// Opens the backup states named at the end of a command. Returns the address to connect to, and the command to run

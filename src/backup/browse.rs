@@ -29,7 +29,7 @@ use tree::owner::OwnerRules;
 use tree::scheme::Schemes;
 use tree::tree::{Tree, TreeOptions};
 
-use crate::moment::{FindError, PointInTime};
+use crate::point_in_time::{FindError, PointInTime};
 use crate::state;
 
 /// The authentication scheme with which clients present the secret.

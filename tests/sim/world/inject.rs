@@ -10,7 +10,7 @@ use super::{CheckerInput, Node, NodeId, World};
 use crate::disk::SimDisk;
 use crate::faults::{Crash, CrashPoint, Fault};
 use crate::schedule::SECOND;
-use crate::story::Detail;
+use crate::trace::Detail;
 
 impl<N: Node> World<N> {
     pub(super) fn fault_begins(&mut self, index: usize) {

@@ -19,15 +19,15 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::heaviest::TopWindow;
 use super::members::{self, PolledMembers};
+use super::top::TopWindow;
 use crate::admin::{AdminState, query_status};
 use crate::mailbox::messages::Mode;
 use crate::metrics::interval::Interval;
 use crate::metrics::{Counter, Latency, Metrics, Summary};
-use crate::serve::four_letter::facts::ServeStatus;
-use crate::serve::four_letter::known::StatusReport;
-use crate::serve::four_letter::word::FourLetterCommand;
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status::ServeStatus;
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::serve::inspect::top::TopSamples;
 use crate::task::clock::Now;
 

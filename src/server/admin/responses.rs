@@ -13,10 +13,10 @@ use super::AdminState;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::mailbox::messages::Mode;
 use crate::metrics::{RequestLatency, Sizes};
-use crate::serve::four_letter::facts::{LearnerStatus, MemberState};
 use crate::serve::four_letter::host::directory_bytes;
-use crate::serve::four_letter::known::StatusReport;
 use crate::serve::four_letter::report::{ConnStatus, ServerSummary};
+use crate::serve::four_letter::status::{LearnerStatus, MemberState};
+use crate::serve::four_letter::status_report::StatusReport;
 use crate::serve::four_letter::{environment as host_environment, mntr, watch_totals};
 
 const DIGEST_VERSION: i32 = 2;

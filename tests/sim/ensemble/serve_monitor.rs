@@ -15,7 +15,7 @@ use tree::tree::Tree;
 use zab::outbox::ServingState;
 
 use super::connections::Connections;
-use super::{Process, Report, naming};
+use super::{Process, Report, txn_summary};
 use crate::world::Context;
 
 /// Tracks a server's state from the messages between its replica and its serving core.
@@ -119,7 +119,7 @@ impl ServeMonitor {
                     foreseen == tree,
                     "identical history: {zxid:#x} produced tree digest {tree:x}, but the leader predicted {foreseen:x}"
                 );
-                let txn = naming::summarize(txn, tree).unwrap_or_else(|problem| panic!("{problem}"));
+                let txn = txn_summary::summarize(txn, tree).unwrap_or_else(|problem| panic!("{problem}"));
                 view.context.report(Report::Applied { txn, is_standing: self.mode != Mode::Idle });
             }
             LastMessage::ModeChanged if self.mode == Mode::Idle => view.context.report(Report::Idle),

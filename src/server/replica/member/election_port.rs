@@ -18,7 +18,7 @@ use ids::{Millis, Sid};
 use proto::election::{Initial, InitialMessage, decode_notification, split_initial};
 use proto::frame::{self, Split};
 use zab::config::EnsembleConfig;
-use zab::switchboard::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
+use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::vote::{Notification, PeerState};
 
 use super::connections::UNIDENTIFIED_MAX;

@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use zab::restored::EPOCH_GAP;
 
 use crate::damage::DamagedFile;
-use crate::moment::time_ago;
+use crate::point_in_time::time_ago;
 use crate::prune::is_full;
 use crate::repair::{self, BackupEnd};
 use crate::source::{SourceError, SourceServer};

@@ -59,5 +59,5 @@ fn check(page: &str) {
 
 #[test]
 fn documented_commands_print_the_documented_output() {
-    ["locks.md", "elections.md", "queues.md", "services.md", "settings.md", "cli.md"].into_iter().for_each(check);
+    ["locks.md", "elections.md", "queues.md", "services.md", "shared-config.md", "cli.md"].into_iter().for_each(check);
 }

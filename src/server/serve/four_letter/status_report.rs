@@ -3,8 +3,8 @@
 use ids::{SessionId, Zxid};
 use tree::acl::AclList;
 
-use super::facts::{ReplicaStatus, ServeStatus};
 use super::report::ServerSummary;
+use super::status::{ReplicaStatus, ServeStatus};
 use crate::mailbox::messages::Mode;
 use crate::metrics::Metrics;
 

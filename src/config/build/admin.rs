@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::{comma_list, tls};
-use crate::operators::AdminSettings;
+use crate::admin::AdminSettings;
 use crate::settings::Settings;
 
 /// ZooKeeper's provider class for Prometheus metrics over HTTP.

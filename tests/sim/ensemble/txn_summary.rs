@@ -4,10 +4,10 @@ use std::hash::Hasher;
 
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 
-use super::speech;
+use super::frames;
 use super::users::ROOT;
 use crate::check::{self, Change, Path, WriteId};
-use crate::story::Fingerprint;
+use crate::trace::Fingerprint;
 
 /// Summarises a transaction for the checks. `tree` is the digest of the tree after it.
 ///
@@ -69,7 +69,7 @@ fn written_by(set: &SetDataTxn, write: Option<WriteId>) -> Result<Path, String> 
 
 /// Checks that the data is what the client sent, and returns the path's number.
 fn written(path: &str, data: Option<&[u8]>, write: Option<WriteId>) -> Result<Path, String> {
-    let found = data.and_then(speech::write_of);
+    let found = data.and_then(frames::write_of);
     if found.is_none() || found != write {
         return Err(format!("{path} received the data of {found:x?} from write {write:x?}"));
     }
@@ -77,5 +77,5 @@ fn written(path: &str, data: Option<&[u8]>, write: Option<WriteId>) -> Result<Pa
 }
 
 fn known(path: &str) -> Result<Path, String> {
-    speech::number(path).ok_or_else(|| format!("no client uses the path {path}"))
+    frames::number(path).ok_or_else(|| format!("no client uses the path {path}"))
 }

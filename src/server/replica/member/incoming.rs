@@ -18,8 +18,8 @@ use ids::{Millis, Sid};
 use zab::message::{LinkId, Packet};
 use zab::outbox::{CloseReason, ServingState};
 
-use super::ballots::ElectionConnection;
 use super::connections::UNIDENTIFIED_MAX;
+use super::election_port::ElectionConnection;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::replica::Replica;
 use crate::task::clock::Now;
