@@ -1,4 +1,5 @@
-// Changes of the tree, where the server allows them. They go to the version that is shown, and to no later one.
+// The form that creates, updates and deletes nodes, if the server allows it. Updates and deletes are conditional on the displayed
+// version, so they cannot overwrite a newer change.
 
 /** @typedef {{ create: { data: string } } | { set: { data: string, version: number } } | { delete: { version: number } }} What */
 
@@ -8,7 +9,7 @@ class Changes {
   child = find('#change [name=name]', HTMLInputElement);
   set = find('#change [name=set]', HTMLButtonElement);
   remove = find('#change [name=delete]', HTMLButtonElement);
-  /** The node that the next press deletes. */
+  /** The path that awaits delete confirmation. The next click on the button deletes it. */
   doomed = '';
 
   /** @param {Tree} tree */
@@ -19,17 +20,17 @@ class Changes {
       event.preventDefault();
       act().catch((error) => this.tell(String(error.message)));
     };
-    // Enter in the field for a name creates that child.
+    // Pressing Enter in the name field creates the child.
     this.form.addEventListener('submit', on(() => this.createChild()));
     this.set.addEventListener('click', on(() => this.setData()));
     this.remove.addEventListener('click', on(() => this.deleteNode()));
     tree.onShown = () => this.follow();
   }
 
-  /** Another node is shown, or the same one anew. */
+  /** Resets the form after a node is loaded or reloaded. */
   follow() {
     const { data, stat } = this.tree.shown ?? {};
-    // What is not shown whole would be cut, and what is no text would become another.
+    // Disable saving for truncated or binary data, because writing it back would corrupt it.
     const isWhole = !data || (data.text !== undefined && data.length === stat?.length);
     this.data.value = (isWhole && data?.text) || '';
     this.set.disabled = !isWhole;
@@ -40,7 +41,7 @@ class Changes {
   /** @param {string} path */
   expect(path) {
     this.doomed = path;
-    say(this.remove, path ? `Yes, delete ${path}` : 'Delete the node');
+    say(this.remove, path ? `Confirm: delete ${path}` : 'Delete node');
   }
 
   /** @param {string} problem */
@@ -70,7 +71,7 @@ class Changes {
   }
 
   /**
-   * Whether it was done.
+   * Sends a change to the server and displays any error. Returns whether the change succeeded.
    * @param {string} path
    * @param {What} what
    */

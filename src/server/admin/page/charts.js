@@ -1,17 +1,17 @@
-// Charts below one another over the same minutes, so that what happens together is seen together.
+// Stacked charts that share one time axis, so that simultaneous events line up.
 //
-// A chart is as wide as the time that is shown, in ms, and as high as 1. Lines between rows that do not follow each other are
-// left out. Marks: a dashed line where the leader changes, a red field while there was none. Latencies are drawn by their
-// logarithm: one slow moment would else make a flat line of all others.
+// A chart's viewBox is as wide as the displayed time range in ms, and has the height 1. Lines are interrupted where rows are
+// missing. A dashed line marks a leader change, and a red band marks a period without a leader. Latencies use a logarithmic
+// scale, because a single spike would otherwise flatten all other values.
 
 /**
  * @typedef {object} Strip
  * @property {string} name
  * @property {Format} format
  * @property {[label: string, figure: string][]} lines one or two
- * @property {string} [scale] strips of the same one have the same height for the same value
- * @property {boolean} [begins] a group
- * @property {boolean} [isLeaders] others do not know it, and do not show it
+ * @property {string} [scale] charts with the same scale name share their vertical scale
+ * @property {boolean} [begins] whether this chart starts a new group
+ * @property {boolean} [isLeaders] only the leader has this metric, so the chart is hidden on other members
  */
 
 /** @type {(name: string, figure: string, scale?: string) => Strip} */
@@ -25,25 +25,25 @@ const latency = (name, figure, scale) => ({
 /** @type {Strip[]} */
 const STRIPS = [
   { name: 'Requests/s', format: count, lines: [['read', 'reads'], ['write', 'writes']] },
-  latency('Read', 'read'),
-  latency('Write', 'write'),
+  latency('Read latency', 'read'),
+  latency('Write latency', 'write'),
   { ...latency('decode', 'decode', 'stages'), begins: true },
   latency('prepare', 'prepare', 'stages'),
-  latency('sync, own disk', 'sync', 'stages'),
-  latency('quorum, others', 'quorum', 'stages'),
+  latency('local sync', 'sync', 'stages'),
+  latency('quorum wait', 'quorum', 'stages'),
   latency('apply', 'apply', 'stages'),
   latency('flush', 'flush', 'stages'),
-  { name: 'In process', format: count, lines: [['', 'outstanding']], begins: true },
-  { name: 'Lag of others', format: (ms) => duration(ms * 1000), lines: [['most', 'lag_ms']], isLeaders: true },
+  { name: 'Outstanding', format: count, lines: [['', 'outstanding']], begins: true },
+  { name: 'Replication lag', format: (ms) => duration(ms * 1000), lines: [['max', 'lag_ms']], isLeaders: true },
   { name: 'Connections', format: count, lines: [['', 'connections']] },
   { name: 'All sessions', format: count, lines: [['', 'sessions']] },
   { name: 'Bytes/s', format: size, lines: [['in', 'received_bytes'], ['out', 'sent_bytes']] },
 ];
 
 const MINUTE_MS = 60_000;
-/** Where latencies begin, us. */
+/** Lower end of the latency scale, in µs. */
 const LATENCY_MIN_US = 10;
-/** Height of the greatest value: at the upper edge half of its line would be cut off. */
+/** Relative height of the maximum value. At 1, half of the line's stroke would be clipped. */
 const TOP = 0.94;
 const SVG = 'http://www.w3.org/2000/svg';
 const CLASSES = ['first', 'second'];
@@ -75,7 +75,7 @@ function drawStrip(strip) {
   const top = make('span', 'top');
   const values = strip.lines.map(() => make('span'));
   const cells = strip.lines.map(([label], at) => {
-    // A line alone has the stronger colour.
+    // A chart with a single line uses the stronger color.
     const cell = make('td', strip.lines.length > 1 ? CLASSES[at] : 'second', make('span', 'label', label), ' ');
     cell.append(values[at] ?? '');
     return cell;
@@ -89,7 +89,7 @@ function drawStrip(strip) {
 }
 
 /**
- * Where a value is from above.
+ * Returns the y coordinate of a value, measured from the top. `most` is the maximum of the scale.
  * @param {Strip} strip
  * @param {number} value
  * @param {number} most
@@ -103,7 +103,7 @@ function height({ format }, value, most) {
 
 class Charts {
   drawn = STRIPS.map(drawStrip);
-  /** @type {number | null} The moment that is shown; none is now. */
+  /** @type {number | null} The selected time, or null to follow the current time. */
   cursor = null;
   slider = find('#charts input', HTMLInputElement);
   recording = new Recording();
@@ -127,7 +127,7 @@ class Charts {
     return Number(this.length.value) * MINUTE_MS;
   }
 
-  /** @param {number} seconds before now, as a negative number; 0 is now, and goes with it */
+  /** @param {number} seconds offset from the current time, negative for the past; 0 follows the current time */
   point(seconds) {
     this.cursor = seconds < 0 ? this.now + seconds * 1000 : null;
     this.showValues();
@@ -163,20 +163,23 @@ class Charts {
   }
 
   /**
-   * Where a row is from the left.
+   * Returns the x coordinate of a row.
    * @param {number} row
    */
   x(row) {
     return Math.round((this.recording.at(row, 'at_ms') ?? 0) - this.now + this.lengthMs);
   }
 
-  /** @param {number} row */
+  /**
+   * Returns whether a row follows the previous row without a gap in time.
+   * @param {number} row
+   */
   follows(row) {
     const began = (this.recording.at(row, 'at_ms') ?? 0) - (this.recording.at(row, 'took_ms') ?? 0);
     return row > 0 && began - (this.recording.at(row - 1, 'at_ms') ?? 0) < 1000;
   }
 
-  /** The greatest value of each scale. */
+  /** Returns the maximum value of each scale in the displayed time range. */
   scales() {
     /** @type {Map<string, number>} */
     const scales = new Map();
@@ -212,7 +215,7 @@ class Charts {
     this.recording.rows.forEach((_, row) => {
       const x = this.x(row);
       const ms = this.recording.at(row, 'unserved_ms') ?? 0;
-      // It is counted when it is over; until then each row says that there is none.
+      // `unserved_ms` is reported only after an outage ends. Until then, use each row's `serves` flag.
       const open = this.recording.at(row, 'serves') === 0 ? this.recording.at(row, 'took_ms') ?? 0 : 0;
       const field = Math.max(ms, open);
       if (field) unserved += `M${x - field} 0H${x}V1H${x - field}Z`;
@@ -225,7 +228,7 @@ class Charts {
   showAxis() {
     const { lengthMs, now } = this;
     const step = lengthMs / 5;
-    // Whole steps of the clock, but for the one that the edge would cut off.
+    // Put labels at round clock times, and skip any that the chart's edge would clip.
     const first = Math.ceil((now - lengthMs * 0.97) / step) * step;
     const marks = [0, 1, 2, 3, 4].map((at) => first + at * step).filter((ms) => ms < now - lengthMs * 0.03).map((ms) => {
       const mark = make('span', '', clock(ms).slice(0, step < MINUTE_MS ? 8 : 5));
@@ -235,7 +238,7 @@ class Charts {
     find('#axis', HTMLElement).replaceChildren(...marks);
   }
 
-  /** The values of the moment that is shown. */
+  /** Displays the values at the selected time. */
   showValues() {
     const { recording, cursor, now } = this;
     const row = recording.find(cursor);
@@ -253,7 +256,7 @@ class Charts {
       });
       paths.get('cursor')?.setAttribute('d', path);
       const said = strip.lines.map(([label], at) => `${label} ${texts[at]}`.trim()).join(', ');
-      svg.setAttribute('aria-label', `${strip.name}: ${said}; at most ${top.textContent || NONE} in ${this.length.value} min`);
+      svg.setAttribute('aria-label', `${strip.name}: ${said}; maximum ${top.textContent || NONE} in the last ${this.length.value} min`);
     }
   }
 }

@@ -1,9 +1,10 @@
-// Lists that are asked for when they are looked at, or when there is news.
+// Requests to the server, and the lists that are fetched on demand: when they become visible or have new entries.
 
-/** Why the server rejected our credentials, once it has. Each further request would make the browser ask for a password. */
+/** Error message, set once the server rejects the credentials. Requests then stop, because each would prompt for a password. */
 let rejection = '';
 
 /**
+ * Requests `/page/NAME` and returns the JSON response. Uses POST if `question` is given.
  * @template T
  * @param {string} name
  * @param {object} [question]
@@ -20,7 +21,8 @@ async function ask(name, question) {
 }
 
 /**
- * Calls `look` as soon as a section is to be seen, and every `pauseMs` as long as it is; once, without a pause.
+ * Calls `look` when a section becomes visible, then every `pauseMs` while it stays visible. Without `pauseMs`, stops after the
+ * first successful call.
  * @param {string} selector
  * @param {() => Promise<void>} look
  * @param {number} [pauseMs]
@@ -34,7 +36,7 @@ function whileSeen(selector, look, pauseMs) {
       await look();
       if (!pauseMs) return watcher.disconnect();
     } catch {
-      // The headline says it when the server does not answer.
+      // Ignore the error: the headline already reports an unresponsive server.
     }
     if (isSeen) timer = setTimeout(again, pauseMs ?? PAUSE_MS);
   };
@@ -51,7 +53,7 @@ function whileSeen(selector, look, pauseMs) {
 
 let warningsSeen = 0;
 
-/** @param {number} total since the server's start */
+/** @param {number} total number of warnings since the server started */
 async function showWarnings(total) {
   if (total === warningsSeen) return;
   /** @type {Warning[]} */
@@ -86,18 +88,18 @@ async function showHeaviest() {
  * @property {string} peer
  * @property {number} received
  * @property {number} queued
- * @property {string} [session] and what follows, once it has one
+ * @property {string} [session] this and the following properties are present once the connection has a session
  * @property {number} [established_ms]
  * @property {number} [timeout_ms]
  * @property {string} [last_op]
  * @property {number} [latency_max_ms]
  */
 
-/** Asked anew whenever the list is opened: it may be long. */
+/** Fetches the connections. The list may be long, so it is fetched only when the user opens it. */
 async function showConnections() {
   /** @type {{ total: number, connections: Connection[] }} */
   const { total, connections } = await ask('connections');
-  const text = total > connections.length ? `${count(connections.length)} of ${count(total)}: those with most in process, then with most requests.` : '';
+  const text = total > connections.length ? `Showing ${count(connections.length)} of ${count(total)} connections, ordered by outstanding requests, then by total requests.` : '';
   say(find('#connections p', HTMLElement), text);
   fill(find('#connections tbody', HTMLElement), connections.map((connection) => [
     { text: connection.peer, className: 'code' },
@@ -123,5 +125,5 @@ async function showSettings() {
   const [chosen, defaults] = [settings.filter((setting) => !setting.is_default), settings.filter((setting) => setting.is_default)];
   fill(find('#chosen tbody', HTMLElement), chosen.map(row));
   fill(find('#defaults tbody', HTMLElement), defaults.map((setting) => row(setting).slice(0, 2)));
-  say(find('#settings summary', HTMLElement), `${defaults.length} defaults`);
+  say(find('#settings summary', HTMLElement), `${defaults.length} settings with default values`);
 }

@@ -1,24 +1,24 @@
-// Asks once a second, and shows what is told.
+// Entry point: polls the server once a second and updates the page.
 
-/** Between two questions, ms. */
+/** Interval between status polls, in ms. */
 const PAUSE_MS = 1000;
-/** Between two looks at the heaviest, which are those of a minute, ms. */
+/** Refresh interval of the top clients and paths, in ms. These lists cover a whole minute, so they change slowly. */
 const HEAVIEST_PAUSE_MS = 5000;
-/** How long the server may take for an answer, ms. */
+/** Request timeout, in ms. */
 const PATIENCE_MS = 3000;
 
 const recording = new Recording();
 const charts = new Charts();
 
 /**
- * Which server this is, and what it has.
+ * Displays the server's identity, uptime, tree size and zxid in the page header.
  * @param {State} server
  * @param {number} [id]
  */
 function identify(server, id) {
   const figure = (/** @type {string} */ name, /** @type {Format} */ format) => known(recording.at(recording.rows.length - 1, name), format);
   const name = id === undefined ? location.host : `server ${id} at ${location.host}`;
-  const tree = `${figure('nodes', count)} nodes of ${figure('data_bytes', size)}, ${figure('watches', count)} watches`;
+  const tree = `${figure('nodes', count)} nodes (${figure('data_bytes', size)}), ${figure('watches', count)} watches`;
   say(find('#identity', HTMLElement), `Ringkeeper, ${name}, up ${span(server.uptime_ms)}. ${tree}, zxid ${server.zxid}`);
 }
 
@@ -31,11 +31,11 @@ function show(told) {
   showMembers(told, recording);
   charts.show(recording, told.clock_ms);
   find('#change', HTMLElement).hidden = !told.is_writable;
-  // If it fails, the next look tries again.
+  // On failure, the next poll retries.
   showWarnings(told.warnings).catch(() => {});
 }
 
-/** @type {number | null} Since when nobody answers. */
+/** @type {number | null} When the server stopped responding, or null while it responds. */
 let silentSince = null;
 
 async function look() {
@@ -45,7 +45,7 @@ async function look() {
     silentSince = null;
   } catch {
     silentSince ??= Date.now();
-    const text = `This server does not answer since ${clock(silentSince)}. What you see is older; the page goes on by itself.`;
+    const text = `This server has not responded since ${clock(silentSince)}. The data below is stale. Retrying automatically.`;
     judge({ level: 'bad', text: rejection || text }, []);
   }
   setTimeout(look, Math.max(0, PAUSE_MS - (performance.now() - began)));
@@ -56,7 +56,7 @@ whileSeen('#heaviest', showHeaviest, HEAVIEST_PAUSE_MS);
 whileSeen('#settings', showSettings);
 const connections = find('#connections details', HTMLDetailsElement);
 connections.addEventListener('toggle', () => {
-  // The headline says it when the server does not answer.
+  // Ignore the error: the headline already reports an unresponsive server.
   if (connections.open) showConnections().catch(() => {});
 });
 const tree = new Tree();

@@ -2,12 +2,12 @@
 
 /** @type {Record<string, string>} */
 const MODES = {
-  leader: 'leads',
-  follower: 'follows',
-  observer: 'observes',
-  standalone: 'serves alone',
-  'read-only': 'serves reads only: it has no leader',
-  '': 'looks for a leader',
+  leader: 'leader',
+  follower: 'follower',
+  observer: 'observer',
+  standalone: 'standalone',
+  'read-only': 'read-only (no leader)',
+  '': 'looking for a leader',
 };
 
 /**
@@ -15,18 +15,18 @@ const MODES = {
  * @returns {Cell}
  */
 function stateCell({ mode, problem, state }) {
-  if (problem !== undefined) return { text: `does not answer: ${problem}`, className: 'bad' };
-  if (state === 'down') return { text: 'is not connected to the leader', className: 'bad' };
-  if (mode === undefined) return { text: state === undefined ? NONE : 'follows', className: 'quiet' };
+  if (problem !== undefined) return { text: `not responding: ${problem}`, className: 'bad' };
+  if (state === 'down') return { text: 'not connected to the leader', className: 'bad' };
+  if (mode === undefined) return { text: state === undefined ? NONE : 'follower', className: 'quiet' };
   return { text: MODES[mode] ?? mode, className: mode === '' || mode === 'read-only' ? 'bad' : '' };
 }
 
 /**
- * How far a member is behind: as the leader says, or by comparison with whoever has most. Members are asked at slightly different
- * moments, so that less than a second's writes is nothing.
+ * Returns a member's replication lag. Uses the leader's measurement if available, and otherwise compares with the highest zxid of
+ * any member. Members are polled at slightly different times, so a difference of less than one second of writes is displayed as 0.
  * @param {Member} member
  * @param {Member[]} members
- * @param {number} commits a second
+ * @param {number} commits per second
  * @returns {Cell}
  */
 function behindCell(member, members, commits) {
@@ -38,7 +38,7 @@ function behindCell(member, members, commits) {
   const [epoch, counter] = member.zxid;
   const zxids = members.flatMap(({ zxid }) => (zxid ? [zxid] : []));
   const lastEpoch = Math.max(...zxids.map(([other]) => other));
-  if (epoch < lastEpoch) return number('an epoch', true);
+  if (epoch < lastEpoch) return number('older epoch', true);
   const most = Math.max(...zxids.filter(([other]) => other === epoch).map(([, other]) => other));
   const isBehind = most - counter > Math.max(commits, 10);
   return number(isBehind ? count(most - counter) : '0', isBehind);

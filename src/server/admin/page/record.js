@@ -1,21 +1,21 @@
-// What the server tells, and the figures of the last minutes.
+// The types of the `/page/now` response, and the recent history of metrics.
 
 /**
  * @typedef {object} Member
- * @property {number} [id] none for a server alone
+ * @property {number} [id] absent for a standalone server
  * @property {string} [address]
  * @property {boolean} [is_observer]
  * @property {boolean} [is_here]
- * @property {string} [mode] empty while it serves nobody
- * @property {string} [problem] why it does not answer
- * @property {boolean} [cannot_be_asked] the server list does not say where
+ * @property {string} [mode] empty while the member is not serving clients
+ * @property {string} [problem] why the last poll of the member failed
+ * @property {boolean} [cannot_be_asked] the server list has no distinct client address for the member
  * @property {number} [since_ms]
  * @property {[number, number]} [zxid] epoch and counter
  * @property {number | null} [requests]
  * @property {number} [outstanding]
  * @property {number} [connections]
  * @property {string} [version]
- * @property {string} [state] in the leader's words
+ * @property {string} [state] as reported by the leader
  * @property {number} [lag_ms]
  * @property {number} [lag_zxids]
  */
@@ -38,15 +38,15 @@
  * @property {number} clock_ms
  * @property {number} kept_ms
  * @property {number | null} silent_since_ms
- * @property {number} warnings since the start
+ * @property {number} warnings number logged since the server started
  * @property {State | null} server
  * @property {Member[] | null} members
- * @property {boolean} is_at_the_edge whether the next loss may leave no quorum
+ * @property {boolean} is_at_the_edge whether losing one more member could break the quorum
  * @property {string[]} names
  * @property {(number | null)[][]} rows
  */
 
-/** Rows of figures by time. They outlive a restart of the server, which counts its rows anew. */
+/** Rows of metrics, ordered by time. They are kept when the server restarts and resets its row numbers. */
 class Recording {
   /** @type {(number | null)[][]} */
   rows = [];
@@ -65,7 +65,7 @@ class Recording {
     this.rows.splice(0, first < 0 ? this.rows.length : first);
   }
 
-  /** The number of the last row, by which the server knows what is missing here. */
+  /** The number of the last row. The page sends it with each poll, and the server returns only newer rows. */
   get last() {
     return this.at(this.rows.length - 1, 'number') ?? 0;
   }
@@ -80,7 +80,7 @@ class Recording {
   }
 
   /**
-   * The row of a moment; the last one without one. -1 where there is none.
+   * Returns the index of the row that covers the time `ms`, or of the last row if `ms` is null. Returns -1 if there is no such row.
    * @param {number | null} ms
    */
   find(ms) {

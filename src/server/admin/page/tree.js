@@ -1,5 +1,5 @@
-// The tree, a node at a time. The address has the path behind `#tree=`, so that going back works, and a node can be sent to others.
-// Who looks is in this page's memory only.
+// The tree browser, which displays one node at a time. The path is stored in the URL after `#tree=`, so the back button works and
+// links to a node can be shared. The user's credentials are kept only in the page's memory.
 
 /**
  * @typedef {object} Figures
@@ -20,7 +20,7 @@
 
 /**
  * @typedef {object} Shown
- * @property {string} [problem] and then nothing else
+ * @property {string} [problem] an error message; if present, all other properties are absent
  * @property {Figures} stat
  * @property {Data | null} data
  * @property {{ perms: string, scheme: string, id: string }[]} acl
@@ -37,7 +37,7 @@ const linkTo = (path) => TREE + path.split('/').map(encodeURIComponent).join('/'
 const childOf = (parent, name) => `${parent === '/' ? '' : parent}/${name}`;
 
 /**
- * Bytes as a dump has them: place, digits, and what is a letter.
+ * Formats bytes as a hex dump: offset, hex digits and printable ASCII characters.
  * @param {string} hex
  */
 function dump(hex) {
@@ -52,11 +52,11 @@ function dump(hex) {
 class Tree {
   form = find('#place', HTMLFormElement);
   path = '/';
-  /** @type {string} The last child that is shown, behind which the next ones follow. */
+  /** @type {string} The last displayed child. The next page starts after it. */
   last = '';
-  /** @type {Shown | null} What is shown. */
+  /** @type {Shown | null} The displayed node. */
   shown = null;
-  /** Called when it is another. */
+  /** Called after each attempt to load a node. */
   onShown = () => {};
 
   constructor() {
@@ -71,7 +71,7 @@ class Tree {
       this.show(this.last);
     });
     addEventListener('hashchange', () => this.follow());
-    // No element has such an address, by which the browser would go there.
+    // The URL fragment is not an element id, so the browser does not scroll to the tree by itself.
     this.follow()?.then(() => find('#tree', HTMLElement).scrollIntoView({ behavior: 'instant' }));
   }
 
@@ -80,7 +80,7 @@ class Tree {
     return find(`#place [name=${name}]`, HTMLInputElement);
   }
 
-  /** Goes where the address says. */
+  /** Loads the node named in the URL fragment, if any. */
   follow() {
     if (!location.hash.startsWith(TREE)) return undefined;
     this.path = decodeURIComponent(location.hash.slice(TREE.length)) || '/';
@@ -94,7 +94,7 @@ class Tree {
     const question = { path, after, part: this.field('part').value, user: this.field('user').value };
     /** @type {Shown | { problem: string }} */
     const shown = await ask('node', question).catch((error) => ({ problem: String(error.message) }));
-    // Meanwhile somebody may have gone elsewhere.
+    // The user may have navigated to another node during the request.
     if (path !== this.path) return;
     say(find('#problem', HTMLElement), shown.problem ?? '');
     find('#node', HTMLElement).hidden = shown.problem !== undefined;
@@ -124,21 +124,21 @@ class Tree {
     this.last = children.at(-1)?.name ?? '';
     const more = find('#more', HTMLElement);
     more.hidden = !hasMore;
-    const place = after ? `behind ${after}` : 'the first in order';
-    say(more, `More behind ${this.last}`);
-    say(find('#summary', HTMLElement), `${count(stat.children)} children${hasMore || after ? `, ${children.length} shown: ${place}` : ''}. ${
-      data ? `${count(stat.length)} bytes of data${data.length < stat.length ? `, the first ${count(data.length)} shown` : ''}` : 'No data'}.`);
+    const place = after ? `after ${after}` : 'in name order';
+    say(more, `Next page (after ${this.last})`);
+    say(find('#summary', HTMLElement), `${count(stat.children)} children${hasMore || after ? `, showing ${children.length} ${place}` : ''}. ${
+      data ? `${count(stat.length)} bytes of data${data.length < stat.length ? `, showing the first ${count(data.length)}` : ''}` : 'No data'}.`);
     say(find('#data', HTMLElement), data?.text ?? dump(data?.hex ?? ''));
     fill(find('#facts tbody', HTMLElement), [
       ['created', `${date(stat.ctime)}, zxid ${stat.czxid}`],
-      ['changed', `${date(stat.mtime)}, zxid ${stat.mzxid}, version ${stat.version}`],
+      ['modified', `${date(stat.mtime)}, zxid ${stat.mzxid}, version ${stat.version}`],
       ['children', `zxid ${stat.pzxid}, version ${stat.cversion}`],
-      ['session', stat.owner ?? 'none'],
+      ['ephemeral owner', stat.owner ?? 'none'],
       ['ACL', `${acl.map(({ perms, scheme, id }) => `${scheme}:${id}:${perms}`).join(', ')}, version ${stat.aversion}`],
     ].map(([name, text]) => [{ text: name ?? '', isHead: true }, { text: text ?? '' }]));
   }
 
-  /** Links to the nodes above. */
+  /** Displays breadcrumb links from the root to the current node. */
   showAbove() {
     const names = this.path === '/' ? [] : this.path.split('/').slice(1);
     const links = names.map((name, at) => {

@@ -1,10 +1,10 @@
-// Texts, numbers and elements. Whatever comes from outside becomes the text of a node, and nothing else.
+// DOM helpers and value formatting. External data is only ever inserted as text, never as markup.
 
-/** What stands for a value that is not known. */
+/** Placeholder for an unknown value. */
 const NONE = '–';
 
 /**
- * The element of this id or selector, which the page has.
+ * Returns the element that matches `selector`. Throws if it is missing or has another type.
  * @template {Element} T
  * @param {string} selector
  * @param {{ new (): T }} type
@@ -12,7 +12,7 @@ const NONE = '–';
  */
 function find(selector, type) {
   const found = document.querySelector(selector);
-  if (!(found instanceof type)) throw new Error(`the page has no ${selector}`);
+  if (!(found instanceof type)) throw new Error(`no element of the expected type matches ${selector}`);
   return found;
 }
 
@@ -31,7 +31,7 @@ function make(tag, className = '', ...children) {
 }
 
 /**
- * Changes a text only when it is another one: a reader may have selected it.
+ * Sets a node's text only if it has changed, to preserve the user's selection.
  * @param {Node} node
  * @param {string} text
  */
@@ -42,7 +42,7 @@ function say(node, text) {
 /** @typedef {{ text: string, className?: string, isHead?: boolean }} Cell */
 
 /**
- * Makes the rows of a table's body these.
+ * Updates a table body to contain `rows`, reusing the existing elements.
  * @param {HTMLElement} body
  * @param {Cell[][]} rows
  */
@@ -67,16 +67,16 @@ function fill(body, rows) {
 
 /** @typedef {(value: number) => string} Format */
 
-/** @type {Format} 12 034 */
+/** @type {Format} Formats an integer with thousands separators: 12 034. */
 const count = (value) => Math.round(value).toString().replace(/\B(?=(\d{3})+$)/g, '\u202f');
 
 /**
- * Three digits, and not more places than they need.
+ * Formats a number with three significant digits, using at most two decimal places.
  * @param {number} value
  */
 const short = (value) => (value >= 99.95 ? count(value) : value.toFixed(value >= 9.995 ? 1 : 2));
 
-/** @type {Format} Microseconds in the unit in which they are read best. */
+/** @type {Format} Formats microseconds as µs, ms or s. */
 const duration = (us) => (us < 1000 ? `${Math.round(us)} µs` : us < 1e6 ? `${short(us / 1000)} ms` : `${short(us / 1e6)} s`);
 
 /** @type {Format} */
@@ -85,7 +85,7 @@ const size = (bytes) => {
   return `${power ? short(bytes / 1024 ** power) : Math.round(bytes)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
 };
 
-/** @type {Format} How long something lasts, in its two greatest units: ms. */
+/** @type {Format} Formats a duration in ms using its two largest units. */
 const span = (ms) => {
   const seconds = Math.floor(ms / 1000);
   const parts = [[Math.floor(seconds / 86400), 'd'], [Math.floor(seconds / 3600) % 24, 'h'], [Math.floor(seconds / 60) % 60, 'min'], [seconds % 60, 's']];
@@ -95,12 +95,12 @@ const span = (ms) => {
 
 const CLOCK = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', second: '2-digit' });
 
-/** @type {Format} The time of day, here. */
+/** @type {Format} Formats a timestamp as the local time of day. */
 const clock = (ms) => CLOCK.format(ms);
 
 const DATE = new Intl.DateTimeFormat('sv-SE', { dateStyle: 'short', timeStyle: 'medium' });
 
-/** @type {Format} Day and time; the nodes that every tree begins with are of none. */
+/** @type {Format} Formats a date and time. Built-in nodes have the timestamp 0, which is displayed as unknown. */
 const date = (ms) => (ms ? DATE.format(ms) : NONE);
 
 /**
