@@ -1,5 +1,5 @@
-// Loads an etcd with its own client library: a closed loop over several connections, as `ringkeeper bench --outstanding` does.
-// Prints answers per second, and p50, p99, p99.9 and the longest latency in ms.
+// A load generator for etcd that uses etcd's client library. It runs a closed loop over several connections, like
+// `ringkeeper bench --outstanding`. Prints responses per second, then the p50, p99, p99.9 and maximum latency in ms.
 package main
 
 import (
@@ -17,14 +17,14 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "host:port of the members, with commas between them")
-	operation := flag.String("operation", "set", "set or get")
-	connections := flag.Int("connections", 64, "each to one member")
-	outstanding := flag.Int("outstanding", 16, "requests on their way on each connection")
-	nodes := flag.Int("nodes", 10000, "keys that are chosen from")
-	bytes := flag.Int("bytes", 100, "of each value")
-	warmUp := flag.Duration("warm-up", time.Second, "before anything counts")
-	length := flag.Duration("time", 5*time.Second, "for how long requests count")
+	endpoints := flag.String("endpoints", "127.0.0.1:2379", "comma-separated host:port addresses of the members")
+	operation := flag.String("operation", "set", "operation to run: set or get")
+	connections := flag.Int("connections", 64, "number of connections, each to one member")
+	outstanding := flag.Int("outstanding", 16, "outstanding requests per connection")
+	nodes := flag.Int("nodes", 10000, "number of keys")
+	bytes := flag.Int("bytes", 100, "size of each value in bytes")
+	warmUp := flag.Duration("warm-up", time.Second, "warm-up time before the measurement")
+	length := flag.Duration("time", 5*time.Second, "duration of the measurement")
 	flag.Parse()
 
 	value := strings.Repeat("x", *bytes)
@@ -33,7 +33,7 @@ func main() {
 		var err error
 		key := fmt.Sprintf("/load/n%08x", node)
 		if operation == "get" {
-			// From the member's own state, as ZooKeeper's reads are.
+			// Serializable reads are served from the member's local state, like ZooKeeper's reads.
 			_, err = client.Get(context.Background(), key, clientv3.WithSerializable())
 		} else {
 			_, err = client.Put(context.Background(), key, value)
@@ -76,7 +76,7 @@ func main() {
 	workers.Wait()
 
 	if len(all) == 0 {
-		log.Fatal("no request was answered in time")
+		log.Fatal("no request completed during the measurement")
 	}
 	sort.Slice(all, func(a, b int) bool { return all[a] < all[b] })
 	fmt.Printf("%.0f", float64(len(all))/length.Seconds())

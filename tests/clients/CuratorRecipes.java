@@ -28,16 +28,16 @@ import org.apache.curator.x.discovery.UriSpec;
 import org.apache.zookeeper.CreateMode;
 
 /**
- * Curator's recipes, done one by one: CuratorRecipes host:port
+ * Runs Curator recipe operations on request. Usage: CuratorRecipes host:port
  *
- * <p>Each line of standard input is a request, words with blanks between them; its answer is one line. What a request leaves, a
- * lease or a membership, stays until another request takes it back, or until the end of input.
+ * <p>Each line of standard input is a request of space-separated words, and produces one line of output. A lease or membership
+ * that a request acquires is held until another request releases it, or until the input ends.
  */
 public final class CuratorRecipes {
-    /** Seconds; only a hang gets near it. */
+    /** Timeout in seconds, long enough that only a hang reaches it. */
     private static final long LIMIT = 60;
 
-    /** Milliseconds, for what is not to be had. */
+    /** Timeout in milliseconds for attempts that are expected to fail. */
     private static final long SOON = 300;
 
     private final CuratorFramework client;
@@ -145,7 +145,7 @@ public final class CuratorRecipes {
         }
     }
 
-    /** How often that is done in a second. */
+    /** Repeats an operation and returns the number of operations per second. */
     private double rate(String path, String used, long milliseconds) throws Exception {
         InterProcessMutex lock = new InterProcessMutex(client, path);
         SimpleDistributedQueue queue = new SimpleDistributedQueue(client, path);

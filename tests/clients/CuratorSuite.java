@@ -55,10 +55,10 @@ import org.apache.zookeeper.data.ACL;
 import org.apache.zookeeper.data.Stat;
 
 /**
- * Curator's recipes against one server: CuratorSuite host:port [case...]
+ * Tests Curator's recipes against one server. Usage: CuratorSuite host:port [case...]
  *
- * <p>Every case has a root of its own and clients of its own. Conditions are waited for with a wide limit, never by a
- * fixed sleep. Ends with 0 when all cases passed, and prints one line per case. The server has extended types on.
+ * <p>Each case has its own root znode and its own clients. Cases wait for conditions with a generous timeout, never
+ * with a fixed sleep. Prints one line per case, and exits with 0 if all passed. The server must have extended types enabled.
  */
 public final class CuratorSuite {
     private static final long LIMIT_S = 60;
@@ -111,7 +111,7 @@ public final class CuratorSuite {
             if (!wanted.isEmpty() && !wanted.contains(name)) continue;
             long began = System.nanoTime();
             try {
-                // A hanging case is a failed case: its thread is a daemon and is left behind.
+                // A case that hangs fails. Its thread is a daemon, so it can be abandoned.
                 Future<?> done = THREADS.submit(() -> {
                     ((Case) entry[1]).run("/curator-" + name + "-" + Long.toHexString(began));
                     return null;
@@ -182,7 +182,7 @@ public final class CuratorSuite {
         }
     }
 
-    /** Waits for events: a listener hears of a change after those who ask for the state see it. */
+    /** Waits for the expected events. A listener may be notified after the change is already visible to reads. */
     private static void hears(Collection<String> events, Collection<String> expected) throws Exception {
         try {
             eventually("", () -> events.containsAll(expected));
@@ -226,7 +226,7 @@ public final class CuratorSuite {
         return new String(bytes, StandardCharsets.UTF_8);
     }
 
-    // --- plain operations
+    // --- basic operations
 
     private static void nodes(String root) throws Exception {
         CuratorFramework client = client();
@@ -530,7 +530,7 @@ public final class CuratorSuite {
         same(60L, new DistributedAtomicLong(client(), root, RETRY).get().postValue());
     }
 
-    // --- nodes that stay, caches, watches
+    // --- persistent nodes, caches, watches
 
     private static void persistentNode(String root) throws Exception {
         CuratorFramework owner = client();
@@ -635,7 +635,7 @@ public final class CuratorSuite {
         }
         eventually("ten deep events", () -> deep.size() >= 10);
         eventually("eight flat events", () -> flat.size() >= 8);
-        // Curator gives each watcher both streams of one path; what is asserted is what the server sent.
+        // Curator delivers the events of both watches on a path to each watcher, so check only what the server sent.
         hears(deep, expected);
         hears(flat, List.of("NodeChildrenChanged " + root));
     }
@@ -659,7 +659,7 @@ public final class CuratorSuite {
         client.getZookeeperClient().getZooKeeper().getTestable().closeSocket();
         other.setData().forPath(root, bytes("1"));
         other.create().forPath(root + "/a");
-        // The Java client looks at a closed socket when it has something to send.
+        // The Java client notices a closed socket only when it has something to send.
         check(exists(client, root), "connected again");
         eventually("three events", () -> events.size() >= 3);
         same(Set.of("NodeDataChanged " + root, "NodeChildrenChanged " + root, "NodeCreated " + root + "/a"),

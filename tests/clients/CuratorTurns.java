@@ -8,7 +8,9 @@ import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryNTimes;
 
-/** Takes a lock so many times and writes "in" and "out" into a file: CuratorTurns host:port path file turns */
+/**
+ * Acquires a lock repeatedly, and writes "in" and "out" to a file each time. Usage: CuratorTurns host:port path file turns
+ */
 public final class CuratorTurns {
     private CuratorTurns() {}
 

@@ -1,7 +1,7 @@
-/* The C client's calls against one server: c_suite host:port
+/* Tests the C client's API against one server. Usage: c_suite host:port
  *
- * Every function named test_* is a case. Conditions are waited for with a wide limit, never by a fixed sleep. Ends with
- * 0 when all cases passed; the first thing that is wrong ends the program with 1 and names its line. */
+ * Each function named test_* is a case. Cases wait for conditions with a generous timeout, never with a fixed sleep.
+ * Exits with 0 if all cases pass. The first failed check prints its line number and exits with 1. */
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -36,7 +36,7 @@
 
 static const char *hosts;
 
-/* What the session watcher and the node watches have seen, behind one lock. */
+/* The events received by the session watcher and the node watches, protected by one mutex. */
 struct seen {
     pthread_mutex_t lock;
     pthread_cond_t changed;
@@ -220,7 +220,7 @@ static void test_auth(zhandle_t *handle) {
     CHECK_CODE(zookeeper_close(owner), ZOK);
 }
 
-/* Shuts every socket of this process that is connected to the server: the network failing, not the session. */
+/* Shuts down this process's sockets to the server. This simulates a network failure and leaves the session open. */
 static void cut_connections(void) {
     int port = atoi(strrchr(hosts, ':') + 1);
     for (int descriptor = 3; descriptor < 1024; descriptor++) {
@@ -231,7 +231,7 @@ static void cut_connections(void) {
     }
 }
 
-/* A call that meets the cut answers with a connection loss; the client reconnects by itself. */
+/* A call made during the disconnection fails with a connection loss. The client reconnects automatically. */
 static int exists_when_connected(zhandle_t *handle, const char *path, struct Stat *stat) {
     for (int attempt = 0; attempt < LIMIT_MS / 10; attempt++) {
         int code = zoo_exists(handle, path, 0, stat);

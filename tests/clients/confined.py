@@ -1,8 +1,8 @@
-"""Runs a command as a service or a container would: below a root, as a user, behind a filter of system calls.
+"""Runs a command like a service or container: under another root directory, as a user, with a system call filter.
 
-confined.py ROOT USER FILE COMMAND...
+Usage: confined.py ROOT USER FILE COMMAND...
 
-FILE is a systemd unit, whose SystemCallFilter= is taken, or a seccomp profile of container engines (.json).
+FILE is either a systemd unit, whose SystemCallFilter= lines are used, or a container seccomp profile (.json).
 """
 
 import ctypes
@@ -31,7 +31,7 @@ class Comparison(ctypes.Structure):
 
 
 def members(name):
-    """The system calls that systemd means by a name."""
+    """Returns the system calls that a systemd name or group expands to."""
     if not name.startswith("@"):
         return {name}
     told = subprocess.run(["systemd-analyze", "syscall-filter", name], check=True, capture_output=True, text=True)
@@ -40,8 +40,8 @@ def members(name):
 
 
 def unit(text):
-    """The rules of a unit: its first filter allows, those with ~ take away."""
-    # What systemd always allows a service to be started with.
+    """Returns a unit's default errno and rules. Filters allow system calls, or deny them if they start with ~."""
+    # systemd always allows these calls, which are needed to start a service.
     allowed = members("@default") | {"execve"}
     for line in text.splitlines():
         key, _, value = line.partition("=")
@@ -70,7 +70,7 @@ def load(library, default, rules):
         array = (Comparison * len(arguments))(*arguments)
         for name in rule["names"]:
             number = library.seccomp_syscall_resolve_name(name.encode())
-            # A negative number is another machine's.
+            # A negative number means that the call does not exist on this architecture.
             if number >= 0:
                 refused = library.seccomp_rule_add_array(context, ALLOW, number, len(arguments), array)
                 assert refused == 0, f"{name}: {os.strerror(-refused)}"

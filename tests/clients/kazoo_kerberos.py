@@ -1,6 +1,6 @@
-"""A client that logs in by Kerberos: python kazoo_kerberos.py host:port
+"""Authenticates with Kerberos. Usage: python kazoo_kerberos.py host:port
 
-Says whether it may read what only alice may.
+Reads a znode that only alice may read, and prints its data or the name of the error.
 """
 
 import sys

@@ -1,6 +1,6 @@
-"""A client that is content to read: python kazoo_read_only.py host:port,...
+"""Tests a read-only connection. Usage: python kazoo_read_only.py host:port,...
 
-One of the servers serves read-only. Says "reads" when it was read from, then waits until a write is possible again.
+One of the servers must be in read-only mode. Prints "reads" after reading from it, then waits until a write succeeds.
 """
 
 import sys
@@ -10,7 +10,7 @@ from kazoo import exceptions as errors
 from kazoo.client import KazooClient
 from kazoo.protocol.states import KeeperState
 
-LIMIT = 60.0  # seconds; only a hang gets near it
+LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
 
 zk = KazooClient(hosts=sys.argv[1], timeout=10.0, read_only=True)
 zk.start(timeout=LIMIT)

@@ -1,7 +1,7 @@
-"""kazoo's recipes, done one by one: python kazoo_recipes.py host:port
+"""Runs kazoo recipe operations on request. Usage: python kazoo_recipes.py host:port
 
-Each line of standard input is a request, words with blanks between them; its answer is one line. What a request leaves, a lock or a
-membership, stays until the next request of its kind, or until the end of input.
+Each line of standard input is a request of space-separated words, and produces one line of output. A lock or
+membership that a request acquires is held until the next request of the same kind, or until the input ends.
 """
 
 import sys
@@ -16,8 +16,8 @@ from kazoo.recipe.lock import Semaphore
 from kazoo.recipe.party import Party, ShallowParty
 from kazoo.recipe.queue import LockingQueue
 
-LIMIT = 60.0  # seconds; only a hang gets near it
-SOON = 0.3  # seconds, for what is not to be had
+LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
+SOON = 0.3  # Timeout in seconds for attempts that are expected to fail.
 
 ZK = KazooClient(hosts=sys.argv[1], timeout=10.0)
 HELD: dict[str, object] = {}
@@ -88,7 +88,7 @@ def group_list(path: str, kind: str) -> str:
 
 
 def rate(path: str, used: str, milliseconds: str) -> str:
-    """How often that is done in a second."""
+    """Repeats an operation and returns the number of operations per second."""
     ZK.ensure_path(path)
     lock, queue = ZK.Lock(path), LockingQueue(ZK, path)
     begin, count = time.monotonic(), 0
@@ -107,7 +107,7 @@ def rate(path: str, used: str, milliseconds: str) -> str:
 
 
 def elect(path: str) -> str:
-    """Whether it leads soon."""
+    """Returns whether this client wins the election within SOON seconds."""
     election = Election(ZK, path, "kazoo")
     try:
         return str(election.lock.acquire(timeout=SOON) and election.lock.release())

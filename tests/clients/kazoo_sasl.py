@@ -1,6 +1,6 @@
-"""A client that logs in by SASL: python kazoo_sasl.py host:port
+"""Authenticates with SASL as several users. Usage: python kazoo_sasl.py host:port
 
-Says how each of its tries ended.
+Prints the result of each attempt.
 """
 
 import sys
@@ -10,14 +10,14 @@ from kazoo import exceptions as errors
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-LIMIT = 60.0  # seconds; only a hang gets near it
+LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
 
 
 def client(user: str | None, password: str = "") -> KazooClient:
-    """One that has a session; without a user it says nothing of itself."""
+    """Returns a connected client. Without a user, the client does not authenticate."""
     options = {"mechanism": "DIGEST-MD5", "username": user, "password": password} if user else None
     zk = KazooClient(hosts=sys.argv[1], timeout=10.0, sasl_options=options)
-    # start() reports a timeout if a rejected login closes the connection before it has looked at the state.
+    # start() reports a timeout if a rejected login closes the connection before start() checks the state.
     connected = threading.Event()
     zk.add_listener(lambda _: connected.set())
     zk.start_async()
@@ -26,7 +26,7 @@ def client(user: str | None, password: str = "") -> KazooClient:
 
 
 def attempt(name: str, user: str | None, password: str = "") -> None:
-    """Reads what only bob may read."""
+    """Tries to read a znode that only bob may read, and prints the result."""
     try:
         zk = client(user, password)
         print(name, zk.get("/bobs")[0].decode())

@@ -1,9 +1,10 @@
-"""kazoo's recipes against one server: python kazoo_suite.py host:port [case...]
+"""Tests kazoo's recipes against one server. Usage: python kazoo_suite.py host:port [case...]
 
-With "turns <path> <file> <count>" behind the server it only takes a lock so many times, and writes "in" and "out" each time.
+With "turns <path> <file> <count>" after the address, it only acquires a lock <count> times, and writes "in" and "out"
+to the file each time.
 
-Every function named test_* is a case with a root of its own. Times out nothing by a fixed sleep: conditions are waited
-for with a wide limit. Ends with 0 when all cases passed, and prints one line per case.
+Each function named test_* is a case with its own root znode. Cases wait for conditions with a generous timeout, never
+with a fixed sleep. Prints one line per case, and exits with 0 if all passed.
 """
 
 import logging
@@ -21,7 +22,7 @@ from kazoo.recipe.cache import TreeCache, TreeEvent
 from kazoo.security import ACL, OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
 HOSTS = sys.argv[1]
-LIMIT = 60.0  # seconds; only a hang gets near it
+LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
 CLIENTS = []
 
 
@@ -61,14 +62,14 @@ def raises(error, call, *arguments, **options):
 
 
 def together(*calls):
-    """Runs the calls in threads and gives their results; an exception in one fails the case."""
+    """Runs the calls in threads and returns their results. An exception in any call fails the case."""
     results = [None] * len(calls)
     failures = []
 
     def one(index, call):
         try:
             results[index] = call()
-        except BaseException:  # noqa: BLE001 - whatever it is, it is told
+        except BaseException:  # noqa: BLE001 - every exception is reported
             failures.append(traceback.format_exc())
 
     threads = [threading.Thread(target=one, args=(i, c), daemon=True) for i, c in enumerate(calls)]
@@ -81,7 +82,7 @@ def together(*calls):
     return results
 
 
-# --- plain operations
+# --- basic operations
 
 
 def test_nodes(root):
@@ -553,7 +554,7 @@ def test_set_partitioner(root):
 
 
 def drop(zk):
-    """Cuts the TCP connection under a client without closing its session."""
+    """Breaks a client's TCP connection without closing its session."""
     zk._connection._socket.shutdown(socket.SHUT_RDWR)
 
 
@@ -600,7 +601,7 @@ def test_expired_session_is_told(root):
     session = doomed.client_id
     states = []
     doomed.add_listener(states.append)
-    # Another client closes the session behind its back.
+    # Another client closes the session without this client's knowledge.
     thief = client(client_id=session)
     assert thief.client_id == session
     end(thief)
@@ -650,13 +651,13 @@ def main():
         try:
             case(root)
             print(f"ok   {name} ({time.monotonic() - began:.2f} s)", flush=True)
-        except BaseException:  # noqa: BLE001 - whatever it is, it is told
+        except BaseException:  # noqa: BLE001 - every exception is reported
             failed.append(name)
             print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
         for zk in list(CLIENTS):
             try:
                 end(zk)
-            except BaseException:  # noqa: BLE001 - whatever it is, it is told
+            except BaseException:  # noqa: BLE001 - every exception is reported
                 traceback.print_exc()
                 CLIENTS.remove(zk)
     print(f"{len(cases)} cases, {len(failed)} failed {failed}", flush=True)

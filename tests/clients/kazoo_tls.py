@@ -1,6 +1,6 @@
-"""A client that comes by TLS: python kazoo_tls.py host:port directory name
+"""Connects with TLS. Usage: python kazoo_tls.py host:port directory name
 
-Shows the certificate of that name, and says who may do what.
+Creates znodes using the named client certificate, then prints the results of accessing them as different clients.
 """
 
 import sys
@@ -10,11 +10,11 @@ from kazoo.client import KazooClient
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import make_acl
 
-LIMIT = 60.0  # seconds; only a hang gets near it
+LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
 
 
 def client(name: str | None, patience: float = LIMIT) -> KazooClient:
-    """One that has a session."""
+    """Returns a connected client that presents the named certificate, if any."""
     directory = sys.argv[2]
     own = {"certfile": f"{directory}/{name}.crt", "keyfile": f"{directory}/{name}.key"} if name else {}
     zk = KazooClient(hosts=sys.argv[1], timeout=10.0, use_ssl=True, ca=f"{directory}/ca.pem", **own)

@@ -1,6 +1,7 @@
-"""A client that has logged in and lives through everything: python kazoo_witness.py host:port,... user password
+"""Checks that an authenticated session survives failures. Usage: python kazoo_witness.py host:port,... user password
 
-Writes to a node that only its user may touch until its input ends, then says whether its session and its rights are the same.
+Until its input ends, writes to a znode that only its user may access. Then checks that the session and the ACL are
+unchanged.
 """
 
 import sys
@@ -11,7 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 HOSTS, USER, PASSWORD = sys.argv[1:]
-LIMIT = 60.0  # seconds; only a hang gets near it
+LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
 
 
 def client(**options: object) -> KazooClient:
@@ -33,7 +34,7 @@ while not is_over.wait(0.05):
         zk.set("/witness", str(writes).encode())
         writes += 1
     except errors.ConnectionLoss:
-        pass  # It may have been done, and the next one will be.
+        pass  # The write may or may not have been applied. Continue with the next one.
 assert zk.client_id == session, "the session is another one"
 assert zk.retry(zk.get_acls, "/witness")[0] == mine, "the ACL is another one"
 assert zk.retry(zk.get, "/witness")[1].ephemeralOwner == session[0]

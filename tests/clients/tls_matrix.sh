@@ -1,15 +1,15 @@
 #!/bin/bash
 # Creates keys, certificates and stores with openssl and keytool in the current directory, for tests/suite/tls_matrix.rs.
 #
-# Prints one case a line, separated by "|":
+# Prints one test case per line, with these fields separated by "|":
 #   role        client (NAME.crt, NAME.key, NAME.chain), keyStore or trustStore
 #   name        of the client or the store
 #   password    of the store
 #   two results for ZooKeeper 3.9.5 and for Ringkeeper: yes, no, or the only TLS version that works
-#   phrase      where the results differ, the words in docs/tls.md that describe the difference
+#   phrase      if the results differ, the words in docs/tls.md that describe the difference
 set -euo pipefail
 exec 3>&1 1>&2
-# Loading the authorities of the system would be most of the time of each openssl command.
+# Loading the system's CA certificates would dominate the run time of each openssl command.
 export SSL_CERT_FILE=/dev/null
 secret=storesecret
 
@@ -62,14 +62,14 @@ openssl dsaparam -genkey -out dsa.key 1024
 root ca other
 for type in P-384 P-521 rsa rsa-1024 rsa-pss ed25519 ed448 dsa; do root ca-$type $type; done
 
-# The key of a client.
+# Client key algorithms.
 for type in P-256 P-384 P-521 secp256k1 rsa rsa-1024 rsa-pss ed25519 ed448 dsa; do issue $type $type ca $leaf; done
 for type in P-256 P-384 P-521 rsa ed25519; do client $type yes yes; done
 client rsa-1024 yes no "RSA keys below 2,048 bits"
 client rsa-pss yes no "RSASSA-PSS keys"
 for type in secp256k1 ed448 dsa; do client $type no no; done
 
-# The signature of the authority.
+# CA signature algorithms.
 signed() { issue "$1-$2" P-256 "$1" $leaf "-$2"; client "$1-$2" "${@:3}"; }
 for issuer in ca ca-P-384 ca-P-521 ca-rsa; do
     for hash in sha256 sha384 sha512; do signed $issuer $hash yes yes; done
@@ -144,7 +144,7 @@ cp printable.crt printable.chain
 issue below-printable P-256 printable "$leaf\nauthorityKeyIdentifier=none"
 cp ca.crt below-printable.chain
 client below-printable yes yes
-# More candidates with the issuer's name than we verify signatures for. Java accepts ten certificates at most.
+# More candidate issuers with the same name than Ringkeeper verifies signatures for. Java accepts at most ten certificates.
 issue crowded P-256 middle $leaf
 subject=/O=Example/CN=middle issue decoy P-384 ca $authority
 for _ in {1..40}; do cat decoy.crt; done | cat - middle.crt >crowded.chain
@@ -182,13 +182,13 @@ subject=/CN=alice named user-below-limited-root limited-root $leaf yes yes
 # Permits the DNS name "a", followed by an empty entry.
 intermediate malformed-constraints ca "$authority\nnameConstraints=critical,DER:3009a00730038201613000" no no
 
-# It has the name of a trusted authority, and another key.
+# A certificate with the name of a trusted CA but a different key.
 cp third.key impostor.key
 openssl req -x509 -key impostor.key -subj /O=Example/CN=ca -out impostor.crt
 cp impostor.crt impostor.chain
 below impostor no no
 
-# Entries of the trust store that are not ordinary authorities.
+# Trust store entries that are not ordinary CA certificates.
 root pinned P-384 $leaf
 client pinned yes yes
 below pinned no no

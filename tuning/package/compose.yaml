@@ -1,4 +1,4 @@
-# Three members on one host, to try an ensemble; in earnest each has a host of its own.
+# A three-member ensemble on one host, for evaluation. In production, run each member on its own host.
 #
 #   docker compose -f tuning/package/compose.yaml up --build
 #   ringkeeper status --server 127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183
@@ -6,12 +6,12 @@
 x-member: &member
   image: ringkeeper
   restart: unless-stopped
-  # Engines block io_uring by default.
+  # Container engines block io_uring by default.
   security_opt: ["seccomp=seccomp.json"]
   ulimits:
     memlock: -1
     nofile: 65536
-  # A planned stop answers what is in flight, and hands the leader's place over.
+  # A graceful shutdown completes in-flight requests and transfers leadership.
   stop_grace_period: 90s
 
 x-servers: &servers server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181

@@ -1,11 +1,13 @@
 #!/bin/sh
-# Starts the server in a container as ZooKeeper's official image does: the same variables, paths and user, the same zoo.cfg.
+# Container entry point, compatible with the official ZooKeeper image: same environment variables, paths, user and zoo.cfg.
 #
-# Flow       as root: chown the directories and switch to the user -> write zoo.cfg and myid if missing -> the server, or an import.
-# Invariant  an existing zoo.cfg is used as it is. Only ZOO_MY_ID and JVMFLAGS have an effect then.
-# Invariant  with a secureClientPort, a plaintext client port is opened only if the operator names one.
+# When run as root, it first changes the owner of the directories and switches to the service user. It then writes zoo.cfg and myid
+# if they are missing, and runs the server or an import.
+#
+# An existing zoo.cfg is never modified. Variables that only fill in zoo.cfg are then ignored; ZOO_MY_ID and JVMFLAGS still apply.
+# If secureClientPort is set, a plaintext client port is opened only if the operator configures one.
 set -eu
-# Lists are divided at blanks, and a * in them is one.
+# Disable globbing: lists are split on whitespace, and a * in them is literal.
 set -f
 
 : "${ZOO_CONF_DIR:=/conf}" "${ZOO_DATA_DIR:=/data}" "${ZOO_DATA_LOG_DIR:=/datalog}" "${ZOO_USER:=zookeeper}"
@@ -22,12 +24,12 @@ jvm_options() {
     done
 }
 
-# Prints the value of a setting in $settings. Of several addresses it prints the first.
+# Prints the value of a setting in $settings. If the value lists several addresses, prints the first.
 setting() {
     printf '%s\n' "$settings" | sed -n "s/^$1=\([^ ,]*\).*/\1/p"
 }
 
-# Prints an address at which the listener with this address setting can be reached.
+# Prints an address for connecting to a listener, given the name of its bind address setting.
 address() {
     case $(setting "$1") in
     '' | all | 0.0.0.0 | ::) echo 127.0.0.1 ;;
@@ -35,7 +37,8 @@ address() {
     esac
 }
 
-# Exits with 0 if the server serves. The container may have no client certificate, so a TLS-only server is asked at its admin port.
+# Exits with 0 if the server is serving. The container may have no client certificate, so a TLS-only server is checked through its
+# admin port. If that port is disabled or requires HTTPS, the check only opens a TCP connection to the secure client port.
 healthcheck() {
     [ -z "${RINGKEEPER_CONNECT:-}" ] || exec ringkeeper status
     # shellcheck disable=SC2046 # one word for each option
@@ -67,7 +70,7 @@ has_only_options() {
     done
 }
 
-# Any other command, such as a shell or `ringkeeper status`, is run as it is.
+# Any other command, such as a shell or `ringkeeper status`, runs unchanged.
 case "${1:-} ${2:-}" in
 'ringkeeper server' | 'zkServer.sh start-foreground') action=server ;;
 'ringkeeper import')
@@ -85,7 +88,7 @@ esac
 if [ "$(id -u)" = 0 ]; then
     for directory in "$ZOO_CONF_DIR" "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"; do
         mkdir -p "$directory"
-        # What is mounted read-only stays as it is.
+        # Ignore failures, because read-only mounts cannot be changed.
         find "$directory" ! -user "$ZOO_USER" -exec chown "$ZOO_USER" {} + || true
     done
     exec setpriv --reuid "$ZOO_USER" --regid "$(id -g "$ZOO_USER")" --init-groups "$0" "$@"
@@ -124,7 +127,7 @@ standaloneEnabled=${ZOO_STANDALONE_ENABLED:-true}
 admin.enableServer=${ZOO_ADMINSERVER_ENABLED:-true}
 admin.serverAddress=0.0.0.0
 END
-    # The official image says 0 by itself, and its data grows for ever. Without a word from us it is purged after each snapshot.
+    # The official image defaults to 0, which never purges old data. If the setting is omitted, Ringkeeper purges after each snapshot.
     if [ -n "${ZOO_AUTOPURGE_PURGEINTERVAL:-}" ]; then
         echo "autopurge.purgeInterval=$ZOO_AUTOPURGE_PURGEINTERVAL"
     fi
@@ -139,7 +142,7 @@ END
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
 if [ ! -f "$configuration" ]; then
     options=$*
-    # Whole or not at all: the next start would take half a file for the operator's.
+    # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
     write_configuration >"$configuration.new"
     mv "$configuration.new" "$configuration"
 fi

@@ -1,4 +1,4 @@
-# What the packages for Debian, Ubuntu, Fedora and their relatives hold. `build` beside this file fills in what begins with $.
+# The contents of the deb and rpm packages. The `build` script in this directory sets the variables used below.
 name: ringkeeper
 version: ${VERSION}
 arch: ${ARCHITECTURE}
@@ -7,14 +7,15 @@ maintainer: The Ringkeeper developers <ringkeeper@localhost>
 license: Apache-2.0
 description: |
   Coordination server, compatible with ZooKeeper
-  Ringkeeper speaks ZooKeeper's protocol on io_uring: service discovery,
-  configuration, locks and leader election for distributed programs. It runs
-  alone, as an ensemble, or beside ZooKeeper 3.8 and 3.9 members.
+  Ringkeeper implements the ZooKeeper protocol on io_uring. It provides service
+  discovery, configuration, locks and leader election for distributed systems.
+  It runs standalone, as an ensemble, or in a mixed ensemble with ZooKeeper 3.8
+  and 3.9 members.
 
 contents:
   - src: target/package/root/usr/bin/ringkeeper
     dst: /usr/bin/ringkeeper
-  # Whoever has changed it keeps it.
+  # Upgrades preserve local changes to this file.
   - src: tuning/package/zoo.cfg
     dst: /etc/ringkeeper/zoo.cfg
     type: config|noreplace

@@ -1,5 +1,5 @@
-// The rules for the script of the operators' page, beside what the type checker finds. Run from the folder of the script:
-// the linter's own recommended set comes from where the linter is.
+// ESLint rules for the admin page's script, in addition to the type checker. ESLint runs in the script's directory, so its
+// recommended rule set is resolved relative to the ESLint executable.
 import { createRequire } from 'node:module';
 
 const js = createRequire(process.argv[1])('@eslint/js');
@@ -7,7 +7,7 @@ const js = createRequire(process.argv[1])('@eslint/js');
 export default [
   js.configs.recommended,
   {
-    // The files are one module together, whose names the type checker knows.
+    // The files are concatenated into one module. The type checker verifies names that are used across files.
     languageOptions: { sourceType: 'script', ecmaVersion: 2022 },
     linterOptions: { reportUnusedDisableDirectives: 'error' },
     rules: {
