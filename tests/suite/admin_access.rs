@@ -201,7 +201,7 @@ fn an_unknown_host_name_reaches_only_public_routes() {
     Caller::with("ip").at("zookeeper:8080").reaches(admin, Some(Status));
     let cross_site = Caller::with("ip\r\nSec-Fetch-Site: cross-site");
     for route in ["GET /commands/stmk?traceMask=5", "GET /commands/srst", "GET /commands/snapshot"] {
-        assert!(cross_site.send(admin, route, "").contains("another web site"), "{route}");
+        assert!(cross_site.send(admin, route, "").contains("cross-site requests"), "{route}");
     }
     Caller::with(SUPER).at("rebound.example:8080").reaches(admin, Some(Root));
     Caller::with("ip").at("one.zk.example:8080").reaches(admin, Some(Root));

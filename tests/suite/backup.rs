@@ -101,7 +101,7 @@ fn each_state_of_a_backup_can_be_restored() {
     assert_eq!(look(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
     assert!(look("set /later 3").stderr.contains("read-only"), "{}", look("set /later 3").stderr);
     let proof = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
-    assert!(proof.stdout.contains("digests, all the same"), "{}", proof.stdout);
+    assert!(proof.stdout.contains("digests, all match"), "{}", proof.stdout);
 
     assert_eq!(restore(&mut server, &backups, &at).difference(&before), None);
     Session::open(server.address()).create("/another-history", b"", 0).expect("the restored server accepts writes");

@@ -134,7 +134,7 @@ fn a_large_first_frame_closes_the_connection() {
         connection.send(&length.to_be_bytes());
         assert!(connection.closes(), "a first frame of {length} bytes");
     }
-    until("the server logs the reason", || server.log().contains("whose first bytes are no ConnectRequest"));
+    until("the server logs the reason", || server.log().contains("that did not start with a ConnectRequest"));
 }
 
 #[test]

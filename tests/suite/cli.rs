@@ -198,7 +198,7 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     stdout_of(&server, &["set", "/a/b", "new"]);
     person.type_after("NodeDataChanged path:/a/b", "nonsense\n");
     person.type_after("Command not found", "");
-    person.type_after("help lists the commands", "");
+    person.type_after("run help to list the commands", "");
     person.type_after("(CONNECTED) 4]", "\x04");
     let status = person.script.wait().expect("it is ours");
     assert_eq!(status.code(), Some(127), "the exit code must be that of the last command");
@@ -221,8 +221,8 @@ fn status_reports_the_leader_and_fails_for_a_dead_member() {
     assert_eq!(told.matches("follower").count(), 2, "{told}");
     // The members run on one host and differ only in their client ports, which their member lists do not include.
     let known = status(&[&all[0], "--all", "--json"]).expect_success("one that serves");
-    assert!(known.stdout.lines().count() == 1 && known.stderr.contains("name them with --server"), "{}", known.stderr);
+    assert!(known.stdout.lines().count() == 1 && known.stderr.contains("list them in --server"), "{}", known.stderr);
     ensemble.kill(leader);
     let told = status(&[&all[leader]]);
-    assert!(told.status.code() == Some(1) && told.stdout.contains("does not answer"), "{}", told.stdout);
+    assert!(told.status.code() == Some(1) && told.stdout.contains("not responding"), "{}", told.stdout);
 }

@@ -102,12 +102,12 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     assert!(repaired.stdout.contains(&said), "{}", repaired.stdout);
     let saved = log_files(&server, "cut.");
     assert_eq!(saved.len(), 1, "{saved:?}");
-    assert!(repaired.stdout.contains(&format!("cut off    {}", saved[0].display())), "{}", repaired.stdout);
+    assert!(repaired.stdout.contains(&format!("saved      {}", saved[0].display())), "{}", repaired.stdout);
     let saved = fs::read(&saved[0]).expect("readable");
     assert!(saved.windows(DAMAGE.len()).any(|bytes| bytes == DAMAGE), "the damaged bytes must be saved too");
 
     let again = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("a second repair");
-    assert!(again.stdout.contains("there is nothing to repair"), "{}", again.stdout);
+    assert!(again.stdout.contains("the log is not damaged"), "{}", again.stdout);
 
     server.restart();
     let mut session = Session::open(server.address());

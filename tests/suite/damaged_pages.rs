@@ -29,7 +29,7 @@ const DISK_MIB: u64 = 64;
 const PAGE: u64 = 4096;
 const NODES: usize = 200;
 /// The part of an error message that blames the disk.
-const DISK_ERROR: &str = "the disk can't read it";
+const DISK_ERROR: &str = "the disk cannot read this page";
 
 /// Returns the files in a data subdirectory whose names start with `prefix`, sorted, with paths that this process can
 /// open.
@@ -130,7 +130,7 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     let said = &server.log()[before..];
     let name = newest.file_name().expect("a snapshot").to_string_lossy();
     for part in
-        [format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}"), "going back to the snapshot before it".to_owned()]
+        [format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}"), "falling back to the previous snapshot".to_owned()]
     {
         assert!(said.contains(&part), "{part} in\n{said}");
     }

@@ -115,7 +115,7 @@ fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
         fs::rename(&dir, &away).expect("ours");
         fs::create_dir(&dir).expect("ours");
         let said = refused(&mut server);
-        assert!(said.contains("is that disk mounted"), "{said}");
+        assert!(said.contains("check that the disk is mounted"), "{said}");
         // A mount would hide the files that the failed starts left.
         fs::remove_dir_all(&dir).expect("ours");
         fs::rename(&away, &dir).expect("ours");
@@ -129,7 +129,7 @@ fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
         |settings: Settings| settings.line("dataDir", log_dir.display()).line("dataLogDir", data_dir.display());
     server.change_settings(swapped);
     let said = refused(&mut server);
-    let right = format!("say dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display());
+    let right = format!("to dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display());
     assert!(said.contains(&right), "{right} in\n{said}");
 }
 
@@ -180,11 +180,11 @@ fn a_log_from_another_server_or_an_older_copy_is_refused() {
     fs::rename(&log, &away).expect("ours");
     fs::rename(below(&other_log_dir, "log"), &log).expect("ours");
     let said = refused(&mut server);
-    assert!(said.contains("is not the one that belongs to the data"), "{said}");
+    assert!(said.contains("does not belong to the data"), "{said}");
     fs::remove_dir_all(&log).expect("ours");
     fs::rename(&copy, &log).expect("ours");
     let said = refused(&mut server);
-    assert!(said.contains("it is an older copy"), "{said}");
+    assert!(said.contains("the log is an older copy"), "{said}");
     fs::remove_dir_all(&log).expect("ours");
     fs::rename(&away, &log).expect("ours");
     server.restart();
@@ -298,7 +298,7 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
     fs::remove_dir_all(&log).expect("ours");
     fs::rename(&lost, &log).expect("ours");
     let said = refused(&mut server);
-    assert!(said.contains("is not the one that belongs to the data"), "{said}");
+    assert!(said.contains("does not belong to the data"), "{said}");
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn a_complete_log_is_enough_without_the_data_directory() {
     refused(&mut server);
     assert_eq!(repair(&server, &[]).status.code(), Some(1));
     let repaired = repair(&server, &["--accept-loss"]).expect_success("repair");
-    assert!(repaired.stdout.contains("the log is whole from its beginning"), "{}", repaired.stdout);
+    assert!(repaired.stdout.contains("the log is complete from its beginning"), "{}", repaired.stdout);
     server.restart();
     assert!(has(&server, "/kept"));
 }

@@ -30,10 +30,10 @@ fn doctor_reports_on_running_and_stopped_servers() {
         "clientPort=",
         "DigestAuthenticationProvider.superDigest=<hidden>",
         "\"znode_count\": 6",
-        "SIGUSR1 has no meaning here",
+        "ignoring SIGUSR1",
         "Mode: standalone",
         "version-2/ringkeeper/log/segment.",
-        "==== what tune finds\n",
+        "==== host check (ringkeeper tune)\n",
     ] {
         assert!(text.contains(part), "{part} is missing in\n{text}");
     }
@@ -41,7 +41,7 @@ fn doctor_reports_on_running_and_stopped_servers() {
 
     server.kill();
     let text = doctor_report(&server);
-    assert!(text.contains("no answer: ") && text.contains("clientPort="), "{text}");
+    assert!(text.contains("request failed: ") && text.contains("clientPort="), "{text}");
     fs::write(server.config_path(), "clientPort=many\n").expect("ours");
-    assert!(doctor_report(&server).contains("==== settings are wrong\n"));
+    assert!(doctor_report(&server).contains("==== configuration errors\n"));
 }

@@ -69,7 +69,9 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
             let again = ringkeeper(&words, None);
             let at = format!("{fault} at {call} {nth}:\n{}\nthen\n{}", finished.stderr, again.stderr);
             // The first run may have been interrupted after it finished its work.
-            let is_done = again.status.success() || again.stderr.contains("already: nothing was changed");
+            let refusals =
+                ["data", "ZooKeeper files"].map(|what| format!("already contains {what}: nothing was changed"));
+            let is_done = again.status.success() || refusals.iter().any(|refusal| again.stderr.contains(refusal));
             assert!(is_done, "{at}");
             check(&at);
             steps += 1;
@@ -209,13 +211,13 @@ fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
         }
         refused += 1;
         assert!(
-            finished.stderr.contains("no room") || finished.stderr.contains("No space left"),
+            finished.stderr.contains("no space") || finished.stderr.contains("No space left"),
             "{}",
             finished.stderr
         );
         let started = restore(&["server", &zoo_cfg]);
         assert!(
-            started.stderr.contains("run `ringkeeper ") || started.stderr.contains("no room"),
+            started.stderr.contains("run `ringkeeper ") || started.stderr.contains("no space"),
             "a server must not start on a partial restore: {}",
             started.stderr
         );

@@ -140,7 +140,8 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     ensemble.kill(OBSERVER);
     ensemble.wipe(OBSERVER);
     ensemble.spawn(OBSERVER);
-    let receives = |ensemble: &Ensemble| ensemble.member(OBSERVER).log().contains("receiving the leader's state");
+    let receives =
+        |ensemble: &Ensemble| ensemble.member(OBSERVER).log().contains("receiving a snapshot from the leader");
     ensemble.wait_for("the state transfer", |ensemble| receives(ensemble).then_some(()));
     ensemble.stop(leader);
     ensemble.wait_until_serving(OBSERVER);

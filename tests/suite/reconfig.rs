@@ -34,16 +34,25 @@ fn reconfig_previews_and_applies_a_membership_change() {
     let auth = ["--auth", "digest:super:secret"];
     let foreseen = |words: &[&str]| reconfig(&ensemble, &[&auth, words, &["--dry-run"]].concat());
     let handed_over = foreseen(&["--remove", &sid]).expect_success("a dry run");
-    for said in ["2 voters in place of 3", "leads now", "hand over to another", "The leader would do it."] {
+    for said in [
+        "2 voters instead of 3",
+        "is the current leader",
+        "hand over to another",
+        "The leader would accept the change.",
+    ] {
         assert!(handed_over.stdout.contains(said), "{said}\n{}", handed_over.stdout);
     }
     let stranger = foreseen(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
     assert!(stranger.stdout.contains("server.9  joins and votes; is not connected"), "{}", stranger.stdout);
     let few = foreseen(&["--remove", "1", "--remove", "2"]);
-    assert!(few.status.code() == Some(1) && few.stdout.contains("1 would vote, and 2 must"), "{}", few.stdout);
+    assert!(few.status.code() == Some(1) && few.stdout.contains("has 1, but needs at least 2"), "{}", few.stdout);
 
     let refused = reconfig(&ensemble, &["--remove", &sid]);
-    assert!(refused.status.code() == Some(1) && refused.stderr.contains("no right to write"), "{}", refused.stderr);
+    assert!(
+        refused.status.code() == Some(1) && refused.stderr.contains("no permission to write"),
+        "{}",
+        refused.stderr
+    );
     assert_eq!(ensemble.wait_for_leader(), leader, "nothing may have changed so far");
     let changed = reconfig(&ensemble, &[&auth[..], &["--remove", &sid]].concat()).expect_success("a change of members");
     assert!(!changed.stdout.contains(&format!("server.{sid}=")), "{}", changed.stdout);
@@ -73,8 +82,10 @@ fn reconfig_previews_and_applies_a_membership_change() {
 
 /// Returns the reason why a change was refused, or would be refused.
 fn refusal(finished: &Finished) -> String {
-    let said =
-        finished.stdout.split_once("The leader would refuse it: ").map(|(_, why)| why.trim_end().trim_end_matches('.'));
+    let said = finished
+        .stdout
+        .split_once("The leader would reject the change: ")
+        .map(|(_, why)| why.trim_end().trim_end_matches('.'));
     let said = said.or_else(|| finished.stderr.trim_end().strip_prefix("error: refused: "));
     assert_eq!(finished.status.code(), Some(1), "{finished:?}");
     said.unwrap_or_else(|| panic!("{finished:?}")).to_owned()
@@ -97,7 +108,7 @@ fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
             let (before, other) = (members(), ((leader + 1) % 3 + 1).to_string());
             let auth = ["--auth", "digest:super:secret"];
             let outdated = [&auth[..], &["--if-version", "7777"]].concat();
-            let cases = [(&[][..], "no right to write"), (&outdated, "another version")];
+            let cases = [(&[][..], "no permission to write"), (&outdated, "version does not match")];
             for (words, why) in cases {
                 let words = [words, &["--remove", &other]].concat();
                 let foreseen = refusal(&reconfig(&ensemble, &[&words[..], &["--dry-run"]].concat()));

@@ -233,7 +233,7 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_for_leader();
     ensemble.wait_for("a log line about the revocation", |ensemble| {
-        ensemble.logs().contains("its certificate was revoked").then_some(())
+        ensemble.logs().contains("its certificate, or that of an issuer, is revoked").then_some(())
     });
     assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
 }

@@ -300,7 +300,7 @@ fn a_server_without_its_keytab_rejects_every_ticket() {
     fs::write(&file, format!("Server {{ {module} keyTab=\"/nowhere\"; }};")).expect("it is the test's directory");
     let settings = Settings::new().property("java.security.auth.login.config", file.display());
     let server = Server::start(&under_test(), settings);
-    assert!(server.log().contains("nobody can log in by Kerberos: /nowhere: "), "{}", server.log_tail(9));
+    assert!(server.log().contains("Kerberos authentication will fail: /nowhere: "), "{}", server.log_tail(9));
     let mut session = Session::open(server.address());
     let packet = Writer::new().int(8).raw(b"a ticket").done();
     let refused = session.call(opcode::SASL, &packet);
@@ -418,7 +418,7 @@ fn a_new_members_ticket_is_accepted_immediately() {
     ensemble.kill(2);
     ensemble.change_settings(2, |settings| with_tickets(settings, &realm, "zk/127.0.0.3", "new.keytab"));
     ensemble.spawn(2);
-    let stranger = format!("it is zk/127.0.0.3@{REALM}, which names no host of the member list");
+    let stranger = format!("principal zk/127.0.0.3@{REALM} names no host in the member list");
     ensemble.wait_for("the member is refused", |ensemble| ensemble.member(0).log().contains(&stranger).then_some(()));
     assert_eq!(ensemble.mode(2), None);
     let line = ensemble.line(2).replacen("127.0.0.1", "127.0.0.3", 1);
@@ -458,8 +458,8 @@ fn members_authenticate_with_passwords() {
     ensemble.change_settings(0, |settings| settings.property(login(&wrong).0, login(&wrong).1));
     ensemble.spawn(0);
     ensemble.wait_for("the member is refused", |ensemble| {
-        let is_told = ensemble.member(0).log().contains("it does not believe that we are member");
-        (is_told && ensemble.member(2).log().contains("it is no user of the section QuorumServer")).then_some(())
+        let is_told = ensemble.member(0).log().contains("the peer rejected our login as member");
+        (is_told && ensemble.member(2).log().contains("the user is not in the QuorumServer section")).then_some(())
     });
     assert_eq!(ensemble.mode(0), None);
     ensemble.kill(0);

@@ -37,7 +37,7 @@ fn sigquit_reports_each_executors_state_and_the_server_keeps_serving() {
     until("every role has answered", || {
         server.send_signal("QUIT");
         let log = server.log();
-        ["serve: as standalone, ", " 1 sessions, ", "last answered CREA", "replica: alone, ", "log: "]
+        ["serve: mode standalone, ", " 1 sessions, ", "last answered CREA", "replica: alone, ", "log: "]
             .iter()
             .all(|said| log.contains(said))
     });
@@ -51,7 +51,7 @@ fn unused_signals_do_not_stop_the_server() {
         server.send_signal(signal);
     }
     until("the server logs that it ignores the signals", || {
-        ["SIGUSR1 has no", "SIGUSR2 has no"].iter().all(|said| server.log().contains(said))
+        ["ignoring SIGUSR1", "ignoring SIGUSR2"].iter().all(|said| server.log().contains(said))
     });
     Session::open(server.address()).create("/after", b"", 0).expect("the server still serves");
 }
@@ -65,7 +65,7 @@ fn a_server_under_nohup_survives_a_hangup() {
     server.send_signal("HUP");
     // Signals are not ordered, but the log line for this one shows that the earlier one was handled.
     server.send_signal("USR1");
-    until("the later signal is logged", || server.log().contains("SIGUSR1 has no"));
+    until("the later signal is logged", || server.log().contains("ignoring SIGUSR1"));
     assert_eq!(server.ended(), None, "{}", server.log_tail(20));
     assert!(!server.log().contains("stopping"), "{}", server.log_tail(20));
 }
@@ -84,7 +84,7 @@ fn sighup_applies_reloadable_settings_and_logs_the_others() {
     until("the new limit takes effect", || {
         ask(server.address(), "conf").is_ok_and(|conf| conf.contains("maxClientCnxns=7\n"))
     });
-    reload("maxClientCnxns=many", "everything stays as it is");
+    reload("maxClientCnxns=many", "keeping the current settings");
     let conf = ask(server.address(), "conf").expect("the server still serves");
     assert!(conf.contains("maxClientCnxns=7\n") && !conf.contains("2345"), "{conf}");
 }

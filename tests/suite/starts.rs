@@ -81,7 +81,7 @@ fn a_port_in_use_is_reported_with_its_process() {
     fs::write(&zoo_cfg, text).expect("ours");
     let refused = ringkeeper(&["server", "-Dringkeeper.log.segmentSizeKb=17408"], Some(&zoo_cfg));
     assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
-    let owner = format!("Process {} (ringkeeper) has it", server.process_id().expect("it runs"));
+    let owner = format!("Process {} (ringkeeper) is using it", server.process_id().expect("it runs"));
     assert!(refused.stderr.contains(&owner), "{owner} in\n{}", refused.stderr);
 }
 
@@ -104,7 +104,7 @@ fn a_client_with_the_wrong_protocol_is_logged_once() {
     server.send_signal("USR1");
     until("all earlier log lines are written", || server.log().contains("SIGUSR1"));
     let log = server.log();
-    for (said, peer) in [("speaks TLS", 0), ("speaks HTTP", 5), ("PROXY header", 10)] {
+    for (said, peer) in [("used TLS", 0), ("an HTTP request", 5), ("PROXY header", 10)] {
         let lines: Vec<&str> = log.lines().filter(|line| line.contains(said)).collect();
         assert_eq!(lines.len(), 1, "{said} in\n{log}");
         assert!(lines[0].contains(&format!("peer={}", peers[peer])), "{}", lines[0]);

@@ -85,7 +85,7 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
     let said = run_unprivileged(&["server"], &zoo_cfg);
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-    let (wrong, command) = said.stderr.rsplit_once("; to mend it: ").expect("a command");
+    let (wrong, command) = said.stderr.rsplit_once("; to fix it: ").expect("a command");
     assert!(wrong.contains("is not writable for user"), "{wrong}");
     assert!(refused.stderr.contains(command.trim()), "check-config must suggest the same command: {}", refused.stderr);
 
@@ -113,7 +113,7 @@ fn the_printed_command_changes_the_owner_of_server_files_only() {
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
     let said = run_unprivileged(&["server"], &zoo_cfg);
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-    let (_, command) = said.stderr.rsplit_once("; to mend it: ").expect("a command");
+    let (_, command) = said.stderr.rsplit_once("; to fix it: ").expect("a command");
     paste(command).expect_success("the suggested command");
     let owner = |path: &Path| fs::metadata(path).expect("it is there").uid();
     assert_eq!((owner(&lock), owner(&data_dir.join("myid"))), (0, 65_534));
@@ -128,8 +128,7 @@ fn a_dangling_symlink_is_reported_with_its_target() {
     for command in ["server", "check-config"] {
         let said = ringkeeper(&[command], Some(&zoo_cfg(folder.path(), &link)));
         assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-        let expected =
-            format!("{} is a link to /nowhere/disk, which does not exist; to mend it: mount", link.display());
+        let expected = format!("{} is a link to /nowhere/disk, which does not exist; to fix it: mount", link.display());
         assert!(said.stderr.contains(&expected), "{expected} in\n{}", said.stderr);
     }
 }

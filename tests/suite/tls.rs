@@ -254,7 +254,7 @@ fn connections_without_a_tls_handshake_are_closed() {
         assert!(!matches!(stream.read(&mut [0; 1]), Ok(1)), "the connection must be closed without a response");
     }
     let log = server.log();
-    assert_eq!(log.matches("it does not speak TLS, and secureClientPort takes nothing else").count(), 1, "{log}");
+    assert_eq!(log.matches("the client sent plaintext, but secureClientPort requires TLS").count(), 1, "{log}");
 }
 
 /// A replaced store takes effect for the next client, also through a symlink. An unreadable store is ignored.
@@ -290,10 +290,10 @@ fn new_certificates_need_no_restart() {
         fs::rename(&other, &link).expect("it is the test's directory");
     };
     replace(&folders[1]);
-    wait_for("the stores for clients have changed: new", "CN = next");
+    wait_for("reloaded the TLS stores for clients: new", "CN = next");
     fs::write(folders[0].join("store.p12"), "half a store").expect("it is the test's directory");
     replace(&folders[0]);
-    wait_for("have changed and cannot be used, so the old ones count", "CN = next");
+    wait_for("cannot reload the TLS stores for clients, keeping the previous ones", "CN = next");
 }
 
 /// Our own commands connect over TLS to both Ringkeeper and ZooKeeper.
@@ -419,7 +419,7 @@ fn authorities_may_share_a_name_and_client_addresses_are_verified() {
     server.restart();
     assert!(openssl_is_served(&authority, secure, Some("dave"), &[]), "{}", server.log_tail(5));
     assert!(!openssl_is_served(&authority, secure, Some("alice"), &[]), "alice's certificate contains no address");
-    assert!(server.log().contains("its certificate does not name its address"), "{}", server.log_tail(5));
+    assert!(server.log().contains("the certificate does not match the client's address"), "{}", server.log_tail(5));
 }
 
 /// With host name verification, a certificate from the same authority is not enough. Silent connections from unknown
@@ -438,7 +438,7 @@ fn a_members_certificate_must_match_its_host() {
     let ports = (0..2).flat_map(|index| [ensemble.quorum_address(index), ensemble.election_address(index)]);
     let _silent: Vec<TcpStream> = ports.map(|port| TcpStream::connect(port).expect("it listens")).collect();
     ensemble.wait_for("a log line with the reason", |ensemble| {
-        let says = |index: usize| ensemble.member(index).log().contains("its certificate names no member");
+        let says = |index: usize| ensemble.member(index).log().contains("the peer's certificate names no member");
         (says(0) || says(1)).then_some(())
     });
     assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
@@ -469,7 +469,7 @@ fn members_verify_host_names_without_fips_mode() {
         ensemble.spawn(2);
     };
     let expect_refused = |ensemble: &Ensemble, subject: &str| {
-        let refusal = format!("its certificate names no member (\"{subject}");
+        let refusal = format!("the peer's certificate names no member (\"{subject}");
         ensemble.wait_for("a member refuses the certificate", |ensemble| {
             assert_eq!(ensemble.mode(2), None, "{subject} has joined");
             (0..2).any(|index| ensemble.member(index).log().contains(&refusal)).then_some(())

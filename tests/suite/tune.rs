@@ -46,9 +46,9 @@ fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     let real = fs::canonicalize(folder.path()).expect("it exists");
     let found = format!("{} is on {}", real.display(), kind);
     assert!(said.stdout.contains(&found), "{found} in\n{}", said.stdout);
-    let timed = format!("its sync in {}: p50 ", real.display());
+    let timed = format!("and fsync in {}: p50 ", real.display());
     assert!(said.stdout.contains(&timed), "{timed} in\n{}", said.stdout);
-    let wrong = !said.stdout.contains("\nwrong: 0\n");
+    let wrong = !said.stdout.contains("\nproblems: 0\n");
     assert_eq!(said.status.code(), Some(i32::from(wrong)), "{}", said.stdout);
     assert_eq!(contents(folder.path()), before);
 }

@@ -68,7 +68,7 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     assert_eq!(ensemble.wait_for_exit(0), Some(EXIT_DATA_DIRECTORY), "{}", ensemble.logs());
     let log = ensemble.member(0).log();
     let last = log.trim_end().lines().last().unwrap_or_default();
-    assert!(last.contains("would have to throw its data away"), "{last}");
+    assert!(last.contains("Joining it would discard the data"), "{last}");
     // Following the advice in the message recovers the data.
     for index in [1, 2] {
         ensemble.kill(index);

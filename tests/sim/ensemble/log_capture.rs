@@ -11,7 +11,7 @@ use std::sync::Once;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Substrings of the errors that `server::replica::member` logs for a protocol violation. Keep them in sync.
-const PROTOCOL_VIOLATIONS: [&str; 2] = ["which nobody may", "cutting off a member that sent"];
+const PROTOCOL_VIOLATIONS: [&str; 2] = ["protocol violation, the peer sent", "disconnecting a member that sent"];
 
 thread_local! {
     static CAUGHT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
