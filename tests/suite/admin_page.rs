@@ -57,29 +57,35 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     let name = |index: usize| format!("erver {} ", index + 1);
     let directory = ensemble.member(here).directory().join("browser");
     let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(here)));
-    wait_for_headline(&mut browser, &[&name(leader), "leads. All 3 members serve."]);
+    wait_for_headline(&mut browser, &[&name(leader), "is the leader. All 3 members are serving."]);
     assert_eq!(browser.take_errors(), [""; 0]);
 
     ensemble.kill(leader);
     let next = ensemble.wait_for_leader();
-    let parts =
-        [format!("{}leads", name(next)), format!("{}does not answer", name(leader)), "If one more is lost".to_owned()];
+    let parts = [
+        format!("{}is the leader", name(next)),
+        format!("{}is not responding", name(leader)),
+        "If one more member fails".to_owned(),
+    ];
     wait_for_headline(&mut browser, &parts.each_ref().map(String::as_str));
-    browser.wait_for("document.querySelector('#members tbody').innerText.includes('does not answer')");
+    browser.wait_for("document.querySelector('#members tbody').innerText.includes('not responding')");
 
     let other = 3 - leader - here;
     ensemble.kill(other);
-    wait_for_headline(&mut browser, &["No leader since ", ": nobody can write. 1 of 3 voters answers."]);
+    wait_for_headline(
+        &mut browser,
+        &["No leader since ", ". Writes are unavailable. 1 of 3 voting members is responding."],
+    );
 
     ensemble.restart(leader);
     ensemble.restart(other);
-    wait_for_headline(&mut browser, &["leads. All 3 members serve."]);
+    wait_for_headline(&mut browser, &["is the leader. All 3 members are serving."]);
 
     // Kill and restart the server that serves the page.
     ensemble.kill(here);
-    wait_for_headline(&mut browser, &["This server does not answer"]);
+    wait_for_headline(&mut browser, &["This server has not responded since"]);
     ensemble.restart(here);
-    wait_for_headline(&mut browser, &["leads. All 3 members serve."]);
+    wait_for_headline(&mut browser, &["is the leader. All 3 members are serving."]);
 }
 
 /// Starts a server with an admin port. Returns the server and that port's address.
@@ -126,7 +132,7 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     create_for(&mut session, "/bob", "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
     let mut browser = open(&server, page, "#tree=/here");
     let problem = "document.querySelector('#problem').textContent";
-    browser.wait_for(&format!("{problem}.includes('does not let this user read it')"));
+    browser.wait_for(&format!("{problem}.includes('does not allow this user to read the node')"));
     let mut change = |path: &str, user: &str, what: Value| {
         let body = json!({ "path": path, "user": user, "what": what }).to_string();
         let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
@@ -134,12 +140,18 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
         browser.value(&format!("fetch('/page/change', {request}).then((answer) => answer.json())"))["problem"].clone()
     };
     let set = json!({ "set": { "data": "mine", "version": 0 } });
+    let denied = "does not allow this user to make the change";
     for user in ["", "bob:wrong"] {
-        assert!(change("/bob", user, set.clone()).as_str().expect("it is refused").contains("does not let this user"));
+        assert!(change("/bob", user, set.clone()).as_str().expect("the change is rejected").contains(denied));
     }
-    assert!(change("/here", "", set.clone()).as_str().expect("it is refused").contains("does not let this user"));
+    assert!(change("/here", "", set.clone()).as_str().expect("the change is rejected").contains(denied));
     assert_eq!(change("/bob", "bob:pw", set.clone()), Value::Null);
-    assert!(change("/bob", "bob:pw", set).as_str().expect("it is refused").contains("Somebody has changed it"));
+    assert!(
+        change("/bob", "bob:pw", set)
+            .as_str()
+            .expect("the change is rejected")
+            .contains("was modified in the meantime")
+    );
 
     // Through the forms: read bob's znode, create a child, and delete the child.
     browser.value("location.hash = '#tree=/bob'; document.querySelector('[name=user]').value = 'bob:pw'");
@@ -199,7 +211,7 @@ const CONTRAST: &str = "(() => {
 fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
-    browser.wait_for("document.querySelector('h1').textContent === 'This server serves alone.'");
+    browser.wait_for("document.querySelector('h1').textContent === 'This server is running in standalone mode.'");
     for scheme in ["light", "dark"] {
         let feature = json!({ "name": "prefers-color-scheme", "value": scheme });
         browser.call("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
