@@ -1,21 +1,18 @@
-//! The shell: the one place where time, disk, sockets and the pure crates meet. A folder for each role; a write walks down this
-//! list and back.
+//! The Ringkeeper server. It connects the pure crates (`tree`, `zab`) to clocks, disks and sockets.
 //!
-//! ```text
-//! serve         client sockets, frames, order per connection, reads, watches, replies; operators' words
-//! replica       the order of writes, sessions, snapshots, housekeeping; what makes it a member of an ensemble
-//! log           append, sync, segments ahead of use; epochs, cuts, reading back; recovery
-//! link          sockets to other members
+//! The work is divided into four roles, which run on executors and exchange messages through a [`mailbox`]:
 //!
-//! start         a plan -> executors -> a quiet disk        executor     one executor's life
-//! wiring        who is connected to whom                   mailbox      the two ends of a way between roles
-//! messages      what roles say to each other               turn         whatever happens, the messages are emptied
-//! codec         wire and disk bytes <-> our types          shared       what all executors see
-//! http          operators' ports, on an ordinary thread    desk         where such a thread asks a role
-//! copies        what it asks for to copy the server's data          reload       settings that change meanwhile
-//! supervisor    who is told that the start is done           certificates stores that change, and what they say
-//! revocations   certificates that were taken back
-//! ```
+//! | role | job |
+//! |---|---|
+//! | [`serve`] | client connections, reads, watches and replies |
+//! | [`replica`] | the order of writes, sessions, snapshots and membership in an ensemble |
+//! | [`log`] | appending and syncing the transaction log, and recovery at startup |
+//! | [`link`] | connections to other members |
+//!
+//! To follow a write, start at the header of [`serve`], and continue at that of [`replica`].
+//!
+//! [`start`] creates the threads, and [`executor`] runs the roles on them. [`admin`] serves HTTP on a separate thread, and
+//! gets data for backups through [`backup_source`]. [`security`], [`process`], [`metrics`] and [`task`] support all roles.
 
 pub mod admin;
 pub mod backup_source;

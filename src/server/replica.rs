@@ -1,8 +1,15 @@
 //! The replica role: orders all writes and tracks sessions.
 //!
-//! [`Replica::handle`] checks a write against the tree and the outstanding changes, turns it into a transaction, and
-//! passes it to the log. [`Replica::on_log`] receives the log's confirmations. [`Replica::announce`] then sends the
-//! committed transactions to every serving core, in order.
+//! A write takes this path:
+//!
+//! 1. [`Replica::handle`] receives it from a serving core. A follower or observer forwards it to the leader
+//!    (`member/learning.rs`), where it arrives in `member/leading.rs`.
+//! 2. `write.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
+//! 3. `log_port.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member/mod.rs`).
+//! 4. `announce.rs` learns that it is committed, and sends it to every serving core, in order.
+//!
+//! The other files are not on this path: `sessions.rs` opens and expires sessions, `snapshots.rs` and `housekeeping.rs` do
+//! background work, and the rest of `member/` handles elections, catching up and reconfiguration.
 //!
 //! Invariant on a standalone server: applied <= announced <= durable <= prepared, by zxid. A member announces what a
 //! quorum has on disk.
@@ -19,33 +26,29 @@ mod sessions;
 pub mod snapshots;
 mod status;
 mod syncs;
+mod write;
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use ids::{Millis, SessionId, Xid, Zxid};
-use proto::error::DecodeError;
-use proto::opcode::OpCode;
-use proto::record as wire;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::effects::Effects;
-use tree::prep::{Prep, PrepContext, PrepSettings};
+use tree::prep::{Prep, PrepSettings};
 use tree::request::Request;
-use tree::session::{SessionState, SessionTracker};
+use tree::session::SessionTracker;
 use tree::tree::Tree;
-use tree::txn::TxnOp;
 use zab::message::LinkId;
 
 use crate::executor::shared::{LogRoom, Shared};
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, StageTimes, ToReplica, ToServe, Write};
-use crate::metrics::{Counter, Latency, Metrics};
+use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToReplica, ToServe};
+use crate::metrics::Metrics;
 use crate::serve::four_letter::command::FourLetterCommand;
 use crate::serve::four_letter::status::{ReplicaStatus, RoleStatus, StatusQueryId};
 use crate::task::clock::Now;
@@ -276,57 +279,6 @@ impl Replica {
         }
     }
 
-    /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
-    pub fn prefetch_requests(&self, messages: &[ToReplica]) {
-        let paths = messages.iter().filter_map(|message| match message {
-            ToReplica::Write(write) => codec::request::peek_path(&write.body),
-            _ => None,
-        });
-        self.tree.borrow().prefetch(paths);
-    }
-
-    fn write(&mut self, write: &Write, now: Now) {
-        let ReplyTo { origin, ticket } = write.asked;
-        if self.sessions.state(write.session) != SessionState::Open && !self.is_local(write.session) {
-            return self.post_to_core(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
-        }
-        if self.is_not_owner(write.session, origin) {
-            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
-        }
-        if self.reject_if_unavailable(write.asked) {
-            return;
-        }
-        let decoded = match wire::Request::decode(write.op, &write.body) {
-            Some(Ok(decoded)) => decoded,
-            // In ZooKeeper a malformed multi consumes a zxid, which clients can observe. Other malformed requests do
-            // not, and neither does a multi with a null ACL list (`CreateOptions` throws an exception that its caller
-            // does not catch).
-            Some(Err(error)) if write.op == OpCode::Multi && error != DecodeError::NullAcl => {
-                return self.order_write(&Request::MultiUndecodable, write, now);
-            }
-            Some(Err(_)) => return self.refuse(write.asked, Code::MarshallingError),
-            None => return self.refuse(write.asked, Code::Unimplemented),
-        };
-        self.with_tree_request(&decoded, |replica, request| match request {
-            Some(request) => replica.order_write(request, write, now),
-            None => replica.refuse(write.asked, Code::Unimplemented),
-        });
-    }
-
-    /// Converts a request to the tree's type and passes it to `act`. For a reconfig, computes the new configuration
-    /// first.
-    fn with_tree_request(&mut self, decoded: &wire::Request<'_>, act: impl FnOnce(&mut Replica, Option<&Request<'_>>)) {
-        if let wire::Request::Reconfig(request) = decoded
-            && self.member.is_some()
-        {
-            return match self.next_config(request) {
-                Ok(text) => act(self, Some(&Request::Reconfig { text: Some(&text) })),
-                Err(code) => act(self, Some(&Request::Refused(code))),
-            };
-        }
-        act(self, codec::request::to_tree(decoded).as_ref());
-    }
-
     /// Opens the election and quorum ports, if this server is a member of an ensemble.
     pub fn open_member_ports(&self) {
         if let Some(member) = &self.member {
@@ -445,83 +397,9 @@ impl Replica {
         !self.accepting || self.log.room() == LogRoom::Out
     }
 
-    /// Returns whether the write is rejected, and sends the client an error if so.
-    ///
-    /// During shutdown no error is sent. The client would treat an error as final, but after a closed connection it
-    /// tries the next server.
-    fn reject_if_unavailable(&self, asked: ReplyTo) -> bool {
-        if self.accepting && self.refuses_writes() {
-            self.refuse(asked, Code::SystemError);
-        }
-        self.refuses_writes()
-    }
-
     /// Whether the server may order a write of its own now. If not, it can retry later.
     fn has_room(&self) -> bool {
         self.accepting && self.leads() && !self.is_paused() && self.log.room() == LogRoom::Free
-    }
-
-    fn order_write(&mut self, request: &Request<'_>, write: &Write, now: Now) {
-        let order = RequestSource {
-            asked: Some(write.asked),
-            session: write.session,
-            cxid: write.cxid,
-            identities: &write.identities,
-            frame: Some(&write.body),
-        };
-        self.order(request, &order, now);
-    }
-
-    fn order(&mut self, request: &Request<'_>, order: &RequestSource<'_>, now: Now) {
-        self.protect_java_members(request, now);
-        // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
-        let zxid = match self.member {
-            Some(_) => self.prepared.next().expect("a leader starts a new epoch long before the counter overflows"),
-            None => Zxid::from_u64(self.prepared.to_u64() + 1),
-        };
-        let context = PrepContext {
-            session: order.session,
-            standing: self.state_in_order(order.session),
-            cxid: order.cxid,
-            zxid,
-            time: now.wall.to_i64(),
-            identities: order.identities,
-            frame: order.frame,
-            settings: &self.settings,
-        };
-        let closing = matches!(request, Request::CloseSession).then(Instant::now);
-        let touched = self.prep.touched();
-        let mut txn = self.prep.prepare(&self.tree.borrow(), &context, request);
-        self.metrics.count(Counter::PrepQueued, 1);
-        self.metrics.count(Counter::ChangesQueued, self.prep.touched() - touched);
-        if let Some(began) = closing {
-            self.metrics.time(Latency::ClosePrep, began.elapsed());
-        }
-        if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
-            let path = order.frame.and_then(|frame| str::from_utf8(codec::request::peek_path(frame)?).ok());
-            self.metrics.over_quota(path.unwrap_or_default());
-        }
-        let hashes = self.prep.hashes();
-        self.prepared = zxid;
-        if self.member.is_some() {
-            let entry = self.log.encode(&mut txn);
-            self.outstanding.push_back(Arc::new(Committed {
-                txn,
-                hashes,
-                asked: order.asked,
-                stages: StageTimes::new(now.instant),
-            }));
-            return self.propose(zxid, entry, now);
-        }
-        let entry_len = self.log.append(&mut txn) as u64;
-        self.logged_bytes += entry_len;
-        self.count_towards_snapshot(1, entry_len);
-        self.outstanding.push_back(Arc::new(Committed {
-            txn,
-            hashes,
-            asked: order.asked,
-            stages: StageTimes::new(now.instant),
-        }));
     }
 
     /// Returns a new session id. The top byte is this member's id, so members do not collide.

@@ -1,13 +1,20 @@
 //! The serve role: the client connections of one serving core. It parses requests, answers reads, forwards writes to
 //! the replica and notifies watchers.
 //!
-//! `dispatch` handles each received frame by answering a read or posting a write. `from_replica` handles commits: it
-//! applies the transaction, fires watches and sends replies.
+//! A write takes this path:
+//!
+//! 1. [`connection::tasks`] reads bytes from the socket, and [`Frontend::on_bytes`] splits them into frames.
+//! 2. `dispatch.rs` decodes the header, and `write.rs` sends the write to the [replica](crate::replica).
+//! 3. `from_replica.rs` receives the committed transaction, and `write.rs` applies it to this core's tree.
+//! 4. `watching.rs` notifies watchers, and [`reply`] encodes the response.
+//!
+//! A read goes from `dispatch.rs` to [`read`], and waits in the connection's [`queue`] if an earlier request is unanswered.
+//! The folders [`auth`], [`limits`], [`inspect`] and [`four_letter`] hold what is not on either path.
 //!
 //! Invariant: a reply is built when its request reaches the head of its connection's queue, from the tree at that time.
 //! A transaction's notifications enter an outbox before any reply that reflects it.
 //!
-//! No method here waits. The tasks in `connections` and on the executor do all the awaiting.
+//! No method of [`Frontend`] waits. The tasks in [`connection::tasks`] and on the executor do all the awaiting.
 
 pub mod auth;
 pub mod connection;
@@ -17,7 +24,7 @@ mod from_replica;
 pub mod inspect;
 pub mod limits;
 pub mod queue;
-mod read;
+pub mod read;
 pub mod reply;
 pub mod settings;
 #[cfg(test)]

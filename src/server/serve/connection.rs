@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use ids::{Millis, SessionId};
+use net::buffer::Frame;
 use proto::opcode::OpCode;
 use tree::acl::Identity;
 
@@ -245,4 +246,12 @@ pub fn op_letters(op: Option<OpCode>) -> &'static str {
         Some(O::CloseSession) => "CLOS",
         _ => "NA",
     }
+}
+
+/// Bytes of a request header.
+pub(super) const HEADER_LEN: usize = 8;
+
+/// Returns the bytes after the request header.
+pub(super) fn body_of(frame: Frame<'_>) -> &[u8] {
+    &frame.bytes()[HEADER_LEN..]
 }

@@ -17,25 +17,18 @@ use proto::record::{AuthPacket, ReplyHeader, RequestHeader, xid};
 use tree::code::Code;
 
 use super::auth::{AuthOutcome, authenticate, is_ensemble_unnamed};
-use super::connection::{Phase, RequestContext};
+use super::connection::{HEADER_LEN, Phase, RequestContext, body_of};
 use super::inspect::top::SampledClient;
 use super::queue::{Entry, Wait};
 use super::{Frontend, ReaderAction};
-use crate::mailbox::messages::{ConnId, Mode, ToReplica, Write};
+use crate::mailbox::messages::{ConnId, Mode, ToReplica};
 use crate::metrics::{Counter, Latency};
 use crate::task::clock::Now;
 
-/// Bytes of a request header.
-const HEADER_LEN: usize = 8;
 /// Maximum number of characters of an unknown scheme that are logged.
 const SCHEME_SHOWN_MAX: usize = 32;
 /// Length of the header before each operation of a multi.
 const MULTI_HEADER_LEN: usize = 9;
-
-/// Returns the bytes after the request header.
-fn body_of(frame: Frame<'_>) -> &[u8] {
-    &frame.bytes()[HEADER_LEN..]
-}
 
 impl Frontend {
     /// Prefetches the nodes that the received requests will look up; see
@@ -214,7 +207,7 @@ impl Frontend {
         self.enqueue_sized(question, wait, 0);
     }
 
-    fn enqueue_sized(&mut self, question: RequestContext, wait: Wait, frame_len: usize) {
+    pub(super) fn enqueue_sized(&mut self, question: RequestContext, wait: Wait, frame_len: usize) {
         let large_bytes = self.large_part(frame_len);
         let body_len = match &wait {
             Wait::Turn { body, .. } | Wait::Sync { body, .. } => body.len(),
@@ -224,30 +217,6 @@ impl Frontend {
         let Some(conn) = self.conn(question.conn) else { return };
         let (xid, op, received) = (question.xid, question.op, question.received);
         conn.queue.push_back(Entry { xid, op, received, held_bytes, large_bytes, wait });
-    }
-
-    fn submit(&mut self, question: RequestContext, op: OpCode, frame: Frame<'_>, now: Now) -> Option<ReaderAction> {
-        if let Some(code) = self.eager_refusal(question, op, body_of(frame)) {
-            self.refuse(question, 0, code, now);
-            return None;
-        }
-        let asked = self.next_request_id(question.conn)?;
-        let body = self.request_copier.body(frame, HEADER_LEN);
-        let body_len = body.len();
-        self.remember_for_audit(asked, op, &body);
-        let conn = self.conn(question.conn)?;
-        let write = Write {
-            asked,
-            session: conn.session,
-            cxid: Xid::new(question.xid),
-            op,
-            body,
-            identities: Arc::clone(&conn.identities),
-            received: question.received,
-        };
-        self.to_replica.post(ToReplica::Write(write));
-        self.enqueue_sized(question, Wait::Commit { ticket: asked.ticket }, body_len);
-        None
     }
 
     fn close_session(&mut self, question: RequestContext) -> Option<ReaderAction> {

@@ -1,15 +1,20 @@
-//! Commits: applies a transaction to this core's tree, notifies its watchers and replies to its client.
+//! Both ends of a write on a serving core, in order: `submit` sends it to the replica, and `apply` takes it back as a
+//! committed transaction, changes this core's tree, notifies watchers and replies to the client.
 
-use ids::SessionId;
+use std::sync::Arc;
+
+use ids::{SessionId, Xid};
+use net::buffer::Frame;
 use proto::jute::Writer;
 use proto::opcode::OpCode;
 use tree::apply::OpResult;
 use tree::txn::TxnOp;
 
-use super::Frontend;
+use super::connection::{HEADER_LEN, RequestContext, body_of};
 use super::queue::Wait;
 use super::reply::encode_result;
-use crate::mailbox::messages::{Committed, Mode, ReplyTo};
+use super::{Frontend, ReaderAction};
+use crate::mailbox::messages::{Committed, Mode, ReplyTo, ToReplica, Write};
 use crate::metrics::Counter;
 use crate::task::clock::Now;
 
@@ -18,6 +23,37 @@ const DIGEST_EVERY: u64 = 128;
 const DIGESTS_MAX: usize = 1024;
 
 impl Frontend {
+    /// Sends a write to the replica, and reserves its place in the connection's queue.
+    pub(super) fn submit(
+        &mut self,
+        question: RequestContext,
+        op: OpCode,
+        frame: Frame<'_>,
+        now: Now,
+    ) -> Option<ReaderAction> {
+        if let Some(code) = self.eager_refusal(question, op, body_of(frame)) {
+            self.refuse(question, 0, code, now);
+            return None;
+        }
+        let asked = self.next_request_id(question.conn)?;
+        let body = self.request_copier.body(frame, HEADER_LEN);
+        let body_len = body.len();
+        self.remember_for_audit(asked, op, &body);
+        let conn = self.conn(question.conn)?;
+        let write = Write {
+            asked,
+            session: conn.session,
+            cxid: Xid::new(question.xid),
+            op,
+            body,
+            identities: Arc::clone(&conn.identities),
+            received: question.received,
+        };
+        self.to_replica.post(ToReplica::Write(write));
+        self.enqueue_sized(question, Wait::Commit { ticket: asked.ticket }, body_len);
+        None
+    }
+
     /// Applies one committed transaction.
     pub(super) fn apply(&mut self, committed: &Committed, now: Now) {
         let txn = &committed.txn;
