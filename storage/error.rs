@@ -1,4 +1,6 @@
 //! The error types of this crate, one per operation. Their messages include the next step for the operator.
+//!
+//! Most messages also include the underlying I/O error, because that one line is often all that an operator sees.
 
 mod ensemble;
 
@@ -11,10 +13,11 @@ use std::rc::Rc;
 pub use ensemble::{GenerationError, ReadError, RegisterError, TruncateError};
 
 /// Why the log could not be opened.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// A system call failed.
+    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb: "map", "sync".
         doing: &'static str,
@@ -24,6 +27,11 @@ pub enum OpenError {
         source: io::Error,
     },
     /// Durable bytes are damaged, so an acknowledged record may be lost.
+    #[error(
+        "the log is damaged: {path} at byte {offset}: {reason}. Acknowledged writes after this point may be lost: \
+         restore the file from a backup, or repair the log, which truncates it there and saves the removed part next \
+         to it"
+    )]
     Corrupt {
         /// The damaged file.
         path: PathBuf,
@@ -33,11 +41,19 @@ pub enum OpenError {
         reason: &'static str,
     },
     /// A required segment does not exist.
+    #[error(
+        "the log segment {path} is missing: restore the file from a backup, or repair the log, which truncates it \
+         before that segment"
+    )]
     Missing {
         /// The path of the missing segment.
         path: PathBuf,
     },
     /// The oldest segment starts after the end of the snapshot, so the records in between are missing.
+    #[error(
+        "the log in {dir} starts after {log_after_seq:#x}, but the snapshot ends at {from_seq:#x}: the records in \
+         between are missing. Restore the missing segments or a newer snapshot from a backup"
+    )]
     Gap {
         /// The log's directory.
         dir: PathBuf,
@@ -47,6 +63,9 @@ pub enum OpenError {
         log_after_seq: u64,
     },
     /// There is a snapshot but no log at all.
+    #[error(
+        "there is a snapshot at {from_seq:#x} but no log in {dir}: check that the log directory is correct and mounted"
+    )]
     NoLog {
         /// The log's directory.
         dir: PathBuf,
@@ -54,6 +73,7 @@ pub enum OpenError {
         from_seq: u64,
     },
     /// The file has an unknown format version.
+    #[error("{path} has format version {version}, but this program supports only version 1: use a newer release")]
     Version {
         /// The file.
         path: PathBuf,
@@ -61,6 +81,7 @@ pub enum OpenError {
         version: u32,
     },
     /// The caller rejected an intact record.
+    #[error("record {seq:#x} in {path} has a valid checksum but cannot be decoded")]
     Refused {
         /// The file that contains the record.
         path: PathBuf,
@@ -70,6 +91,7 @@ pub enum OpenError {
         source: VisitError,
     },
     /// The options are invalid.
+    #[error("{reason}")]
     Options {
         /// The rule that they violate.
         reason: &'static str,
@@ -85,93 +107,35 @@ impl OpenError {
     }
 }
 
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OpenError::Io { doing, path, source } => write_io(f, doing, path, source),
-            OpenError::Corrupt { path, offset, reason } => write!(
-                f,
-                "the log is damaged: {} at byte {offset}: {reason}. Acknowledged writes after this point may be \
-                     lost: restore the file from a backup, or repair the log, which truncates it there and saves the \
-                     removed part next to it",
-                path.display()
-            ),
-            OpenError::Missing { path } => write!(
-                f,
-                "the log segment {} is missing: restore the file from a backup, or repair the log, which \
-                     truncates it before that segment",
-                path.display()
-            ),
-            OpenError::Gap { dir, from_seq, log_after_seq } => write!(
-                f,
-                "the log in {} starts after {log_after_seq:#x}, but the snapshot ends at {from_seq:#x}: the \
-                     records in between are missing. Restore the missing segments or a newer snapshot from a backup",
-                dir.display()
-            ),
-            OpenError::NoLog { dir, from_seq } => write!(
-                f,
-                "there is a snapshot at {from_seq:#x} but no log in {}: check that the log directory is correct \
-                     and mounted",
-                dir.display()
-            ),
-            OpenError::Version { path, version } => {
-                write!(
-                    f,
-                    "{} has format version {version}, but this program supports only version 1: use a newer release",
-                    path.display()
-                )
-            }
-            OpenError::Refused { path, seq, .. } => {
-                write!(f, "record {seq:#x} in {} has a valid checksum but cannot be decoded", path.display())
-            }
-            OpenError::Options { reason } => f.write_str(reason),
-        }
-    }
-}
-
-impl Error for OpenError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            OpenError::Io { source, .. } => Some(source),
-            OpenError::Refused { source, .. } => Some(source.as_ref()),
-            _ => None,
-        }
-    }
-}
-
 /// Why a record was not appended. Earlier records are not affected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
     /// The preallocated space is used up and the next segment is not ready: the disk is full, or slower than the
     /// writers.
+    #[error("no space in the log: its next segment has not been allocated yet")]
     NoSpace,
     /// Too many bytes are already waiting for a sync.
+    #[error("too much data is waiting to be written to the log")]
     Busy,
     /// The record exceeds the maximum length.
+    #[error("the record exceeds the maximum record length")]
     TooLong,
     /// An earlier sync failed, so the log accepts no more records.
+    #[error("the log is closed because an earlier sync failed")]
     Failed,
 }
-
-impl fmt::Display for AppendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            AppendError::NoSpace => "no space in the log: its next segment has not been allocated yet",
-            AppendError::Busy => "too much data is waiting to be written to the log",
-            AppendError::TooLong => "the record exceeds the maximum record length",
-            AppendError::Failed => "the log is closed because an earlier sync failed",
-        })
-    }
-}
-
-impl Error for AppendError {}
 
 /// A failed sync. The failure is permanent: the log must be reopened by a new process.
 ///
 /// The kernel reports a failed write-back once and then marks the pages clean, so a second sync would falsely report
 /// success.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error(
+    "cannot {doing} {path}: {source}{}; the log is closed, because a failed sync cannot be retried safely. Check the \
+     disk, then restart the server",
+    io_advice(.source)
+)]
 pub struct SyncError {
     /// The operation that failed, as a verb: "write", "sync".
     pub doing: &'static str,
@@ -181,27 +145,12 @@ pub struct SyncError {
     pub source: Rc<io::Error>,
 }
 
-impl fmt::Display for SyncError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_io(f, self.doing, &self.path, &self.source)?;
-        f.write_str(
-            "; the log is closed, because a failed sync cannot be retried safely. Check the disk, then restart the \
-             server",
-        )
-    }
-}
-
-impl Error for SyncError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(self.source.as_ref())
-    }
-}
-
 /// Why the next segment could not be prepared. No data is lost, and the caller can retry later.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PrepareError {
     /// The disk or the quota is full.
+    #[error("no space for a log segment of {wanted} bytes in {dir}: free some space, and writes resume automatically")]
     NoSpace {
         /// The directory that is out of space.
         dir: PathBuf,
@@ -211,6 +160,7 @@ pub enum PrepareError {
         source: io::Error,
     },
     /// A system call failed.
+    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
         doing: &'static str,
@@ -221,30 +171,9 @@ pub enum PrepareError {
     },
 }
 
-impl fmt::Display for PrepareError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PrepareError::NoSpace { dir, wanted, .. } => write!(
-                f,
-                "no space for a log segment of {wanted} bytes in {}: free some space, and writes resume \
-                     automatically",
-                dir.display()
-            ),
-            PrepareError::Io { doing, path, source } => write_io(f, doing, path, source),
-        }
-    }
-}
-
-impl Error for PrepareError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            PrepareError::NoSpace { source, .. } | PrepareError::Io { source, .. } => Some(source),
-        }
-    }
-}
-
 /// Why old files could not be removed. They do no harm, and the caller can retry after the next snapshot.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
 pub struct PurgeError {
     /// The operation that failed, as a verb.
     pub doing: &'static str,
@@ -254,27 +183,18 @@ pub struct PurgeError {
     pub source: io::Error,
 }
 
-impl fmt::Display for PurgeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_io(f, self.doing, &self.path, &self.source)
-    }
-}
-
-impl Error for PurgeError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.source)
-    }
-}
-
 /// Why a repair did nothing, or stopped before it changed the log.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
     /// The log is not damaged, so there is nothing to repair.
+    #[error("the log is not damaged: nothing was changed")]
     NotDamaged,
     /// Truncation cannot fix this problem. The cause explains what can.
-    Hopeless(OpenError),
+    #[error("the log cannot be repaired by truncating it: nothing was changed")]
+    Hopeless(#[source] OpenError),
     /// A system call failed.
+    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
         doing: &'static str,
@@ -283,26 +203,6 @@ pub enum RepairError {
         /// The underlying error.
         source: io::Error,
     },
-}
-
-impl fmt::Display for RepairError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RepairError::NotDamaged => f.write_str("the log is not damaged: nothing was changed"),
-            RepairError::Hopeless(_) => f.write_str("the log cannot be repaired by truncating it: nothing was changed"),
-            RepairError::Io { doing, path, source } => write_io(f, doing, path, source),
-        }
-    }
-}
-
-impl Error for RepairError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            RepairError::NotDamaged => None,
-            RepairError::Hopeless(cause) => Some(cause),
-            RepairError::Io { source, .. } => Some(source),
-        }
-    }
 }
 
 /// Why a snapshot could not be written or read.
@@ -366,7 +266,9 @@ impl fmt::Display for SnapshotError {
             SnapshotError::NoSpace { path, .. } => {
                 write!(f, "no space for the snapshot {}: free some disk space", path.display())
             }
-            SnapshotError::Io { doing, path, source } => write_io(f, doing, path, source),
+            SnapshotError::Io { doing, path, source } => {
+                write!(f, "cannot {doing} {}: {source}{}", path.display(), io_advice(source))
+            }
             SnapshotError::Damaged { path, offset, reason } => {
                 write!(f, "the snapshot {} is damaged at byte {offset}: {reason}", path.display())
             }
@@ -376,13 +278,14 @@ impl fmt::Display for SnapshotError {
             SnapshotError::NoneReadable { dir, causes } => {
                 let (count, dir) = (causes.len(), dir.display());
                 write!(f, "none of the {count} snapshots in {dir} can be read: restore one from a backup")?;
-                // Include the causes, as `write_io` does. The list is short, because few snapshots are kept.
+                // Include the causes in the message. The list is short, because few snapshots are kept.
                 causes.iter().try_for_each(|cause| write!(f, "; {cause}"))
             }
         }
     }
 }
 
+// Not derived, because `thiserror` cannot use the first element of a list as the source.
 impl Error for SnapshotError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
@@ -395,10 +298,14 @@ impl Error for SnapshotError {
 }
 
 /// Why a directory could not be locked.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
     /// Another process holds the lock.
+    #[error(
+        "{path} is locked by {}: stop that server first, or give this one its own directory",
+        .pid.map_or("another process".to_owned(), |pid| format!("process {pid}"))
+    )]
     Held {
         /// The lock file.
         path: PathBuf,
@@ -406,6 +313,7 @@ pub enum LockError {
         pid: Option<u32>,
     },
     /// A system call failed.
+    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
         doing: &'static str,
@@ -416,40 +324,12 @@ pub enum LockError {
     },
 }
 
-impl fmt::Display for LockError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LockError::Held { path, pid } => {
-                write!(f, "{} is locked", path.display())?;
-                match pid {
-                    Some(pid) => write!(f, " by process {pid}")?,
-                    None => f.write_str(" by another process")?,
-                }
-                f.write_str(": stop that server first, or give this one its own directory")
-            }
-            LockError::Io { doing, path, source } => write_io(f, doing, path, source),
-        }
-    }
-}
-
-impl Error for LockError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            LockError::Io { source, .. } => Some(source),
-            LockError::Held { .. } => None,
-        }
-    }
-}
-
-/// Formats an I/O error. It includes `source`, because this line is often all that an operator sees.
-fn write_io(f: &mut fmt::Formatter<'_>, doing: &str, path: &Path, source: &io::Error) -> fmt::Result {
-    write!(f, "cannot {doing} {}: {source}", path.display())?;
-    match source.kind() {
-        io::ErrorKind::PermissionDenied => f.write_str(" (check its owner, and the user that the server runs as)"),
-        io::ErrorKind::ReadOnlyFilesystem => {
-            f.write_str(" (check whether the file system was remounted read-only after an error)")
-        }
-        _ => Ok(()),
+/// Returns the advice to append to the message of an I/O error, or an empty string if there is none.
+fn io_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => " (check its owner, and the user that the server runs as)",
+        io::ErrorKind::ReadOnlyFilesystem => " (check whether the file system was remounted read-only after an error)",
+        _ => "",
     }
 }
 

@@ -31,16 +31,9 @@ pub struct Group {
 }
 
 /// The text is not a valid layout.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("auto, single, dedicated, or roles on CPUs as in replica+log=2/link=3/serve=4-7")]
 pub struct LayoutParseError;
-
-impl fmt::Display for LayoutParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("auto, single, dedicated, or roles on CPUs as in replica+log=2/link=3/serve=4-7")
-    }
-}
-
-impl std::error::Error for LayoutParseError {}
 
 impl FromStr for Layout {
     type Err = LayoutParseError;

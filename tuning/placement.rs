@@ -170,10 +170,11 @@ impl Executor {
 }
 
 /// Why the requested layout is not possible on this machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
     /// `dedicated` was requested on a machine with too few CPUs.
+    #[error("layout {layout} needs {needed} CPUs, {usable} can be used here; use auto")]
     TooFewCpus {
         /// The requested layout.
         layout: Layout,
@@ -183,11 +184,13 @@ pub enum PlanError {
         usable: usize,
     },
     /// An explicit layout names a CPU that the process may not use.
+    #[error("CPU {cpu} does not exist or is not available to this process")]
     CpuNotAllowed {
         /// The CPU.
         cpu: usize,
     },
     /// An explicit layout omits a role, or repeats one that must be unique.
+    #[error("{role} must be placed exactly once, found {found} times")]
     RoleCount {
         /// The role.
         role: Role,
@@ -195,36 +198,12 @@ pub enum PlanError {
         found: usize,
     },
     /// A group with replica, link or log has more than one CPU.
+    #[error("only a group with just the serve role may have several CPUs, but a group with another role has {cpus}")]
     GroupTooWide {
         /// The number of CPUs in the group.
         cpus: usize,
     },
 }
-
-impl fmt::Display for PlanError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PlanError::TooFewCpus { layout, needed, usable } => {
-                write!(f, "layout {layout} needs {needed} CPUs, {usable} can be used here; use auto")
-            }
-            PlanError::CpuNotAllowed { cpu } => {
-                write!(f, "CPU {cpu} does not exist or is not available to this process")
-            }
-            PlanError::RoleCount { role, found } => {
-                write!(f, "{role} must be placed exactly once, found {found} times")
-            }
-            PlanError::GroupTooWide { cpus } => {
-                write!(
-                    f,
-                    "only a group with just the serve role may have several CPUs, but a group with another role has \
-                     {cpus}"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for PlanError {}
 
 /// Computes the plan for a machine and a configuration.
 ///

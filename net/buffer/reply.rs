@@ -6,7 +6,7 @@
 //! Invariant: all small data is contiguous in one block. `shared` holds the reference-counted large values and their
 //! positions within that data. An unfinished frame is removed completely.
 
-use std::{collections::VecDeque, fmt, io::IoSlice, rc::Rc};
+use std::{collections::VecDeque, io::IoSlice, rc::Rc};
 
 use bytes::{Buf, Bytes};
 use proto::frame::HEADER_LEN;
@@ -217,16 +217,9 @@ pub struct ReplyFrame<'b> {
 }
 
 /// The reply exceeds the maximum frame length. It was removed from the buffer, so an error code can be sent instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the reply is larger than 2 GiB")]
 pub struct ReplyTooLarge;
-
-impl fmt::Display for ReplyTooLarge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the reply is larger than 2 GiB")
-    }
-}
-
-impl std::error::Error for ReplyTooLarge {}
 
 impl ReplyFrame<'_> {
     /// Returns a writer that appends fields.

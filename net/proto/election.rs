@@ -16,7 +16,6 @@
 //! ```
 
 use std::borrow::Cow;
-use std::fmt;
 
 use crate::error::DecodeError;
 use crate::frame::{self, FrameError, Split};
@@ -64,30 +63,19 @@ pub struct InitialMessage {
 }
 
 /// Why an initial message was rejected. The connection is closed without a response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InitialError {
     /// The protocol version is unknown.
+    #[error("unknown protocol version {0} in the initial message")]
     Version(i64),
     /// The length of the address list is out of range.
+    #[error("address list length {0} is not within 1..={ADDRESSES_LEN_MAX}")]
     AddressesLen(i32),
     /// An address is not of the form `host:port`.
+    #[error("an address in the initial message is not of the form host:port")]
     Address,
 }
-
-impl fmt::Display for InitialError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            InitialError::Version(raw) => write!(f, "unknown protocol version {raw} in the initial message"),
-            InitialError::AddressesLen(raw) => {
-                write!(f, "address list length {raw} is not within 1..={ADDRESSES_LEN_MAX}")
-            }
-            InitialError::Address => write!(f, "an address in the initial message is not of the form host:port"),
-        }
-    }
-}
-
-impl std::error::Error for InitialError {}
 
 /// The result of parsing the start of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

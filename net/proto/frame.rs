@@ -3,8 +3,6 @@
 //! Before the handshake, the first 4 bytes may instead be a four-letter command such as `ruok`. Read as a length, every
 //! command is far above any limit, so there is no ambiguity. After the handshake the 4 bytes are always a length.
 
-use std::fmt;
-
 /// Size of the length prefix in bytes.
 pub const HEADER_LEN: usize = 4;
 
@@ -12,21 +10,14 @@ pub const HEADER_LEN: usize = 4;
 pub const LEN_MAX_DEFAULT: usize = 0xf_ffff;
 
 /// An invalid frame length. The connection has lost its framing and is closed without a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("frame length {raw} is not within 0..={len_max_bytes}")]
 pub struct FrameError {
     /// The length that was received.
     pub raw: i32,
     /// The maximum allowed length.
     pub len_max_bytes: usize,
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "frame length {} is not within 0..={}", self.raw, self.len_max_bytes)
-    }
-}
-
-impl std::error::Error for FrameError {}
 
 /// The result of looking for a frame at the start of the received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

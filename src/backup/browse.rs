@@ -13,7 +13,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, thread};
+use std::thread;
 
 use codec::java_dir::UnreadableData;
 use codec::reply::{encode_acl, encode_stat};
@@ -38,28 +38,19 @@ pub const SCHEME: &str = "past";
 const REQUEST_MAX: usize = 1 << 20;
 
 /// Why a state of a backup cannot be served.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BrowseError {
     /// The backup cannot provide the state.
+    #[error("{0}")]
     Find(FindError),
     /// The state cannot be read.
+    #[error("{}: {}", .0.path.display(), .0.problem)]
     Unreadable(UnreadableData),
     /// The loopback port cannot be opened.
+    #[error("cannot open a loopback port to read the backup: {0}")]
     Io(io::Error),
 }
-
-impl fmt::Display for BrowseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BrowseError::Find(error) => error.fmt(f),
-            BrowseError::Unreadable(UnreadableData { path, problem }) => write!(f, "{}: {problem}", path.display()),
-            BrowseError::Io(error) => write!(f, "cannot open a loopback port to read the backup: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for BrowseError {}
 
 /// Serves states of backups within this process. One secret protects all of them.
 pub struct BackupBrowser {

@@ -28,19 +28,12 @@ pub struct ConnectString {
 }
 
 /// The error for an invalid connect string.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("found {found:?}; expected {expected}")]
 pub struct ConnectStringError {
     found: Box<str>,
     expected: &'static str,
 }
-
-impl fmt::Display for ConnectStringError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "found {:?}; expected {}", self.found, self.expected)
-    }
-}
-
-impl std::error::Error for ConnectStringError {}
 
 fn invalid(found: &str, expected: &'static str) -> ConnectStringError {
     ConnectStringError { found: found.into(), expected }

@@ -5,7 +5,7 @@ use std::fmt;
 use tree::code::Code;
 
 /// Why a client operation failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
     /// The server rejected the operation.
@@ -91,5 +91,3 @@ impl fmt::Display for ClientError {
         }
     }
 }
-
-impl std::error::Error for ClientError {}

@@ -13,7 +13,6 @@
 //!
 //! File names, directories and the choice of files are handled by `log::recovery::import`.
 
-use std::fmt;
 use std::io::{self, Read, Write};
 
 use ids::Zxid;
@@ -44,43 +43,34 @@ const ENTRY_LEN_MAX: usize = 128 << 20;
 const CHUNK_LEN: usize = 64 << 10;
 
 /// Why a ZooKeeper file could not be read or written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
     /// An I/O error.
+    #[error("{0}")]
     Io(io::Error),
     /// The file does not start with the expected magic number.
+    #[error("the file does not start with a ZooKeeper file header")]
     BadMagic,
     /// The file is truncated.
+    #[error("the file is truncated")]
     Truncated,
     /// A checksum does not match.
+    #[error("checksum mismatch at byte {offset_bytes}")]
     Checksum {
         /// Where the affected part starts.
         offset_bytes: u64,
     },
     /// The snapshot body cannot be decoded.
+    #[error("{0}")]
     Body(SnapshotError),
     /// The data after the snapshot body, or a log entry, cannot be decoded.
+    #[error("{0}")]
     Damaged(DecodeError),
     /// The snapshot's items do not form a valid tree.
+    #[error("{0}")]
     Tree(tree::loader::LoadError),
 }
-
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FileError::Io(error) => error.fmt(f),
-            FileError::BadMagic => f.write_str("the file does not start with a ZooKeeper file header"),
-            FileError::Truncated => f.write_str("the file is truncated"),
-            FileError::Checksum { offset_bytes } => write!(f, "checksum mismatch at byte {offset_bytes}"),
-            FileError::Body(error) => error.fmt(f),
-            FileError::Damaged(error) => error.fmt(f),
-            FileError::Tree(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for FileError {}
 
 impl From<io::Error> for FileError {
     fn from(error: io::Error) -> FileError {

@@ -10,8 +10,6 @@
 //! This module does not check whether a packet is allowed in the current protocol state. Of a transaction it checks
 //! only that its zxid matches the packet's.
 
-use std::fmt;
-
 use bytes::Bytes;
 use ids::{Epoch, SessionId, Sid, Xid, Zxid};
 use proto::error::DecodeError;
@@ -96,16 +94,20 @@ pub enum PeerPacket {
 }
 
 /// Why a packet is invalid. Each message names the packet, so that the log shows what the peer sent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PacketError {
     /// The packet type is unknown.
+    #[error("a packet of unknown type {0}")]
     Unknown(i32),
     /// Only the other side of the connection may send this type.
+    #[error("{0} from the wrong side of the connection")]
     Misdirected(&'static str),
     /// Required data is null.
+    #[error("{0} without data")]
     NoData(&'static str),
     /// The data is truncated or malformed.
+    #[error("{name} with malformed data")]
     Data {
         /// The packet's name.
         name: &'static str,
@@ -113,6 +115,7 @@ pub enum PacketError {
         source: DecodeError,
     },
     /// The peer uses a protocol version older than ZooKeeper 3.4's, or sent none.
+    #[error("{name} with protocol version {version:#x}; the minimum is {PROTOCOL_VERSION:#x}")]
     Protocol {
         /// The packet's name.
         name: &'static str,
@@ -120,6 +123,7 @@ pub enum PacketError {
         version: i32,
     },
     /// The transaction's zxid differs from the packet's.
+    #[error("{name} for zxid {packet} that contains transaction {entry}")]
     OtherZxid {
         /// The packet's name.
         name: &'static str,
@@ -129,34 +133,8 @@ pub enum PacketError {
         entry: Zxid,
     },
     /// The configuration is not valid UTF-8.
+    #[error("{0} with a configuration that is not UTF-8")]
     NotText(&'static str),
-}
-
-impl fmt::Display for PacketError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PacketError::Unknown(kind) => write!(f, "a packet of unknown type {kind}"),
-            PacketError::Misdirected(name) => write!(f, "{name} from the wrong side of the connection"),
-            PacketError::NoData(name) => write!(f, "{name} without data"),
-            PacketError::Data { name, .. } => write!(f, "{name} with malformed data"),
-            PacketError::Protocol { name, version } => {
-                write!(f, "{name} with protocol version {version:#x}; the minimum is {PROTOCOL_VERSION:#x}")
-            }
-            PacketError::OtherZxid { name, packet, entry } => {
-                write!(f, "{name} for zxid {packet} that contains transaction {entry}")
-            }
-            PacketError::NotText(name) => write!(f, "{name} with a configuration that is not UTF-8"),
-        }
-    }
-}
-
-impl std::error::Error for PacketError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            PacketError::Data { source, .. } => Some(source),
-            _ => None,
-        }
-    }
 }
 
 /// Validates and converts a raw packet.

@@ -17,7 +17,6 @@
 //! The tree loader checks whether the items form a valid tree.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use ids::SessionId;
 use proto::error::DecodeError;
@@ -173,10 +172,11 @@ pub enum Item<'a> {
 }
 
 /// Why a body cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
     /// An item is malformed.
+    #[error("malformed snapshot item at byte {offset_bytes}")]
     Damaged {
         /// Where the item starts, counted from the start of the body.
         offset_bytes: u64,
@@ -184,33 +184,14 @@ pub enum SnapshotError {
         source: DecodeError,
     },
     /// An item's length exceeds the limit.
+    #[error("the snapshot item at byte {offset_bytes} claims more than {ITEM_LEN_MAX} bytes")]
     TooLarge {
         /// Where it starts.
         offset_bytes: u64,
     },
     /// In a stream, the body is not followed by the signature.
+    #[error("the snapshot stream does not end with the signature BenWasHere")]
     Unsigned,
-}
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotError::Damaged { offset_bytes, .. } => write!(f, "malformed snapshot item at byte {offset_bytes}"),
-            SnapshotError::TooLarge { offset_bytes } => {
-                write!(f, "the snapshot item at byte {offset_bytes} claims more than {ITEM_LEN_MAX} bytes")
-            }
-            SnapshotError::Unsigned => write!(f, "the snapshot stream does not end with the signature BenWasHere"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            SnapshotError::Damaged { source, .. } => Some(source),
-            SnapshotError::TooLarge { .. } | SnapshotError::Unsigned => None,
-        }
-    }
 }
 
 /// Checks that `bytes`, which follow the body in a stream, start with the signature. Returns its length, or `None` if

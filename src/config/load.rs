@@ -1,6 +1,5 @@
 //! Loads the configuration from a file and `-D` definitions, and collects all errors and warnings.
 
-use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs};
@@ -24,7 +23,7 @@ pub struct LoadedConfig {
 }
 
 /// Why the configuration is invalid. It lists all problems, not only the first.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub struct LoadError {
     /// The problems, in line order. There is at least one.
     pub problems: Vec<ConfigDiagnostic>,
@@ -41,8 +40,6 @@ impl fmt::Display for LoadError {
         Ok(())
     }
 }
-
-impl Error for LoadError {}
 
 /// Loads the configuration from `file`, if given, and the command line's `-D` definitions.
 ///

@@ -10,7 +10,6 @@
 //! and UTF-8, and uses Latin-1 only for lines that are neither. A byte order mark is dropped.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -26,19 +25,12 @@ pub struct Property {
 }
 
 /// A `\u` escape that is not followed by four hexadecimal digits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("found a \\u escape without four hexadecimal digits; allowed: \\u0041, or \\\\ for a backslash")]
 pub struct ParseError {
     /// The line number, starting at 1.
     pub line: u32,
 }
-
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("found a \\u escape without four hexadecimal digits; allowed: \\u0041, or \\\\ for a backslash")
-    }
-}
-
-impl std::error::Error for ParseError {}
 
 /// Returns all properties in file order. Duplicates are included, and the last one takes effect.
 ///

@@ -1,12 +1,12 @@
 //! Injects faults during a benchmark, by running shell commands at scheduled times.
 
+use std::io;
 use std::process::{Command, Stdio};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
@@ -23,16 +23,9 @@ pub struct Fault {
 }
 
 /// The error for an invalid fault specification.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("found {0:?}; expected seconds and a command, as in '5=kill -9 1234'")]
 pub struct FaultError(String);
-
-impl fmt::Display for FaultError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "found {:?}; expected seconds and a command, as in '5=kill -9 1234'", self.0)
-    }
-}
-
-impl std::error::Error for FaultError {}
 
 impl FromStr for Fault {
     type Err = FaultError;

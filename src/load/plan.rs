@@ -1,10 +1,10 @@
 //! The configuration of a benchmark, and its errors.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use std::{fmt, io};
 
 use runtime::RuntimeError;
 use rustls::ClientConfig;
@@ -96,10 +96,11 @@ impl Load {
 }
 
 /// Why a benchmark failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
     /// A session could not be opened.
+    #[error("{server}: {source}")]
     Session {
         /// The server's address.
         server: SocketAddr,
@@ -107,46 +108,23 @@ pub enum LoadError {
         source: io::Error,
     },
     /// A connection was lost while the test znodes were being created or deleted.
+    #[error("the connection was lost while creating or deleting the test znodes")]
     Lost,
     /// A server returned this error code while the test znodes were being created or deleted.
+    #[error("a server returned error code {0} while the test znodes were being created or deleted")]
     Refused(i32),
     /// A server did not respond in time.
+    #[error("no response within {} s", RESPONSE_TIMEOUT.as_secs())]
     Silent,
     /// A session has reached its limit of outstanding requests.
+    #[error("a server cannot keep up; reduce the rate, the number of outstanding requests or the value size")]
     Behind,
     /// The io_uring runtime could not be started.
-    Runtime(RuntimeError),
+    #[error("the io_uring runtime did not start: {0}")]
+    Runtime(#[source] RuntimeError),
     /// A thread for a fault command could not be started.
-    Thread(io::Error),
-}
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LoadError::Session { server, source } => write!(f, "{server}: {source}"),
-            LoadError::Lost => f.write_str("the connection was lost while creating or deleting the test znodes"),
-            LoadError::Refused(code) => {
-                write!(f, "a server returned error code {code} while the test znodes were being created or deleted")
-            }
-            LoadError::Silent => write!(f, "no response within {} s", RESPONSE_TIMEOUT.as_secs()),
-            LoadError::Behind => f.write_str(
-                "a server cannot keep up; reduce the rate, the number of outstanding requests or the value size",
-            ),
-            LoadError::Runtime(error) => write!(f, "the io_uring runtime did not start: {error}"),
-            LoadError::Thread(error) => write!(f, "cannot start a thread for a fault command: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for LoadError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            LoadError::Session { source, .. } => Some(source),
-            LoadError::Runtime(error) => Some(error),
-            LoadError::Thread(source) => Some(source),
-            LoadError::Lost | LoadError::Refused(_) | LoadError::Silent | LoadError::Behind => None,
-        }
-    }
+    #[error("cannot start a thread for a fault command: {0}")]
+    Thread(#[source] io::Error),
 }
 
 impl From<Lost> for LoadError {

@@ -99,19 +99,12 @@ impl Operation {
 }
 
 /// The error for an invalid workload specification.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("found {found:?}; expected {expected}")]
 pub struct WorkloadError {
     found: String,
     expected: &'static str,
 }
-
-impl fmt::Display for WorkloadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "found {:?}; expected {}", self.found, self.expected)
-    }
-}
-
-impl std::error::Error for WorkloadError {}
 
 /// Parses weighted items such as `this=3,that=1`, where `=1` may be omitted. Returns `None` if an item is invalid or
 /// all weights are zero.

@@ -2,7 +2,6 @@
 
 pub mod blocking;
 
-use std::fmt;
 use std::time::Duration;
 
 use glommio::timer::sleep;
@@ -28,16 +27,9 @@ const RING_DEPTH: usize = 1024;
 const PULSE: Duration = Duration::from_millis(25);
 
 /// An executor could not be created. Holds glommio's error message.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct RuntimeError(String);
-
-impl fmt::Display for RuntimeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for RuntimeError {}
 
 /// Runs a future that only uses files on a new executor on this thread. This is for tools, not for the server.
 ///

@@ -12,7 +12,6 @@
 //! Invariant: a file that Java rejects is also rejected here, and the error names the line.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
@@ -29,21 +28,14 @@ pub struct Entry {
 pub type Sections = BTreeMap<String, Vec<Entry>>;
 
 /// A syntax error in a login file.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("line {line}: {problem}")]
 pub struct LoginFileError {
     /// The line number, starting at 1.
     pub line: usize,
     /// A description of the error.
     pub problem: String,
 }
-
-impl fmt::Display for LoginFileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: {}", self.line, self.problem)
-    }
-}
-
-impl std::error::Error for LoginFileError {}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Token {

@@ -1,21 +1,24 @@
 //! The error type of a server run.
 
 use std::path::PathBuf;
-use std::{error, fmt, io};
+use std::{error, io};
 
 use runtime::RuntimeError;
 
 use crate::start::port;
 
 /// Why the server failed to start, or had to stop.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RunError {
     /// A data directory cannot be used.
+    #[error(transparent)]
     DataDirectory(Box<dyn error::Error + Send + Sync>),
     /// The tree cannot be recovered from the data on disk.
+    #[error(transparent)]
     Recovery(Box<dyn error::Error + Send + Sync>),
     /// The server cannot listen on the client port.
+    #[error("cannot listen on {address}, port {port}: {source}{}", port::advice(*.port, .source))]
     Listen {
         /// The address to listen on.
         address: String,
@@ -25,6 +28,7 @@ pub enum RunError {
         source: io::Error,
     },
     /// The audit log cannot be opened.
+    #[error("cannot open the audit log {file}: {source}; check ringkeeper.audit.file")]
     Audit {
         /// The path of the audit log.
         file: PathBuf,
@@ -32,37 +36,11 @@ pub enum RunError {
         source: io::Error,
     },
     /// The runtime did not start.
-    Runtime(Box<dyn error::Error + Send + Sync>),
+    #[error("cannot start the io_uring runtime: {0}")]
+    Runtime(#[source] Box<dyn error::Error + Send + Sync>),
     /// The server could not continue safely.
+    #[error("{0}")]
     Fatal(String),
-}
-
-impl fmt::Display for RunError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RunError::DataDirectory(error) | RunError::Recovery(error) => error.fmt(f),
-            RunError::Listen { address, port, source } => {
-                write!(f, "cannot listen on {address}, port {port}: {source}{}", port::advice(*port, source))
-            }
-            RunError::Audit { file, source } => {
-                write!(f, "cannot open the audit log {}: {source}; check ringkeeper.audit.file", file.display())
-            }
-            RunError::Runtime(error) => write!(f, "cannot start the io_uring runtime: {error}"),
-            RunError::Fatal(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl error::Error for RunError {
-    fn source(&self) -> Option<&(dyn error::Error + 'static)> {
-        match self {
-            // These variants display the inner error, so skip it in the chain.
-            RunError::DataDirectory(error) | RunError::Recovery(error) => error.source(),
-            RunError::Listen { source, .. } | RunError::Audit { source, .. } => Some(source),
-            RunError::Runtime(error) => Some(&**error),
-            RunError::Fatal(_) => None,
-        }
-    }
 }
 
 impl From<RuntimeError> for RunError {
@@ -87,7 +65,11 @@ mod tests {
         let io = OpenError::Io { doing: "open", path: PathBuf::from("/data/1"), source };
         assert_eq!(with_cause(&io).matches("the disk is gone").count(), 1, "{}", with_cause(&io));
         let deep = TruncateError::Unreachable(storage::ReadError::Closed);
-        assert!(with_cause(&deep).ends_with(": a sync of the log has failed before"), "{}", with_cause(&deep));
+        assert!(
+            with_cause(&deep).ends_with(": the log is closed because an earlier sync failed"),
+            "{}",
+            with_cause(&deep)
+        );
     }
 
     #[test]
@@ -95,6 +77,6 @@ mod tests {
         let path = PathBuf::from("/data/log.1");
         let refused = OpenError::Refused { path, seq: 0x10_0000_0007, source: "unknown type 99".into() };
         let text = with_cause(&RunError::Recovery(refused.into()));
-        assert!(text.ends_with("can't be understood: unknown type 99"), "{text}");
+        assert!(text.ends_with("cannot be decoded: unknown type 99"), "{text}");
     }
 }

@@ -1,6 +1,5 @@
 //! Builds rustls configurations from the contents of the stores and the configured rules.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::ResolvesClientCert;
@@ -57,35 +56,23 @@ pub struct TlsRules {
 }
 
 /// Why the TLS settings are unusable.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SettingsError {
     /// The store has no private key.
+    #[error("has no private key")]
     NoKey,
     /// The store has a private key, but no certificate for it.
+    #[error("has no certificate for its private key")]
     NoCertificate,
     /// The type or size of the key is not supported.
+    #[error(
+        "has an unsupported key ({0}); supported: RSA with 2,048 to 8,192 bits, EC P-256, P-384 and P-521, Ed25519"
+    )]
     Key(String),
     /// No configured cipher is supported for the allowed versions. Holds the supported ones.
+    #[error("contains no usable cipher; allowed: {}", .0.join(", "))]
     Ciphers(Vec<&'static str>),
 }
-
-impl fmt::Display for SettingsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SettingsError::NoKey => f.write_str("has no private key"),
-            SettingsError::NoCertificate => f.write_str("has no certificate for its private key"),
-            SettingsError::Key(what) => {
-                write!(
-                    f,
-                    "has an unsupported key ({what}); supported: RSA with 2,048 to 8,192 bits, EC P-256, P-384 and P-521, Ed25519"
-                )
-            }
-            SettingsError::Ciphers(known) => write!(f, "contains no usable cipher; allowed: {}", known.join(", ")),
-        }
-    }
-}
-
-impl std::error::Error for SettingsError {}
 
 /// Pairs each key of a store with its certificate chain.
 ///

@@ -2,8 +2,6 @@
 //!
 //! The content decides the format. Unlike in ZooKeeper, the file name does not matter.
 
-use std::fmt;
-
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
@@ -23,39 +21,27 @@ pub struct Store {
 }
 
 /// Why a store cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The password is wrong.
+    #[error("the password is wrong, or a key has a different password than its store")]
     Password,
     /// The file has an encrypted key, but no password was given.
+    #[error("has an encrypted key, but no password was given")]
     NoPassword,
     /// The file is not PEM, PKCS #12 or JKS.
+    #[error("is not a key store; supported formats: PEM, PKCS12, JKS")]
     Unknown,
     /// The file is corrupt.
+    #[error("cannot be read: {0}")]
     Damaged(String),
     /// The file is JCEKS or BCFKS, which are not supported.
+    #[error(
+        "has the unsupported type {0}; convert it with `keytool -importkeystore -srcstoretype {0} -deststoretype \
+         PKCS12`"
+    )]
     Foreign(&'static str),
 }
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StoreError::Password => {
-                f.write_str("the password is wrong, or a key has a different password than its store")
-            }
-            StoreError::NoPassword => f.write_str("has an encrypted key, but no password was given"),
-            StoreError::Unknown => f.write_str("is not a key store; supported formats: PEM, PKCS12, JKS"),
-            StoreError::Damaged(what) => write!(f, "cannot be read: {what}"),
-            StoreError::Foreign(kind) => write!(
-                f,
-                "has the unsupported type {kind}; convert it with `keytool -importkeystore -srcstoretype {kind} \
-                     -deststoretype PKCS12`"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for StoreError {}
 
 /// Parses the contents of a store file.
 ///

@@ -9,7 +9,6 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
-use core::fmt;
 
 use ids::{SessionId, Zxid};
 
@@ -23,31 +22,22 @@ use crate::tree::{NewNode, Tree, TreeOptions};
 use crate::znode::{NodeId, ROOT};
 
 /// Why the items do not form a valid tree.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
     /// A node's parent is missing or comes after it.
+    #[error("the parent of {0} is missing")]
     NoParent(Box<str>),
     /// A node refers to an ACL list that was not loaded. This is allowed in a leader's snapshot.
+    #[error("ACL list {0} is missing")]
     NoAcl(i64),
     /// A path is malformed.
+    #[error("{0:?} is not a valid path")]
     BadPath(Box<str>),
     /// A node appears twice.
+    #[error("{0} appears twice")]
     Twice(Box<str>),
 }
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LoadError::NoParent(path) => write!(f, "the parent of {path} is missing"),
-            LoadError::NoAcl(key) => write!(f, "ACL list {key} is missing"),
-            LoadError::BadPath(path) => write!(f, "{path:?} is not a valid path"),
-            LoadError::Twice(path) => write!(f, "{path} appears twice"),
-        }
-    }
-}
-
-impl core::error::Error for LoadError {}
 
 /// Which kind of server took the snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,6 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use core::fmt;
 
 use ids::Sid;
 
@@ -28,16 +27,20 @@ pub struct MembershipChange<'a> {
 }
 
 /// Why a reconfig request is invalid. All variants are client errors.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
     /// A text is malformed. The value describes the expected syntax.
+    #[error("expected {0}")]
     Text(&'static str),
     /// Members can be added or removed individually only with majority quorums.
+    #[error("an ensemble with groups cannot be changed incrementally: give the complete member list")]
     Hierarchical,
     /// Two members, or two ports of one, share an address.
+    #[error("server {} uses an address twice or shares one with another server", .0.to_u64())]
     Address(Sid),
     /// The new configuration has too few voters.
+    #[error("too few voters: the new configuration has {found}, but needs at least {needed}")]
     Voters {
         /// Voters of the new configuration.
         found: usize,
@@ -45,25 +48,6 @@ pub enum ChangeError {
         needed: usize,
     },
 }
-
-impl fmt::Display for ChangeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ChangeError::Text(expected) => write!(f, "expected {expected}"),
-            ChangeError::Hierarchical => {
-                f.write_str("an ensemble with groups cannot be changed incrementally: give the complete member list")
-            }
-            ChangeError::Address(sid) => {
-                write!(f, "server {} uses an address twice or shares one with another server", sid.to_u64())
-            }
-            ChangeError::Voters { found, needed } => {
-                write!(f, "too few voters: the new configuration has {found}, but needs at least {needed}")
-            }
-        }
-    }
-}
-
-impl core::error::Error for ChangeError {}
 
 /// The error for a malformed entry in `joining`.
 const JOINING: ChangeError = ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");

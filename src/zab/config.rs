@@ -41,21 +41,14 @@ pub struct MemberSpec {
 }
 
 /// A syntax error in configuration text.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("line {line} of the configuration: expected {expected}")]
 pub struct ConfigTextError {
     /// The line number, starting at 1.
     pub line: usize,
     /// The expected syntax.
     pub expected: &'static str,
 }
-
-impl fmt::Display for ConfigTextError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} of the configuration: expected {}", self.line, self.expected)
-    }
-}
-
-impl core::error::Error for ConfigTextError {}
 
 /// One version of the membership.
 #[derive(Clone, PartialEq, Eq, Debug)]

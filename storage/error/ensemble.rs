@@ -1,28 +1,31 @@
 //! Errors of the operations that only ensemble members use: reading the log back, truncating it, switching generations
 //! and saving epochs.
 
-use std::error::Error;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{PrepareError, SyncError, write_io};
+use super::{PrepareError, SyncError, io_advice};
 use crate::disk::UNREADABLE;
 
 /// Why the log cannot be read from the requested position.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
     /// The requested records have been purged. The reader needs a snapshot.
+    #[error("the log only contains records after {oldest:#x}")]
     Purged {
         /// Everything above this seq can still be read.
         oldest: u64,
     },
     /// The log was truncated after this cursor was created. The reader must start again with a new cursor.
+    #[error("the log was truncated while it was being read")]
     Truncated,
     /// The log is closed, because a sync failed and it is unknown what is durable.
+    #[error("the log is closed because an earlier sync failed")]
     Closed,
     /// Durable bytes are damaged.
+    #[error("the log is damaged: {path} at byte {offset}: {reason}")]
     Damaged {
         /// The damaged file.
         path: PathBuf,
@@ -32,6 +35,7 @@ pub enum ReadError {
         reason: &'static str,
     },
     /// A system call failed.
+    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
         doing: &'static str,
@@ -42,83 +46,26 @@ pub enum ReadError {
     },
 }
 
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadError::Purged { oldest } => write!(f, "the log only contains records after {oldest:#x}"),
-            ReadError::Truncated => f.write_str("the log was truncated while it was being read"),
-            ReadError::Closed => f.write_str("the log is closed because an earlier sync failed"),
-            ReadError::Damaged { path, offset, reason } => {
-                write!(f, "the log is damaged: {} at byte {offset}: {reason}", path.display())
-            }
-            ReadError::Io { doing, path, source } => write_io(f, doing, path, source),
-        }
-    }
-}
-
-impl Error for ReadError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            ReadError::Io { source, .. } => Some(source),
-            _ => None,
-        }
-    }
-}
-
 /// Why the log was not truncated.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TruncateError {
     /// The truncation point cannot be found, because the log starts after it or is damaged there. Nothing was changed.
     /// The caller must get the whole state from elsewhere.
-    Unreachable(ReadError),
+    #[error("cannot truncate the log at that position; nothing was changed")]
+    Unreachable(#[from] ReadError),
     /// The segment in which the log would continue could not be prepared. Nothing was changed, and the caller can retry
     /// later.
-    Prepare(PrepareError),
+    #[error("cannot truncate the log now; nothing was changed")]
+    Prepare(#[from] PrepareError),
     /// A write failed, and the log is permanently closed. When reopened, it is either the old log or the truncated one.
-    Sync(SyncError),
-}
-
-impl fmt::Display for TruncateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            TruncateError::Unreachable(_) => "cannot truncate the log at that position; nothing was changed",
-            TruncateError::Prepare(_) => "cannot truncate the log now; nothing was changed",
-            TruncateError::Sync(_) => "it is unknown whether the log was truncated",
-        })
-    }
-}
-
-impl Error for TruncateError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            TruncateError::Unreachable(cause) => Some(cause),
-            TruncateError::Prepare(cause) => Some(cause),
-            TruncateError::Sync(cause) => Some(cause),
-        }
-    }
-}
-
-impl From<ReadError> for TruncateError {
-    fn from(error: ReadError) -> TruncateError {
-        TruncateError::Unreachable(error)
-    }
-}
-
-impl From<PrepareError> for TruncateError {
-    fn from(error: PrepareError) -> TruncateError {
-        TruncateError::Prepare(error)
-    }
-}
-
-impl From<SyncError> for TruncateError {
-    fn from(error: SyncError) -> TruncateError {
-        TruncateError::Sync(error)
-    }
+    #[error("it is unknown whether the log was truncated")]
+    Sync(#[from] SyncError),
 }
 
 /// Why a generation could not be created or removed. The operation can be retried.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
 pub struct GenerationError {
     /// The operation that failed, as a verb.
     pub doing: &'static str,
@@ -134,20 +81,8 @@ impl GenerationError {
     }
 }
 
-impl fmt::Display for GenerationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_io(f, self.doing, &self.path, &self.source)
-    }
-}
-
-impl Error for GenerationError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.source)
-    }
-}
-
 /// Why a register could not be opened or saved.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
     /// The file exists, but neither slot is valid, or one is unreadable. The member's promised epochs are unknown, so
@@ -204,17 +139,10 @@ impl fmt::Display for RegisterError {
                     path.display()
                 )
             }
-            RegisterError::Io { doing, path, source } => write_io(f, doing, path, source),
+            RegisterError::Io { doing, path, source } => {
+                write!(f, "cannot {doing} {}: {source}{}", path.display(), io_advice(source))
+            }
             RegisterError::Closed => f.write_str("the register is closed because an earlier save failed"),
-        }
-    }
-}
-
-impl Error for RegisterError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            RegisterError::Io { source, .. } => Some(source),
-            _ => None,
         }
     }
 }

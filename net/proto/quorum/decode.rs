@@ -6,7 +6,6 @@
 //! Invariant: lengths are untrusted. Each is checked against its limit immediately, and no memory is reserved for it.
 //! The result does not depend on how the input is split.
 
-use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -40,10 +39,11 @@ impl Limits {
 }
 
 /// The bytes are not a valid packet. The rest of the stream cannot be parsed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FramingError {
     /// A length or count is out of range.
+    #[error("invalid {of} length {raw} in a packet of type {kind}: the maximum is {max}")]
     Length {
         /// The part of the packet that the length belongs to.
         of: &'static str,
@@ -55,24 +55,12 @@ pub enum FramingError {
         max: usize,
     },
     /// An identity without a scheme or without an id.
+    #[error("a packet of type {kind} has a null identity")]
     NullIdentity {
         /// The packet's type field.
         kind: i32,
     },
 }
-
-impl fmt::Display for FramingError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FramingError::Length { of, kind, raw, max } => {
-                write!(f, "invalid {of} length {raw} in a packet of type {kind}: the maximum is {max}")
-            }
-            FramingError::NullIdentity { kind } => write!(f, "a packet of type {kind} has a null identity"),
-        }
-    }
-}
-
-impl std::error::Error for FramingError {}
 
 /// The part of the packet to parse next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

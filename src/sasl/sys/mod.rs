@@ -9,7 +9,7 @@ use std::ffi::{CStr, CString, OsStr, c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::OnceLock;
-use std::{fmt, ptr, slice};
+use std::{ptr, slice};
 
 /// An opaque pointer from the library, or null.
 type Handle = *mut c_void;
@@ -109,16 +109,9 @@ fn library() -> Result<&'static Functions, GssError> {
 }
 
 /// A Kerberos error, usually with the library's own message.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct GssError(pub String);
-
-impl fmt::Display for GssError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for GssError {}
 
 impl Functions {
     /// Copies the contents of a buffer that the library allocated, and releases the buffer.

@@ -19,10 +19,10 @@ mod tests;
 mod truncate;
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use output::cause::with_cause;
 use storage::{Disk, Log, Register, RegisterError, SyncError, remove_generation};
@@ -66,41 +66,18 @@ pub struct MemberStore<D: Disk> {
 }
 
 /// A failure of the [`MemberStore`] after which the server cannot continue.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberStoreError {
     /// A sync failed, so it is unknown how much of the log is durable.
-    Sync(SyncError),
+    #[error(transparent)]
+    Sync(#[from] SyncError),
     /// Saving the register failed, so it is unknown which epochs are durable.
+    #[error(transparent)]
     Register(RegisterError),
     /// The state on disk could not be loaded again.
-    Reload(RunError),
-}
-
-impl fmt::Display for MemberStoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MemberStoreError::Sync(error) => error.fmt(f),
-            MemberStoreError::Register(error) => error.fmt(f),
-            MemberStoreError::Reload(error) => write!(f, "cannot reload the state from disk: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for MemberStoreError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            MemberStoreError::Sync(error) => error.source(),
-            MemberStoreError::Register(error) => error.source(),
-            MemberStoreError::Reload(error) => Some(error),
-        }
-    }
-}
-
-impl From<SyncError> for MemberStoreError {
-    fn from(error: SyncError) -> MemberStoreError {
-        MemberStoreError::Sync(error)
-    }
+    #[error("cannot reload the state from disk: {0}")]
+    Reload(#[source] RunError),
 }
 
 impl<D: Disk> MemberStore<D>

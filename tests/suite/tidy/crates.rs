@@ -10,7 +10,7 @@ use super::{code, none, root, rust, without_tests};
 /// Crates without access to clocks, files, sockets or threads.
 pub(super) const PURE: [&str; 3] = ["src/ids", "src/tree", "src/zab"];
 /// The libraries that pure crates may use. None of them needs std.
-const PURE_LIBRARIES: [&str; 3] = ["bytes", "hashbrown", "crc32fast"];
+const PURE_LIBRARIES: [&str; 4] = ["bytes", "hashbrown", "crc32fast", "thiserror"];
 /// Each crate of the product: its name, its folder, and the crates that it may depend on directly. It may also use `ids`,
 /// `random`, and whatever its dependencies use.
 const PRODUCT: [(&str, &str, &[&str]); 22] = [

@@ -7,8 +7,6 @@
 //!
 //! Invariant: while a state is staged, the current state is not changed and its log is not written.
 
-use std::error::Error;
-use std::fmt;
 use std::rc::Rc;
 
 use ids::Zxid;
@@ -28,47 +26,17 @@ pub(super) enum Staged<D: Disk> {
 }
 
 /// Why a state could not be staged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum StageError {
-    Generation(GenerationError),
+    #[error(transparent)]
+    Generation(#[from] GenerationError),
     /// Files of the previous generation are still there.
+    #[error("cannot remove an older generation")]
     Stale,
-    Snapshot(SnapshotError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
     Open(OpenError),
-}
-
-impl fmt::Display for StageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StageError::Generation(error) => error.fmt(f),
-            StageError::Stale => f.write_str("cannot remove an older generation"),
-            StageError::Snapshot(error) => error.fmt(f),
-            StageError::Open(error) => error.fmt(f),
-        }
-    }
-}
-
-impl Error for StageError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            StageError::Generation(error) => error.source(),
-            StageError::Stale => None,
-            StageError::Snapshot(error) => error.source(),
-            StageError::Open(error) => error.source(),
-        }
-    }
-}
-
-impl From<GenerationError> for StageError {
-    fn from(error: GenerationError) -> StageError {
-        StageError::Generation(error)
-    }
-}
-
-impl From<SnapshotError> for StageError {
-    fn from(error: SnapshotError) -> StageError {
-        StageError::Snapshot(error)
-    }
 }
 
 impl<D: Disk> MemberStore<D>

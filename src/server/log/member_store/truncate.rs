@@ -8,9 +8,8 @@
 //! Invariant: nothing is changed until it is certain what will remain. Later snapshots are removed before the log is
 //! truncated, because they contain the removed transactions and would bring them back (ZOOKEEPER-1549).
 
-use std::error::Error;
+use std::io;
 use std::path::PathBuf;
-use std::{fmt, io};
 
 use ids::Zxid;
 use output::cause::with_cause;
@@ -31,68 +30,34 @@ pub struct Truncation {
 }
 
 /// Why the log was not truncated. The state is unchanged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum CannotTruncate {
     /// Another state is staged, and its log is the active one.
+    #[error("another state is staged")]
     Staged,
     /// The log has no record with that zxid, or does not reach back that far.
+    #[error("the log has no such record; the previous one is {floor:#x}")]
     NoSuchRecord {
         /// The highest seq at or below the requested one.
         floor: u64,
     },
     /// No usable snapshot would remain, and the log does not reach back to the beginning.
+    #[error("there is no earlier snapshot from which the log continues")]
     NoBaseSnapshot,
     /// The remaining state would end at a different zxid.
+    #[error("the remaining state would end at {at}")]
     WrongEnd {
         /// The zxid at which it would end.
         at: Zxid,
     },
-    Read(ReadError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
     CatchUp(CatchUpError),
-    Io {
-        doing: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
+    #[error("cannot {doing} {path}: {source}")]
+    Io { doing: &'static str, path: PathBuf, source: io::Error },
+    #[error(transparent)]
     Log(TruncateError),
-}
-
-impl fmt::Display for CannotTruncate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CannotTruncate::Staged => f.write_str("another state is staged"),
-            CannotTruncate::NoSuchRecord { floor } => {
-                write!(f, "the log has no such record; the previous one is {floor:#x}")
-            }
-            CannotTruncate::NoBaseSnapshot => f.write_str("there is no earlier snapshot from which the log continues"),
-            CannotTruncate::WrongEnd { at } => write!(f, "the remaining state would end at {at}"),
-            CannotTruncate::Read(error) => error.fmt(f),
-            CannotTruncate::CatchUp(error) => error.fmt(f),
-            CannotTruncate::Io { doing, path, source } => write!(f, "cannot {doing} {}: {source}", path.display()),
-            CannotTruncate::Log(error) => error.fmt(f),
-        }
-    }
-}
-
-impl Error for CannotTruncate {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            CannotTruncate::Read(error) => error.source(),
-            CannotTruncate::CatchUp(error) => error.source(),
-            CannotTruncate::Io { source, .. } => Some(source),
-            CannotTruncate::Log(error) => error.source(),
-            CannotTruncate::Staged
-            | CannotTruncate::NoSuchRecord { .. }
-            | CannotTruncate::NoBaseSnapshot
-            | CannotTruncate::WrongEnd { .. } => None,
-        }
-    }
-}
-
-impl From<ReadError> for CannotTruncate {
-    fn from(error: ReadError) -> CannotTruncate {
-        CannotTruncate::Read(error)
-    }
 }
 
 impl<D: Disk> MemberStore<D>

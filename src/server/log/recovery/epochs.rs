@@ -9,7 +9,7 @@
 //! Numbers are little-endian. Format 1 ends before the origin. It is written as long as there is no origin, so that
 //! versions that only know format 1 can still read it.
 
-use std::{fmt, io};
+use std::io;
 
 use ids::{Epoch, Zxid};
 use storage::{Disk, Register, RegisterError};
@@ -35,38 +35,22 @@ pub struct EpochRecord {
 }
 
 /// Why the register's value cannot be decoded.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// The format number is unknown to this version.
+    #[error(
+        "the epochs file has format {0}, but this version supports only {FORMAT_PLAIN} and {FORMAT}: use a newer \
+         version"
+    )]
     Format(u8),
     /// The length does not match the format.
+    #[error("the record in the epochs file is {0} bytes long, expected {PLAIN_LEN} or {RECORD_LEN}")]
     Length(usize),
     /// The origin code is invalid.
+    #[error("the epochs file has an invalid origin code {0}")]
     Origin(u8),
 }
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RecordError::Format(format) => {
-                write!(
-                    f,
-                    "the epochs file has format {format}, but this version supports only {FORMAT_PLAIN} and \
-                         {FORMAT}: use a newer version"
-                )
-            }
-            RecordError::Length(len) => {
-                write!(f, "the record in the epochs file is {len} bytes long, expected {PLAIN_LEN} or {RECORD_LEN}")
-            }
-            RecordError::Origin(origin) => {
-                write!(f, "the epochs file has an invalid origin code {origin}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RecordError {}
 
 impl EpochRecord {
     /// Returns the record for a server that has never been a member, and so has no register.
@@ -135,31 +119,15 @@ fn decode_origin(bytes: &[u8]) -> Result<DataOrigin, RecordError> {
 }
 
 /// Why the epochs cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadEpochsError {
     /// The register cannot be opened.
+    #[error(transparent)]
     Register(RegisterError),
     /// Its value cannot be decoded.
+    #[error(transparent)]
     Record(RecordError),
-}
-
-impl fmt::Display for ReadEpochsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadEpochsError::Register(error) => error.fmt(f),
-            ReadEpochsError::Record(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ReadEpochsError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            ReadEpochsError::Register(error) => error.source(),
-            ReadEpochsError::Record(_) => None,
-        }
-    }
 }
 
 /// Opens the register and decodes its value. Returns `None`, without creating the file, if this server has never been a

@@ -3,9 +3,6 @@
 //!
 //! `replay` reads a log that is being opened at startup, and `catch_up` reads one that is already open.
 
-use std::error::Error;
-use std::fmt;
-
 use ids::Zxid;
 use proto::error::DecodeError;
 use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
@@ -92,37 +89,15 @@ pub fn replay<M: DiskMap + Send>(
 }
 
 /// Why an open log cannot be replayed into a tree.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CatchUpError {
     /// The log cannot be read.
-    Read(ReadError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
     /// An entry is not a valid transaction.
-    Decode(DecodeError),
-}
-
-impl fmt::Display for CatchUpError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CatchUpError::Read(error) => error.fmt(f),
-            CatchUpError::Decode(error) => write!(f, "a log entry is not a valid transaction: {error}"),
-        }
-    }
-}
-
-impl Error for CatchUpError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            CatchUpError::Read(error) => error.source(),
-            CatchUpError::Decode(error) => Some(error),
-        }
-    }
-}
-
-impl From<ReadError> for CatchUpError {
-    fn from(error: ReadError) -> CatchUpError {
-        CatchUpError::Read(error)
-    }
+    #[error("a log entry is not a valid transaction: {0}")]
+    Decode(#[source] DecodeError),
 }
 
 /// Applies the durable transactions after the tree's last zxid, up to `upto`, to `tree`. Calls `rest` between batches
