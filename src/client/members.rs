@@ -410,7 +410,11 @@ mod tests {
         let leaving =
             |leaving, mntr| outlook(MembershipChange { leaving: Some(leaving), ..MembershipChange::default() }, mntr);
         let few = leaving("1,2", TWO_UP);
-        assert!(few.to_string().contains("1 would vote, and 2 must") && is_refused(&few), "{few}");
+        assert!(
+            few.to_string().contains("too few voters: the new configuration has 1, but needs at least 2")
+                && is_refused(&few),
+            "{few}"
+        );
         let down = leaving("1", "zk_member_1_state\tup\nzk_member_2_state\tdown\n");
         assert!(is_refused(&down), "{down}");
         let leader = leaving("3", TWO_UP);
@@ -434,7 +438,8 @@ mod tests {
         );
         let few = MembershipChange { leaving: Some("1,2"), ..MembershipChange::default() };
         assert!(
-            with(objections, few).ends_with("change: 1 would vote, and 2 must."),
+            with(objections, few)
+                .ends_with("change: too few voters: the new configuration has 1, but needs at least 2."),
             "the leader checks the member list first"
         );
     }

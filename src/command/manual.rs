@@ -132,7 +132,7 @@ mod tests {
             ("Exits with 0.\n\n", "\n  ringkeeper")
         );
         assert_eq!(split_notes_and_examples("Exits with 0."), ("Exits with 0.", ""));
-        let text = examples_section("\n  ringkeeper status\n      says who leads").to_roff();
-        assert!(text.contains(".SH EXAMPLES\n\\fBringkeeper status\\fR\n.RS 4\nsays who leads\n.RE\n"), "{text}");
+        let text = examples_section("\n  ringkeeper status\n      shows the leader").to_roff();
+        assert!(text.contains(".SH EXAMPLES\n\\fBringkeeper status\\fR\n.RS 4\nshows the leader\n.RE\n"), "{text}");
     }
 }

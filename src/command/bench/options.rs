@@ -269,7 +269,10 @@ mod tests {
     fn invalid_options_are_reported_with_their_location() {
         let complaint = |text: &str| toml::from_str::<Options>(text).unwrap_err().to_string();
         assert!(complaint("\nsesions = 1").contains("line 2"));
-        assert!(complaint("mix = 'put'").contains("expected shares of get, set"));
+        assert!(
+            complaint("mix = 'put'")
+                .contains("expected weighted operations, as in get=3,set=1; the operations are get, set")
+        );
         assert!(complaint("sessions = 0").contains("sessions"));
         for wrong in [
             "rate = 1\noutstanding = 1",
