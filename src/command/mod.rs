@@ -157,6 +157,11 @@ impl LogArguments {
     }
 }
 
+/// Returns the definition of the command line, from which the command reference is generated.
+pub fn definition() -> clap::Command {
+    CommandLine::command()
+}
+
 /// Parses the command line, runs the subcommand, and returns the exit code.
 pub fn run() -> ExitCode {
     ::server::process::memory::set_release(crate::sys::release_memory);

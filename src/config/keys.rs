@@ -1,15 +1,16 @@
 //! The table of all settings of ZooKeeper 3.9 and Ringkeeper. Each entry has a name, where it may be set, a type and
-//! range, a default, and whether it has an effect.
+//! range, a default, a description, and whether it has an effect.
 //!
 //! Invariant: names are unique, and every default is within its range. The entries are in `keys/`, one file per topic.
 //!
-//! What a setting does is documented on its field in [`Config`](super::Config).
+//! docs/reference/settings.md is generated from this table. The fields of [`Config`](super::Config) have more detail.
 
 mod access;
 mod admin;
 mod basic;
 mod client;
 mod ensemble;
+pub mod listing;
 pub(super) mod own;
 mod storage;
 mod tls;
@@ -27,12 +28,14 @@ pub(super) struct Key {
     pub default: Option<&'static str>,
     /// Whether the setting has an effect in Ringkeeper.
     pub state: KeySupport,
+    /// What the setting does, in one sentence of Markdown. If it has no effect, what it does in ZooKeeper.
+    pub description: &'static str,
 }
 
 /// Where a setting may be given. zoo.cfg overrides `-D`, because ZooKeeper copies unknown keys from the file over the
 /// system properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub enum Scope {
     /// In zoo.cfg, where ZooKeeper knows the key by name. Ringkeeper also accepts `-Dname`.
     File,
     /// In zoo.cfg, or as `-Dzookeeper.name`.
@@ -96,7 +99,7 @@ pub(super) enum ValueKind {
 
 /// Whether a setting has an effect in Ringkeeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum KeySupport {
+pub enum KeySupport {
     /// It always has an effect.
     Effective,
     /// It has an effect only in an ensemble. A standalone server ignores it without a warning, because ZooKeeper's
@@ -116,11 +119,11 @@ const SYNC: &str = "the synchronization of followers and observers cannot be tun
 const I32_MAX: i64 = i32::MAX as i64;
 
 const fn key(name: &'static str, scope: Scope, kind: ValueKind, default: &'static str) -> Key {
-    Key { name, scope, kind, default: Some(default), state: KeySupport::Effective }
+    Key { name, scope, kind, default: Some(default), state: KeySupport::Effective, description: "" }
 }
 
 const fn unset(name: &'static str, scope: Scope, kind: ValueKind) -> Key {
-    Key { name, scope, kind, default: None, state: KeySupport::Effective }
+    Key { name, scope, kind, default: None, state: KeySupport::Effective, description: "" }
 }
 
 const fn int(min: i64, max: i64, unit: &'static str) -> ValueKind {
@@ -142,6 +145,10 @@ const fn from_minus_one(unit: &'static str) -> ValueKind {
 }
 
 impl Key {
+    const fn about(self, description: &'static str) -> Key {
+        Key { description, ..self }
+    }
+
     const fn among_members(self) -> Key {
         Key { state: KeySupport::Members, ..self }
     }
@@ -172,11 +179,21 @@ impl Key {
     }
 }
 
+/// The title and the settings of each topic.
+const TOPICS: [(&str, &[Key]); 8] = [
+    ("Basic settings", basic::KEYS),
+    ("Serving clients", client::KEYS),
+    ("Transaction log and snapshots", storage::KEYS),
+    ("Authentication and ACLs", access::KEYS),
+    ("Ringkeeper-specific settings", own::KEYS),
+    ("Ensembles", ensemble::KEYS),
+    ("TLS", tls::KEYS),
+    ("Admin port, metrics and logging", admin::KEYS),
+];
+
 /// Returns all settings, in the order in which `check-config` prints them.
 pub(super) fn all() -> impl Iterator<Item = &'static Key> + Clone {
-    let tables: [&'static [Key]; 8] =
-        [basic::KEYS, client::KEYS, storage::KEYS, access::KEYS, own::KEYS, ensemble::KEYS, tls::KEYS, admin::KEYS];
-    tables.into_iter().flatten()
+    TOPICS.into_iter().flat_map(|(_, keys)| keys)
 }
 
 /// Returns the entry for `name`. An exact match takes precedence over a family.
@@ -269,6 +286,13 @@ mod tests {
         let mut seen = HashSet::new();
         for key in all() {
             assert!(seen.insert(key.name), "{} is defined twice", key.name);
+        }
+    }
+
+    #[test]
+    fn every_key_has_a_description() {
+        for key in all() {
+            assert!(key.description.ends_with('.'), "describe {} in one sentence, with about()", key.name);
         }
     }
 

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 mod admin;
+mod aliases;
 mod audit;
 mod auth;
 mod build;
@@ -38,6 +39,7 @@ pub use audit::Audit;
 pub use auth::{
     Auth, DigestAlgorithm, MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Sasl, Secret, TicketVerifier,
 };
+pub use keys::listing;
 pub use limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, without_secrets};
 pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};

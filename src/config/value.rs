@@ -122,7 +122,7 @@ fn word(text: &str, words: &[&str], any_case: bool) -> Option<Value> {
 }
 
 /// Describes the allowed values, for error messages.
-fn allowed(kind: ValueKind) -> String {
+pub(super) fn allowed(kind: ValueKind) -> String {
     let in_unit = |unit: &str| if unit.is_empty() { String::new() } else { format!(" ({unit})") };
     match kind {
         ValueKind::Int { min, max, unit } if min == max => format!("{min}{}", in_unit(unit)),

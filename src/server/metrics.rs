@@ -8,6 +8,7 @@
 //! names      the list of metrics
 //! stats      histograms and their summary statistics
 //! families   all metrics by name, for the exporters
+//! catalog    descriptions of all metrics, for the reference
 //! interval   differences between two readings
 //! window     percentiles of the last minutes
 //! ```
@@ -15,6 +16,7 @@
 //! Each core has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are read.
 //! Gauges are not stored here: they are read from the server's state when `mntr` runs.
 
+pub mod catalog;
 pub mod families;
 pub mod interval;
 mod names;

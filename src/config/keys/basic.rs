@@ -8,30 +8,46 @@ const NO_JVM: &str = "Ringkeeper does not run on a JVM, so there are no JVM paus
 /// Twenty ticks, the default maxSessionTimeout, must fit in 31 bits.
 const TICK_TIME_MAX_MS: i64 = I32_MAX / 20;
 
+const PER_ADDRESS: ValueKind =
+    ValueKind::Raised { floor: 0, max: I32_MAX, unit: "connections per client address; 0 means no limit" };
+
 pub(super) const KEYS: &[Key] = &[
-    unset("dataDir", File, ValueKind::Path),
-    unset("dataLogDir", File, ValueKind::Path),
-    unset("clientPort", File, int(0, 65_535, "0 means not set")),
-    unset("clientPortAddress", File, ValueKind::Text),
-    key("clientPortListenBacklog", File, from_minus_one("connections; -1 uses the system's limit"), "-1"),
-    key("tickTime", File, int(1, TICK_TIME_MAX_MS, "ms"), "3000"),
-    key("minSessionTimeout", File, from_minus_one("ms; -1 means 2 x tickTime"), "-1"),
-    key("maxSessionTimeout", File, from_minus_one("ms; -1 means 20 x tickTime"), "-1"),
-    key(
-        "maxClientCnxns",
-        File,
-        ValueKind::Raised { floor: 0, max: I32_MAX, unit: "connections per client address; 0 means no limit" },
-        "60",
-    ),
-    key("autopurge.snapRetainCount", File, ValueKind::Raised { floor: 3, max: I32_MAX, unit: "snapshots" }, "3"),
-    // If this is not set, the server purges after every snapshot.
-    unset("autopurge.purgeInterval", File, natural("hours; 0 disables purging")),
-    key("standaloneEnabled", File, ValueKind::Bool, "true"),
-    key("reconfigEnabled", File, ValueKind::Bool, "false"),
-    unset("dynamicConfigFile", File, ValueKind::Path),
-    unset("server.*", File, ValueKind::Text),
-    key("jvm.pause.monitor", File, ValueKind::Bool, "false").never(NO_JVM),
-    key("jvm.pause.warn-threshold.ms", File, natural("ms"), "10000").never(NO_JVM),
-    key("jvm.pause.info-threshold.ms", File, natural("ms"), "1000").never(NO_JVM),
-    key("jvm.pause.sleep.time.ms", File, natural("ms"), "500").never(NO_JVM),
+    unset("dataDir", File, ValueKind::Path)
+        .about("The directory for snapshots and `myid`; without a zoo.cfg it is `./ringkeeper-data`."),
+    unset("dataLogDir", File, ValueKind::Path)
+        .about("The directory for the transaction log, which is `dataDir` if this is not set."),
+    unset("clientPort", File, int(0, 65_535, "0 means not set"))
+        .about("The plaintext port for clients; without a zoo.cfg it is 2181."),
+    unset("clientPortAddress", File, ValueKind::Text)
+        .about("The address on which `clientPort` listens, or all interfaces if this is not set."),
+    key("clientPortListenBacklog", File, from_minus_one("connections; -1 uses the system's limit"), "-1")
+        .about("The length of the client port's accept queue."),
+    key("tickTime", File, int(1, TICK_TIME_MAX_MS, "ms"), "3000")
+        .about("The time unit for session expiry and the limits given in ticks; without a zoo.cfg it is 2000."),
+    key("minSessionTimeout", File, from_minus_one("ms; -1 means 2 x tickTime"), "-1")
+        .about("The shortest session timeout that a client is granted."),
+    key("maxSessionTimeout", File, from_minus_one("ms; -1 means 20 x tickTime"), "-1")
+        .about("The longest session timeout that a client is granted."),
+    key("maxClientCnxns", File, PER_ADDRESS, "60").about("The maximum number of connections from one client address."),
+    key("autopurge.snapRetainCount", File, ValueKind::Raised { floor: 3, max: I32_MAX, unit: "snapshots" }, "3")
+        .about("How many of the newest snapshots are kept, along with the log since the oldest of them."),
+    unset("autopurge.purgeInterval", File, natural("hours; 0 disables purging"))
+        .about("The minimum interval between purges of old files; if not set, a purge follows every snapshot."),
+    key("standaloneEnabled", File, ValueKind::Bool, "true")
+        .about("Runs a standalone server if the server list has only one voter."),
+    key("reconfigEnabled", File, ValueKind::Bool, "false")
+        .about("Allows reconfig requests, which change the members of a running ensemble."),
+    unset("dynamicConfigFile", File, ValueKind::Path).about("A separate file that holds the server list."),
+    unset("server.*", File, ValueKind::Text)
+        .about("One member, as `server.ID=host:quorumPort:electionPort[:role][;[clientHost:]clientPort]`."),
+    key("jvm.pause.monitor", File, ValueKind::Bool, "false").never(NO_JVM).about("Monitors the JVM for pauses."),
+    key("jvm.pause.warn-threshold.ms", File, natural("ms"), "10000")
+        .never(NO_JVM)
+        .about("The length of a JVM pause that is logged as a warning."),
+    key("jvm.pause.info-threshold.ms", File, natural("ms"), "1000")
+        .never(NO_JVM)
+        .about("The length of a JVM pause that is logged as information."),
+    key("jvm.pause.sleep.time.ms", File, natural("ms"), "500")
+        .never(NO_JVM)
+        .about("The interval between checks for JVM pauses."),
 ];

@@ -21,56 +21,130 @@ const NO_TRACKER: &str = "Ringkeeper does not record messages between members fo
 const NO_THREADS: &str = "connections between members do not use a thread pool";
 
 pub(super) const KEYS: &[Key] = &[
-    key("initLimit", File, natural("ticks"), "0"),
-    key("syncLimit", File, natural("ticks"), "0"),
-    key("connectToLearnerMasterLimit", File, natural("ticks; 0 means initLimit"), "0"),
-    key("electionAlg", File, int(3, 3, "fast leader election, the only supported algorithm"), "3"),
-    key("peerType", File, ValueKind::Word(&["participant", "observer"], true), "participant"),
-    unset("group.*", File, ValueKind::Text),
-    unset("weight.*", File, ValueKind::Text),
-    unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less means not set")).not_yet(OBSERVER_MASTER),
-    key("quorumListenOnAllIPs", File, ValueKind::Bool, "false"),
-    key("localSessionsEnabled", File, ValueKind::Bool, "false"),
-    key("localSessionsUpgradingEnabled", File, ValueKind::Bool, "false"),
-    key("quorum.auth.enableSasl", File, ValueKind::Bool, "false").among_members(),
-    key("quorum.auth.serverRequireSasl", File, ValueKind::Bool, "false").among_members(),
-    key("quorum.auth.learnerRequireSasl", File, ValueKind::Bool, "false").among_members(),
-    key("quorum.auth.learner.saslLoginContext", File, ValueKind::Text, "QuorumLearner").among_members(),
-    key("quorum.auth.server.saslLoginContext", File, ValueKind::Text, "QuorumServer").among_members(),
-    key("quorum.auth.kerberos.servicePrincipal", File, ValueKind::Text, "zkquorum/localhost"),
-    key("quorum.cnxn.threads.size", File, natural("threads"), "20").never(NO_THREADS),
-    key("multiAddress.enabled", File, ValueKind::Bool, "false").not_yet(MULTI_ADDRESS),
-    key("multiAddress.reachabilityCheckTimeoutMs", File, natural("ms"), "1000").not_yet(MULTI_ADDRESS),
-    key("multiAddress.reachabilityCheckEnabled", File, ValueKind::Bool, "true").not_yet(MULTI_ADDRESS),
-    unset("oraclePath", File, ValueKind::Text),
-    key("leaderServes", Property, ValueKind::Word(&["yes", "no"], false), "yes"),
-    key("cnxTimeout", Property, positive("ms"), "5000"),
-    key("quorumCnxnTimeoutMs", Property, from_minus_one("ms"), "-1"),
-    key("electionPortBindRetry", Property, natural("retries; 0 retries forever"), "3"),
-    key("fastleader.minNotificationInterval", Property, positive("ms"), "200"),
-    key("fastleader.maxNotificationInterval", Property, positive("ms"), "60000"),
-    key("tcpKeepAlive", Property, ValueKind::Bool, "false"),
-    key("observer.reconnectDelayMs", Property, natural("ms"), "0"),
-    key("observer.election.DelayMs", Property, natural("ms"), "200"),
-    key("observerMaster.sizeLimit", Property, int(-1, I32_MAX, "bytes"), "33554432").not_yet(OBSERVER_MASTER),
-    key("leaderConnectDelayDuringRetryMs", Property, natural("ms"), "100"),
-    key("leader.maxConcurrentSnapSyncs", Property, positive("learners"), "10"),
-    key("leader.maxConcurrentDiffSyncs", Property, positive("learners"), "100"),
-    key("leader.maxTimeToWaitForEpoch", Property, from_minus_one("ms; -1 means initLimit"), "-1"),
-    key("testingonly.initialZxid", Property, int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"), "0"),
-    key("leader.ackLoggingFrequency", Property, natural("proposals"), "1000").never(NO_TRACKER),
-    key("leader.closeSocketAsync", PropertyOrBare, ValueKind::Bool, "false").never(NO_BLOCKING),
-    key("learner.closeSocketAsync", PropertyOrBare, ValueKind::Bool, "false").never(NO_BLOCKING),
-    key("learner.asyncSending", PropertyOrBare, ValueKind::Bool, "false").never(NO_BLOCKING),
-    key("leader.nodelay", Jvm, ValueKind::Bool, "true").never(ALWAYS_NODELAY),
-    key("follower.nodelay", Jvm, ValueKind::Bool, "true").never(ALWAYS_NODELAY),
+    key("initLimit", File, natural("ticks"), "0")
+        .about("How long a learner may take to join and synchronize with the leader; an ensemble must set it."),
+    key("syncLimit", File, natural("ticks"), "0")
+        .about("How long a member may be silent or lag before it is disconnected; an ensemble must set it."),
+    key("connectToLearnerMasterLimit", File, natural("ticks; 0 means initLimit"), "0")
+        .about("How long a learner tries to connect to its leader."),
+    key("electionAlg", File, int(3, 3, "fast leader election, the only supported algorithm"), "3")
+        .about("The algorithm for leader election."),
+    key("peerType", File, ValueKind::Word(&["participant", "observer"], true), "participant")
+        .about("The expected role of this member; the server list decides, and a mismatch logs a warning."),
+    unset("group.*", File, ValueKind::Text)
+        .about("One group of a hierarchical quorum, as `group.ID=` and colon-separated server ids."),
+    unset("weight.*", File, ValueKind::Text)
+        .about("A voter's weight within its group, as `weight.ID=WEIGHT`; a voter without one has weight 1."),
+    unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less means not set"))
+        .not_yet(OBSERVER_MASTER)
+        .about("The port on which a follower accepts observers."),
+    key("quorumListenOnAllIPs", File, ValueKind::Bool, "false")
+        .about("Listens for other members on all interfaces instead of only on the address in the server list."),
+    key("localSessionsEnabled", File, ValueKind::Bool, "false")
+        .about("Makes new sessions local to one server, so that they need no transaction but cannot move."),
+    key("localSessionsUpgradingEnabled", File, ValueKind::Bool, "false")
+        .about("Makes a local session global when it creates its first ephemeral znode."),
+    key("quorum.auth.enableSasl", File, ValueKind::Bool, "false")
+        .among_members()
+        .about("Enables SASL authentication between members."),
+    key("quorum.auth.serverRequireSasl", File, ValueKind::Bool, "false")
+        .among_members()
+        .about("Rejects members that do not authenticate with SASL."),
+    key("quorum.auth.learnerRequireSasl", File, ValueKind::Bool, "false")
+        .among_members()
+        .about("Makes this member authenticate with SASL when it connects to other members."),
+    key("quorum.auth.learner.saslLoginContext", File, ValueKind::Text, "QuorumLearner")
+        .among_members()
+        .about("The section of the login file that holds this member's credentials."),
+    key("quorum.auth.server.saslLoginContext", File, ValueKind::Text, "QuorumServer")
+        .among_members()
+        .about("The section of the login file that is used to verify other members."),
+    key("quorum.auth.kerberos.servicePrincipal", File, ValueKind::Text, "zkquorum/localhost")
+        .about("The Kerberos service principal of the other members."),
+    key("quorum.cnxn.threads.size", File, natural("threads"), "20")
+        .never(NO_THREADS)
+        .about("The maximum number of threads that set up connections between members."),
+    key("multiAddress.enabled", File, ValueKind::Bool, "false")
+        .not_yet(MULTI_ADDRESS)
+        .about("Allows several addresses for each member in the server list."),
+    key("multiAddress.reachabilityCheckTimeoutMs", File, natural("ms"), "1000")
+        .not_yet(MULTI_ADDRESS)
+        .about("The timeout for checking whether one of a member's addresses is reachable."),
+    key("multiAddress.reachabilityCheckEnabled", File, ValueKind::Bool, "true")
+        .not_yet(MULTI_ADDRESS)
+        .about("Checks which of a member's addresses are reachable before connecting."),
+    unset("oraclePath", File, ValueKind::Text)
+        .about("The file of an oracle quorum, which is not supported: an ensemble that sets it does not start."),
+    key("leaderServes", Property, ValueKind::Word(&["yes", "no"], false), "yes")
+        .about("Whether the leader accepts client connections."),
+    key("cnxTimeout", Property, positive("ms"), "5000")
+        .about("The timeout for connecting to another member's election port."),
+    key("quorumCnxnTimeoutMs", Property, from_minus_one("ms"), "-1")
+        .about("How long a peer on the election port has to identify itself; -1 means `syncLimit`."),
+    key("electionPortBindRetry", Property, natural("retries; 0 retries forever"), "3")
+        .about("How often a failed bind of the election port is retried."),
+    key("fastleader.minNotificationInterval", Property, positive("ms"), "200")
+        .about("The initial interval after which unanswered votes are sent again; it doubles each time."),
+    key("fastleader.maxNotificationInterval", Property, positive("ms"), "60000")
+        .about("The maximum interval after which unanswered votes are sent again."),
+    key("tcpKeepAlive", Property, ValueKind::Bool, "false").about("Enables TCP keepalive on election connections."),
+    key("observer.reconnectDelayMs", Property, natural("ms"), "0")
+        .about("The maximum delay before an observer connects to a known leader."),
+    key("observer.election.DelayMs", Property, natural("ms"), "200")
+        .about("The maximum delay before an observer that has lost its leader looks for a new one."),
+    key("observerMaster.sizeLimit", Property, int(-1, I32_MAX, "bytes"), "33554432")
+        .not_yet(OBSERVER_MASTER)
+        .about("How much recent history a follower keeps for its observers."),
+    key("leaderConnectDelayDuringRetryMs", Property, natural("ms"), "100")
+        .about("The maximum backoff between attempts to connect to the leader."),
+    key("leader.maxConcurrentSnapSyncs", Property, positive("learners"), "10")
+        .about("How many learners may receive a snapshot at once; only observers are made to retry."),
+    key("leader.maxConcurrentDiffSyncs", Property, positive("learners"), "100")
+        .about("How many learners may receive missing transactions at once; only observers are made to retry."),
+    key("leader.maxTimeToWaitForEpoch", Property, from_minus_one("ms; -1 means initLimit"), "-1")
+        .about("How long an elected leader waits for a quorum while a voter is looking for another leader."),
+    key("testingonly.initialZxid", Property, int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"), "0")
+        .about("Starts each epoch at a high zxid, to test the rollover of the counter."),
+    key("leader.ackLoggingFrequency", Property, natural("proposals"), "1000")
+        .never(NO_TRACKER)
+        .about("How often the leader logs the acknowledgements of a proposal."),
+    key("leader.closeSocketAsync", PropertyOrBare, ValueKind::Bool, "false")
+        .never(NO_BLOCKING)
+        .about("Makes the leader close its sockets to learners in the background."),
+    key("learner.closeSocketAsync", PropertyOrBare, ValueKind::Bool, "false")
+        .never(NO_BLOCKING)
+        .about("Makes a learner close its socket to the leader in the background."),
+    key("learner.asyncSending", PropertyOrBare, ValueKind::Bool, "false")
+        .never(NO_BLOCKING)
+        .about("Makes a learner send to the leader from a separate thread."),
+    key("leader.nodelay", Jvm, ValueKind::Bool, "true")
+        .never(ALWAYS_NODELAY)
+        .about("Sets TCP_NODELAY on the leader's connections to learners."),
+    key("follower.nodelay", Jvm, ValueKind::Bool, "true")
+        .never(ALWAYS_NODELAY)
+        .about("Sets TCP_NODELAY on a learner's connection to the leader."),
     key("forward_learner_requests_to_commit_processor_disabled", Property, ValueKind::Bool, "false")
-        .never(NO_PROCESSORS),
-    key("follower.skipLearnerRequestToNextProcessor", Property, ValueKind::Bool, "false").never(NO_PROCESSORS),
-    unset("commitProcessor.numWorkerThreads", Property, natural("threads")).never(NO_PROCESSORS),
-    key("commitProcessor.maxReadBatchSize", Property, from_minus_one("reads"), "-1").never(NO_PROCESSORS),
-    key("commitProcessor.maxCommitBatchSize", Property, natural("commits"), "1").never(NO_PROCESSORS),
-    key("commitProcessor.shutdownTimeout", Property, natural("ms"), "5000").never(NO_PROCESSORS),
-    key("messageTracker.Enabled", Property, ValueKind::Bool, "false").never(NO_TRACKER),
-    key("messageTracker.BufferSize", Property, natural("messages"), "10").never(NO_TRACKER),
+        .never(NO_PROCESSORS)
+        .about("Keeps requests that learners forward out of the leader's commit processor."),
+    key("follower.skipLearnerRequestToNextProcessor", Property, ValueKind::Bool, "false")
+        .never(NO_PROCESSORS)
+        .about("Keeps requests that observers forward out of a follower's commit processor."),
+    unset("commitProcessor.numWorkerThreads", Property, natural("threads"))
+        .never(NO_PROCESSORS)
+        .about("The number of the commit processor's worker threads."),
+    key("commitProcessor.maxReadBatchSize", Property, from_minus_one("reads"), "-1")
+        .never(NO_PROCESSORS)
+        .about("The maximum number of reads that the commit processor handles before it turns to commits."),
+    key("commitProcessor.maxCommitBatchSize", Property, natural("commits"), "1")
+        .never(NO_PROCESSORS)
+        .about("The maximum number of commits that the commit processor handles before it turns to reads."),
+    key("commitProcessor.shutdownTimeout", Property, natural("ms"), "5000")
+        .never(NO_PROCESSORS)
+        .about("How long a shutdown waits for the commit processor's worker threads."),
+    key("messageTracker.Enabled", Property, ValueKind::Bool, "false")
+        .never(NO_TRACKER)
+        .about("Records the latest messages between members, to log them after a disconnection."),
+    key("messageTracker.BufferSize", Property, natural("messages"), "10")
+        .never(NO_TRACKER)
+        .about("The number of messages between members that are recorded."),
 ];

@@ -6,24 +6,37 @@ use super::{Key, ValueKind, int, key, unset};
 /// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
 
+const STRATEGIES: &[&str] = &["auto", "buffered", "blocking", "direct", "direct-dsync", "mapped"];
+
 pub(super) const KEYS: &[Key] = &[
-    key("ringkeeper.layout", Own, ValueKind::Layout, "auto"),
-    key("ringkeeper.spin", Own, ValueKind::IntOrAuto { max: 1_000_000, unit: "µs" }, "auto"),
-    key(
-        "ringkeeper.log.strategy",
-        Own,
-        ValueKind::Word(&["auto", "buffered", "blocking", "direct", "direct-dsync", "mapped"], false),
-        "auto",
-    ),
-    unset("ringkeeper.log.segmentSizeKb", Own, int(1024, 4_194_304, "KiB")),
-    key("ringkeeper.backup.retainLogMb", Own, int(0, 16_777_216, "MiB"), "1024"),
-    key("ringkeeper.connectionMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto"),
-    key("ringkeeper.slowRequestMs", Own, int(0, 3_600_000, "ms"), "1000"),
-    key("ringkeeper.page.writable", Own, ValueKind::Bool, "false"),
-    unset("ringkeeper.loginFile", Own, ValueKind::Path),
-    unset("ringkeeper.audit.file", Own, ValueKind::Path),
-    key("ringkeeper.audit.format", Own, ValueKind::Word(&["text", "json"], false), "text"),
-    key("ringkeeper.audit.digestUsers", Own, ValueKind::Bool, "true"),
-    key("ringkeeper.heartbeatMs", Own, int(1, 60_000, "ms"), "30").among_members(),
-    key("ringkeeper.suspectAfterMs", Own, int(3, 600_000, "ms"), "500").among_members(),
+    key("ringkeeper.layout", Own, ValueKind::Layout, "auto")
+        .about("Which of the serve, replica, log and link roles share a thread, and on which CPUs they run."),
+    key("ringkeeper.spin", Own, ValueKind::IntOrAuto { max: 1_000_000, unit: "µs" }, "auto")
+        .about("How long an idle thread polls for work before it sleeps; with `auto` it depends on the layout."),
+    key("ringkeeper.log.strategy", Own, ValueKind::Word(STRATEGIES, false), "auto")
+        .about("How appends to the transaction log are written and synced to disk."),
+    unset("ringkeeper.log.segmentSizeKb", Own, int(1024, 4_194_304, "KiB"))
+        .about("The size of a log segment; if not set, 64 MiB, or 1/32 of a volume smaller than 2 GiB."),
+    key("ringkeeper.backup.retainLogMb", Own, int(0, 16_777_216, "MiB"), "1024")
+        .about("How much of the transaction log is kept for backups after no snapshot needs it."),
+    key("ringkeeper.connectionMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto")
+        .about("The memory limit for all client connections; `auto` is about an eighth of the available memory."),
+    key("ringkeeper.slowRequestMs", Own, int(0, 3_600_000, "ms"), "1000")
+        .about("Logs a request that takes longer than this, with the time of each stage; 0 disables it."),
+    key("ringkeeper.page.writable", Own, ValueKind::Bool, "false")
+        .about("Allows changing znodes from the web page, subject to their ACLs."),
+    unset("ringkeeper.loginFile", Own, ValueKind::Path)
+        .about("The path of the JAAS login file, as an alternative to `-Djava.security.auth.login.config`."),
+    unset("ringkeeper.audit.file", Own, ValueKind::Path)
+        .about("A separate file for the audit log, which otherwise goes to the server's log output."),
+    key("ringkeeper.audit.format", Own, ValueKind::Word(&["text", "json"], false), "text")
+        .about("The format of the audit log; `text` is ZooKeeper's format."),
+    key("ringkeeper.audit.digestUsers", Own, ValueKind::Bool, "true")
+        .about("Includes user names of the digest scheme, which any client can claim, in the audit log."),
+    key("ringkeeper.heartbeatMs", Own, int(1, 60_000, "ms"), "30")
+        .among_members()
+        .about("The interval at which a Ringkeeper leader sends heartbeats to Ringkeeper learners."),
+    key("ringkeeper.suspectAfterMs", Own, int(3, 600_000, "ms"), "500")
+        .among_members()
+        .about("How long a Ringkeeper member may be silent until it counts as failed; at least 3 heartbeats."),
 ];

@@ -15,36 +15,65 @@ const ADDRESSES: &str = "a client's certificate is matched against its IP addres
 macro_rules! both_sides {
     ($($prefix:literal, $switches:expr, client_host_verification $hosts:literal;)*) => {
         &[
-            unset("secureClientPort", File, int(0, 65_535, "0 means not set")),
-            unset("secureClientPortAddress", File, ValueKind::Text),
-            key("sslQuorum", File, ValueKind::Bool, "false").among_members(),
-            key("portUnification", File, ValueKind::Bool, "false").among_members(),
-            key("sslQuorumReloadCertFiles", File, ValueKind::Bool, "false").never(super::RELOADED),
-            key("ssl.authProvider", Property, ValueKind::Text, "x509").with(FOR_CLIENTS),
-            key("ssl.sslProvider", Property, ValueKind::Text, "JDK").never(ONE_TLS),
-            key("fips-mode", Property, ValueKind::Bool, "true"),
-            key("ssl.allowReverseDnsLookup", Property, ValueKind::Bool, "false").never(ADDRESSES),
-            key("ssl.quorum.allowReverseDnsLookup", Property, ValueKind::Bool, "true").with(FOR_MEMBERS),
+            unset("secureClientPort", File, int(0, 65_535, "0 means not set"))
+                .about("The TLS-only port for clients."),
+            unset("secureClientPortAddress", File, ValueKind::Text)
+                .about("The address on which `secureClientPort` listens, or all interfaces if this is not set."),
+            key("sslQuorum", File, ValueKind::Bool, "false").among_members()
+                .about("Uses TLS for connections between members."),
+            key("portUnification", File, ValueKind::Bool, "false").among_members()
+                .about("Accepts connections from other members both with and without TLS."),
+            key("sslQuorumReloadCertFiles", File, ValueKind::Bool, "false").never(super::RELOADED)
+                .about("Reloads the members' key store and trust store when they change."),
+            key("ssl.authProvider", Property, ValueKind::Text, "x509").with(FOR_CLIENTS)
+                .about("The scheme that authenticates client certificates; only `x509` is accepted."),
+            key("ssl.sslProvider", Property, ValueKind::Text, "JDK").never(ONE_TLS)
+                .about("The TLS implementation."),
+            key("fips-mode", Property, ValueKind::Bool, "true")
+                .about("An explicit `true` forbids DIGEST-MD5; `false` enables host name checks between members."),
+            key("ssl.allowReverseDnsLookup", Property, ValueKind::Bool, "false").never(ADDRESSES)
+                .about("Accepts a client's certificate for the name that reverse DNS returns for its address."),
+            key("ssl.quorum.allowReverseDnsLookup", Property, ValueKind::Bool, "true").with(FOR_MEMBERS)
+                .about("Accepts a member's certificate for the name that reverse DNS returns for its address."),
             $(
-                unset(concat!($prefix, "keyStore.location"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "keyStore.password"), Property, ValueKind::Secret).with($switches),
-                unset(concat!($prefix, "keyStore.passwordPath"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "keyStore.type"), Property, STORES).with($switches),
-                unset(concat!($prefix, "trustStore.location"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "trustStore.password"), Property, ValueKind::Secret).with($switches),
-                unset(concat!($prefix, "trustStore.passwordPath"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "trustStore.type"), Property, STORES).with($switches),
-                unset(concat!($prefix, "protocol"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "enabledProtocols"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "ciphersuites"), Property, ValueKind::Text).with($switches),
-                unset(concat!($prefix, "context.supplier.class"), Property, ValueKind::Text).with($switches),
-                key(concat!($prefix, "hostnameVerification"), Property, ValueKind::Bool, "true").with($switches),
-                key(concat!($prefix, "clientHostnameVerification"), Property, ValueKind::Bool, $hosts).with($switches),
-                key(concat!($prefix, "crl"), Property, ValueKind::Bool, "false").with($switches),
-                key(concat!($prefix, "ocsp"), Property, ValueKind::Bool, "false").with($switches),
+                unset(concat!($prefix, "keyStore.location"), Property, ValueKind::Text).with($switches)
+                    .about("The file with the server's private key and certificate chain."),
+                unset(concat!($prefix, "keyStore.password"), Property, ValueKind::Secret).with($switches)
+                    .about("The password of the key store."),
+                unset(concat!($prefix, "keyStore.passwordPath"), Property, ValueKind::Text).with($switches)
+                    .about("A file that contains the password of the key store."),
+                unset(concat!($prefix, "keyStore.type"), Property, STORES).with($switches)
+                    .about("The format of the key store, which is detected if this is not set."),
+                unset(concat!($prefix, "trustStore.location"), Property, ValueKind::Text).with($switches)
+                    .about("The file with the trusted certificates."),
+                unset(concat!($prefix, "trustStore.password"), Property, ValueKind::Secret).with($switches)
+                    .about("The password of the trust store."),
+                unset(concat!($prefix, "trustStore.passwordPath"), Property, ValueKind::Text).with($switches)
+                    .about("A file that contains the password of the trust store."),
+                unset(concat!($prefix, "trustStore.type"), Property, STORES).with($switches)
+                    .about("The format of the trust store, which is detected if this is not set."),
+                unset(concat!($prefix, "protocol"), Property, ValueKind::Text).with($switches)
+                    .about("The TLS version, which is used if `enabledProtocols` is not set."),
+                unset(concat!($prefix, "enabledProtocols"), Property, ValueKind::Text).with($switches)
+                    .about("The comma-separated TLS versions that are allowed, of TLSv1.2 and TLSv1.3."),
+                unset(concat!($prefix, "ciphersuites"), Property, ValueKind::Text).with($switches)
+                    .about("The comma-separated cipher suites that are allowed."),
+                unset(concat!($prefix, "context.supplier.class"), Property, ValueKind::Text).with($switches)
+                    .about("A Java class that sets up TLS, which is not supported: setting it is an error."),
+                key(concat!($prefix, "hostnameVerification"), Property, ValueKind::Bool, "true").with($switches)
+                    .about("Checks host names in certificates; between members, the default applies only with \
+                            `fips-mode=false`, and the check is otherwise off unless this is set."),
+                key(concat!($prefix, "clientHostnameVerification"), Property, ValueKind::Bool, $hosts).with($switches)
+                    .about("With `hostnameVerification`, a connecting peer's certificate must match its address."),
+                key(concat!($prefix, "crl"), Property, ValueKind::Bool, "false").with($switches)
+                    .about("Checks certificates against their issuer's revocation lists."),
+                key(concat!($prefix, "ocsp"), Property, ValueKind::Bool, "false").with($switches)
+                    .about("Checks certificates with their issuer's OCSP responder, then its revocation lists."),
                 key(concat!($prefix, "clientAuth"), Property, ValueKind::Word(&["none", "want", "need"], true), "need")
-                    .with($switches),
-                key(concat!($prefix, "handshakeDetectionTimeoutMillis"), Property, natural("ms"), "5000").never(ONE_TIME),
+                    .with($switches)
+                    .about("Whether a connecting peer's certificate is required, optional or not requested."),
+                key(concat!($prefix, "handshakeDetectionTimeoutMillis"), Property, natural("ms"), "5000").never(ONE_TIME)
+                    .about("How long a unified port waits to detect whether a connection uses TLS."),
             )*
         ]
     };

@@ -35,7 +35,7 @@ pub enum Value<'m> {
 
 /// ZooKeeper latencies that are aliases of a single latency here: the name, the source, and whether it has percentiles.
 /// Reported in ms.
-const LATENCY_ALIASES: [(&str, Latency, bool); 11] = [
+pub(super) const LATENCY_ALIASES: [(&str, Latency, bool); 11] = [
     ("commit_propagation_latency", Latency::Propagation, true),
     ("prep_process_time", Latency::StagePrepare, false),
     ("proposal_process_time", Latency::StagePrepare, false),

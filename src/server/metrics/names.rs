@@ -1,12 +1,15 @@
 //! The names of all counters, summaries and latencies. They are ZooKeeper's, plus a few that only Ringkeeper has.
+//!
+//! The doc comment of each variant is also its description in docs/reference/metrics.md.
 
 macro_rules! names {
-    ($(#[$doc:meta])* $kind:ident { $($(#[$vdoc:meta])* $variant:ident = $name:literal,)* }) => {
+    ($(#[$doc:meta])* $kind:ident { $($(#[doc = $vdoc:literal])+ $variant:ident = $name:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub enum $kind { $($(#[$vdoc])* $variant,)* }
+        pub enum $kind { $($(#[doc = $vdoc])+ $variant,)* }
         impl $kind {
             pub(super) const NAMES: &'static [&'static str] = &[$($name,)*];
+            pub(super) const DESCRIPTIONS: &'static [&'static str] = &[$(concat!($($vdoc),+),)*];
         }
     };
 }
@@ -20,7 +23,7 @@ names! {
         ResponseBytes = "response_bytes",
         /// Bytes of watch notifications.
         WatchBytes = "watch_bytes",
-        /// Handshakes.
+        /// Session handshakes.
         ConnectionRequest = "connection_request_count",
         /// Handshakes that asked for an existing session.
         ConnectionRevalidate = "connection_revalidate_count",
@@ -56,9 +59,9 @@ names! {
         Commits = "commit_count",
         /// Transactions committed at this member, under any leader.
         CommitsApplied = "request_commit_queued",
-        /// Node changes in prepared transactions.
+        /// Znode changes in prepared transactions.
         ChangesQueued = "outstanding_changes_queued",
-        /// Prepared node changes that have been applied.
+        /// Prepared znode changes that have been applied.
         ChangesRemoved = "outstanding_changes_removed",
         /// Transactions that this leader has proposed.
         Proposals = "proposal_count",
@@ -126,11 +129,11 @@ names! {
         Election = "election_time",
         /// Milliseconds during which clients were not served, after startup or the loss of a leader.
         Unavailable = "unavailable_time",
-        /// Like `Unavailable`, at the member that then becomes leader.
+        /// Milliseconds during which clients were not served, at the member that then becomes leader.
         LeaderUnavailable = "leader_unavailable_time",
         /// Milliseconds from the leader's choice of sync method until this follower serves.
         FollowerSync = "follower_sync_time",
-        /// Like `FollowerSync`, for an observer.
+        /// Milliseconds from the leader's choice of sync method until this observer serves.
         ObserverSync = "observer_sync_time",
         /// Watchers notified of one creation.
         NodeCreated = "node_created_watch_count",
@@ -146,23 +149,23 @@ names! {
         PrepQueue = "prep_processor_queue_size",
         /// Sessions with queued requests when a batch was committed.
         PendingSessions = "pending_session_queue_size",
-        /// Queued requests per such session.
+        /// Queued requests of each session that had any when a batch was committed.
         SessionQueue = "requests_in_session_queue",
-        /// Sessions whose queue was empty after the batch.
+        /// Sessions whose queue was empty after a committed batch.
         SessionsDrained = "session_queues_drained",
-        /// Reads that had waited for a write of their session and were answered after the batch.
+        /// Reads that had waited for a write of their session and were answered after a committed batch.
         ReadsReleased = "reads_issued_from_session_queue",
-        /// Like `ReadsReleased`, per transaction in the batch.
+        /// Reads that had waited for a write of their session, per transaction in a committed batch.
         ReadsPerWrite = "reads_after_write_in_session_queue",
         /// Queued reads when a batch was committed.
         ReadsWaiting = "read_commit_proc_req_queued",
         /// Queued writes when a batch was committed.
         WritesWaiting = "write_commit_proc_req_queued",
-        /// Transactions in the batch.
+        /// Transactions in a committed batch.
         CommitsWaiting = "commit_commit_proc_req_queued",
-        /// Writes of this server's clients that the batch completed.
+        /// Writes of this server's clients that a committed batch completed.
         WritesIssued = "write_commit_proc_issued",
-        /// Reads answered in one turn.
+        /// Reads answered in one event-loop iteration.
         ReadsIssued = "read_commit_proc_issued",
         /// Learners receiving a snapshot, recorded whenever a transfer starts or ends.
         SnapsInFlight = "inflight_snap_count",

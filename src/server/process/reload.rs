@@ -169,7 +169,8 @@ impl Reloader {
     }
 }
 
-fn is_reloaded(key: &str) -> bool {
+/// Returns whether SIGHUP applies a change of the setting `key` to a running server.
+pub fn is_reloaded(key: &str) -> bool {
     RELOADED.contains(&key) || key.starts_with("superUser.")
 }
 

@@ -1,0 +1,210 @@
+//! Generates docs/reference/metrics.md from the server's tables, and checks it against a running ensemble.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use ids::Sid;
+use regex::Regex;
+use server::metrics::Metrics;
+use server::metrics::catalog::{self, Gauge};
+use server::metrics::families::{Family, Value, families};
+use server::serve::four_letter::host::process;
+use support::ensemble::{Ensemble, LIMIT, Settings};
+use support::four_letter::ask;
+
+use super::{check_page, code, table};
+use crate::under_test;
+
+const INTRODUCTION: &str = "\
+# Metrics reference
+
+This page lists every metric of the four-letter command `mntr` and of the HTTP endpoint `/metrics`, which uses
+Prometheus's text format. [Operating a server](../operating.md) explains how to collect them.
+
+| Type | In `mntr` | In `/metrics` |
+|---|---|---|
+| gauge, counter | `zk_NAME` | `NAME` |
+| text | `zk_NAME` | not reported |
+| summary | `zk_avg_NAME`, and likewise `min`, `max`, `cnt` and `sum` | `NAME` with `quantile` 0.5, `NAME_count`, `NAME_sum` |
+| summary with percentiles | as a summary, plus `p50`, `p95`, `p99` and `p999` | as a summary, with `quantile` 0.5, 0.9 and 0.99 |
+| histogram | as a summary with percentiles, in microseconds | `NAME_bucket` with `le`, `NAME_count`, `NAME_sum`, in seconds |
+
+Labels appear in `/metrics`, where quantiles cover about the last ten minutes. In `mntr`, the value of the label `key`
+is a prefix of the name, as in `zk_avg_2_learner_handler_qp_size`.
+
+If `metricsProvider.className` names ZooKeeper's Prometheus provider, `mntr` reports the samples of `/metrics` with the
+prefix `zk_`, as ZooKeeper does. Text values and histograms keep their `mntr` form, and
+`ringkeeper_certificate_expiry_seconds` is left out.
+";
+
+const CERTIFICATE_EXPIRY: &str = "ringkeeper_certificate_expiry_seconds";
+const SUMMARY: [&str; 5] = ["avg_", "min_", "max_", "cnt_", "sum_"];
+const PERCENTILES: [&str; 9] = ["avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"];
+
+/// One row of the page.
+struct Metric {
+    section: &'static str,
+    name: String,
+    kind: &'static str,
+    labels: Vec<&'static str>,
+    description: String,
+    /// The name in `/metrics`, unless the value is text.
+    exported: Option<String>,
+    /// What precedes the name and the key in each `mntr` line. Empty if only `/metrics` has the metric.
+    prefixes: &'static [&'static str],
+}
+
+#[test]
+fn the_metrics_page_is_current() {
+    let mut page = INTRODUCTION.to_owned();
+    for section in documented().chunk_by(|one, next| one.section == next.section) {
+        page += &format!("\n## {}\n", section[0].section);
+        page += &table(["Metric", "Type", "Labels", "Description"], section.iter().map(Metric::row));
+    }
+    check_page("metrics.md", &page);
+}
+
+/// Gauges are written by hand in several places, so only a running server can tell which exist. This ensemble has no
+/// TLS, so the certificate gauges are not compared.
+#[test]
+fn the_page_lists_the_metrics_of_a_running_ensemble() {
+    let ensemble =
+        Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new().observers(1).admin_port());
+    let mut session = ensemble.session(ensemble.wait_for_leader());
+    session.create("/zookeeper/quota/shop", b"", 0).expect("a fresh ensemble");
+    session.create("/zookeeper/quota/shop/zookeeper_limits", b"count=5,bytes=-1", 0).expect("a fresh ensemble");
+    let (mut in_mntr, mut exported) = (BTreeSet::new(), BTreeSet::new());
+    for index in 0..ensemble.size() {
+        let mntr = ensemble.wait_for("mntr", |ensemble| {
+            ask(ensemble.address(index), "mntr").ok().filter(|text| text.starts_with("zk_"))
+        });
+        in_mntr.extend(mntr.lines().filter_map(|line| Some(line.split_once('\t')?.0.to_owned())));
+        let scraped = scrape(ensemble.admin_address(index));
+        exported.extend(scraped.lines().filter_map(|line| Some(line.strip_prefix("# TYPE ")?.to_owned())));
+    }
+    assert!(exported.contains("znode_count gauge"), "/metrics returned {exported:?}");
+
+    let all = documented();
+    let patterns: Vec<String> = all.iter().flat_map(Metric::patterns).collect();
+    let known = Regex::new(&format!("^(?:{})$", patterns.join("|"))).expect("names are plain words");
+    let unlisted: Vec<&String> = in_mntr.iter().chain(&exported).filter(|name| !known.is_match(name)).collect();
+    assert!(unlisted.is_empty(), "describe these in src/server/metrics/catalog.rs: {unlisted:?}");
+
+    for gauge in [catalog::SERVER, catalog::MEMBER, catalog::LEADER, catalog::QUOTA].concat() {
+        let pattern =
+            Regex::new(&format!("^zk_(?:shop_)?{}$", gauge.name.replace("<id>", "[0-9]+"))).expect("a plain word");
+        assert!(
+            in_mntr.iter().any(|name| pattern.is_match(name)),
+            "{} is listed, but no member reports it",
+            gauge.name
+        );
+    }
+}
+
+/// Returns the HTTP response to a request for `/metrics`. HTTP/1.0 keeps the body free of chunk headers.
+fn scrape(address: SocketAddr) -> String {
+    let mut stream = TcpStream::connect(address).expect("the admin port is open");
+    stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
+    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).expect("the server reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("the server responds");
+    response
+}
+
+/// Returns all metrics, in the order of the page.
+fn documented() -> Vec<Metric> {
+    let gauges: [(&'static str, &[Gauge], &[&'static str]); 5] = [
+        ("Gauges of every server", catalog::SERVER, &[]),
+        ("Gauges of ensemble members", catalog::MEMBER, &[]),
+        ("Gauges of the leader", catalog::LEADER, &[]),
+        ("Quota gauges, by top-level znode", catalog::QUOTA, &["key"]),
+        ("TLS gauges", catalog::TLS, &[]),
+    ];
+    let mut all = Vec::new();
+    for (section, gauges, labels) in gauges {
+        all.extend(gauges.iter().map(|gauge| Metric::from_gauge(section, gauge, labels)));
+    }
+    // A metric with a key exists only after a value has been recorded.
+    let mut metrics = Metrics::new();
+    metrics.record_learner_lag(Sid::new(2), 0, 0);
+    metrics.over_quota("/shop");
+    let mut recorded: Vec<Metric> = families(&metrics).iter().map(Metric::from_family).collect();
+    recorded.sort_by_key(|metric| metric.section);
+    all.extend(recorded);
+    all.extend(process().into_iter().map(|(name, kind, _)| Metric::exported_only(name, kind, &[])));
+    all.push(Metric::exported_only(CERTIFICATE_EXPIRY, "gauge", &["port", "store", "subject", "serial"]));
+    all
+}
+
+fn description(name: &str) -> String {
+    catalog::description(name).unwrap_or_else(|| panic!("describe {name} in src/server/metrics/catalog.rs"))
+}
+
+impl Metric {
+    fn from_gauge(section: &'static str, gauge: &Gauge, labels: &[&'static str]) -> Metric {
+        Metric {
+            section,
+            name: gauge.name.to_owned(),
+            kind: if gauge.is_text { "text" } else { "gauge" },
+            labels: labels.to_vec(),
+            description: gauge.description.to_owned(),
+            exported: (!gauge.is_text).then(|| gauge.name.to_owned()),
+            prefixes: &[""],
+        }
+    }
+
+    fn from_family(family: &Family<'_>) -> Metric {
+        let (section, kind, label, prefixes): (_, _, _, &'static [&'static str]) = match family.value {
+            Value::Count(_) => ("Counters", "counter", None, &[""]),
+            Value::Summary(_) => ("Summaries", "summary", Some("quantile"), &SUMMARY),
+            Value::Latency(_) => ("Latencies", "summary with percentiles", Some("quantile"), &PERCENTILES),
+            Value::Stage(..) => ("Request stages", "histogram", Some("le"), &PERCENTILES),
+        };
+        let exported = match family.value {
+            Value::Stage(..) => format!("ringkeeper_{}_seconds", family.name.trim_end_matches("_us")),
+            _ => family.name.to_owned(),
+        };
+        Metric {
+            section,
+            name: family.name.to_owned(),
+            kind,
+            labels: family.key.as_ref().map(|_| "key").into_iter().chain(label).collect(),
+            description: description(family.name),
+            exported: Some(exported),
+            prefixes,
+        }
+    }
+
+    fn exported_only(name: &str, kind: &'static str, labels: &[&'static str]) -> Metric {
+        Metric {
+            section: "Only in `/metrics`",
+            name: name.to_owned(),
+            kind,
+            labels: labels.to_vec(),
+            description: description(name),
+            exported: Some(name.to_owned()),
+            prefixes: &[],
+        }
+    }
+
+    fn row(&self) -> [String; 4] {
+        let name = match &self.exported {
+            Some(exported) if *exported != self.name => {
+                format!("`{}` in `mntr`, `{exported}` in `/metrics`", self.name)
+            }
+            _ => code(&self.name),
+        };
+        let labels: Vec<String> = self.labels.iter().copied().map(code).collect();
+        [name, self.kind.to_owned(), labels.join(", "), self.description.clone()]
+    }
+
+    /// Returns regular expressions for the metric's names in `mntr`, and for its name and type in `/metrics`.
+    fn patterns(&self) -> Vec<String> {
+        let key = if self.labels.contains(&"key") { "[a-z0-9]+_" } else { "" };
+        let in_mntr = self.prefixes.iter().map(|prefix| format!("zk_{prefix}{key}{}", self.name));
+        let kind = self.kind.trim_end_matches(" with percentiles");
+        let exported = self.exported.iter().map(|name| format!("{name} {kind}"));
+        in_mntr.chain(exported).map(|pattern| pattern.replace("<id>", "[0-9]+")).collect()
+    }
+}
