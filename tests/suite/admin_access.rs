@@ -226,7 +226,7 @@ fn required_sasl_applies_to_the_admin_port() {
     assert!(Caller::default().send(admin, "GET /", "").contains("www-authenticate: Basic"));
 
     let report = ringkeeper(&["doctor", "--auth", "sasl:bob:pw", "--output", "-"], Some(&server.config_path()));
-    assert!(report.expect_success("doctor").stdout.contains("ms since 1970\n\n["), "doctor must get the warnings");
+    assert!(report.expect_success("doctor").stdout.contains("ms since 1970)\n\n["), "doctor must get the warnings");
 
     cli(&server, &["--auth", "sasl:bob:pw", "create", "/bobs", "private", "sasl:bob:cdrwa"]);
     let node = Caller::browser("bob:pw").send(admin, "POST /page/node", r#"{"path":"/bobs"}"#);
