@@ -11,6 +11,7 @@
 
 mod lines;
 pub mod recent;
+mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
@@ -18,8 +19,10 @@ use std::panic::PanicHookInfo;
 use std::{fmt, panic, thread};
 
 use anstream::{AutoStream, ColorChoice};
+use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -44,39 +47,29 @@ pub enum Format {
 }
 
 /// Why logging could not be initialised.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InitError {
     /// The level is neither a level nor a list of `target=level`.
+    #[error(
+        "invalid log level {found:?}: expected error, warn, info, debug, trace, off, or a list such as \
+         info,ringkeeper::server=debug"
+    )]
     Level {
         /// The invalid value.
         found: String,
     },
     /// Logging was already initialised.
+    #[error("logging is already initialised")]
     Twice,
 }
-
-impl fmt::Display for InitError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            InitError::Level { found } => write!(
-                f,
-                "invalid log level {found:?}: expected error, warn, info, debug, trace, off, or a list such as \
-                     info,ringkeeper::server=debug"
-            ),
-            InitError::Twice => f.write_str("logging is already initialised"),
-        }
-    }
-}
-
-impl std::error::Error for InitError {}
 
 /// Starts logging to standard error. `level` is a minimum level, or a list such as `info,module=debug`.
 ///
 /// # Errors
 /// `level` is invalid, or logging was already initialised.
 pub fn init(level: &str, format: Format) -> Result<(), InitError> {
-    let builder = tracing_subscriber::fmt().with_env_filter(filter(level)?).with_writer(|| LineWriter);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter(level)?).with_writer(LineWriters(format));
     let done = match format {
         Format::Text => builder.with_ansi(has_colours()).finish().with(RecentLayer).try_init(),
         Format::Json => {
@@ -109,12 +102,33 @@ pub fn flush() {
     LINES.flush();
 }
 
-/// The writer for the log formatter, which passes one whole line per call.
-struct LineWriter;
+/// Creates a writer for each log line.
+struct LineWriters(Format);
+
+impl MakeWriter<'_> for LineWriters {
+    type Writer = LineWriter;
+
+    fn make_writer(&self) -> LineWriter {
+        LineWriter(None)
+    }
+
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> LineWriter {
+        // In JSON the message comes before the target, and could contain the same text.
+        let key = if self.0 == Format::Json { "\"target\":\"" } else { "" };
+        let module = metadata.target();
+        LineWriter(targets::public_name(module).map(|public| (format!("{key}{module}"), format!("{key}{public}"))))
+    }
+}
+
+/// The writer for the log formatter, which passes one whole line per call. Holds the line's target and its replacement.
+struct LineWriter(Option<(String, String)>);
 
 impl Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        LINES.push(line);
+        match &self.0 {
+            Some((module, public)) => LINES.push(String::from_utf8_lossy(line).replacen(module, public, 1).as_bytes()),
+            None => LINES.push(line),
+        }
         Ok(line.len())
     }
 
@@ -146,7 +160,8 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
             return Err(refused());
         }
     }
-    EnvFilter::builder().parse(level).map_err(|_| refused())
+    let directives: Vec<String> = level.split(',').flat_map(targets::expand).collect();
+    EnvFilter::builder().parse(directives.join(",")).map_err(|_| refused())
 }
 
 #[cfg(test)]

@@ -169,3 +169,29 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
     let mute = run(Command::new("sh").args(["-c", &format!("{ask} 2>/dev/full >/dev/full")]), END_LIMIT);
     assert_eq!(mute.status.code(), Some(1), "{mute:?}");
 }
+
+/// The server is a crate of its own, so its modules are not really below `ringkeeper::`.
+#[test]
+fn log_filters_and_lines_name_modules_below_ringkeeper() {
+    for (format, expected) in [("text", " ringkeeper::server::"), ("json", r#""target":"ringkeeper::server::"#)] {
+        let folder = TempDir::new().expect("there is a temporary directory");
+        let (config, log) = (folder.path().join("zoo.cfg"), folder.path().join("log"));
+        let port = free_address().port();
+        let settings =
+            format!("clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\ndataDir=data\n");
+        fs::write(&config, settings).expect("it is writable");
+        let mut command = Command::new(binary());
+        command.args(["server", "--log-level", "off,ringkeeper::server=debug", "--log-format", format]).arg(&config);
+        let stderr = File::create(&log).expect("it is writable");
+        let mut server = without_host_env(&mut command)
+            .current_dir(&folder)
+            .stdout(Stdio::null())
+            .stderr(stderr)
+            .spawn()
+            .expect("it starts");
+        let text = || fs::read_to_string(&log).expect("it is text");
+        let waited = std::panic::catch_unwind(|| until("the server logs a line", || text().contains('\n')));
+        server.kill().and_then(|()| server.wait()).expect("it is our child");
+        assert!(waited.is_ok() && text().lines().all(|line| line.contains(expected)), "{}", text());
+    }
+}

@@ -1,0 +1,91 @@
+//! Translates between the log targets that users see and the module paths that `tracing` uses.
+//!
+//! Users write and read `ringkeeper::server::log`, whereas the module's path is `ringkeeper_server::log`, because it is in
+//! a crate of its own. A filter that names a module by an earlier path keeps selecting it.
+
+const PUBLIC_PREFIX: &str = "ringkeeper::";
+const CRATE_PREFIX: &str = "ringkeeper_";
+
+/// Modules that log and have moved: the earlier path and the current one, both below `ringkeeper::`.
+const MOVED: &[(&str, &str)] = &[
+    ("backup::moment", "backup::point_in_time"),
+    ("backup::past", "backup::browse"),
+    ("backup::take", "backup::runner"),
+    ("command::discover", "cli::command::discover"),
+    ("command::group", "cli::command::group"),
+    ("server::audit", "server::security::audit"),
+    ("server::certificates", "server::security::certificates"),
+    ("server::executor::end", "server::executor::shutdown"),
+    ("server::http", "server::admin"),
+    ("server::log::keeper", "server::log::member_store"),
+    ("server::log::keeper::cut", "server::log::member_store::truncate"),
+    ("server::log::recovery::java_dir", "codec::java_dir"),
+    ("server::log::recovery::progress", "codec::progress"),
+    ("server::logging", "output::logging"),
+    ("server::reload", "server::process::reload"),
+    ("server::replica::member::ballots", "server::replica::member::election_port"),
+    ("server::replica::member::change", "server::replica::member::reconfig"),
+    ("server::replica::member::facts", "server::replica::member::stats"),
+    ("server::replica::member::hear", "server::replica::member::incoming"),
+    ("server::replica::member::news", "server::replica::member::event_log"),
+    ("server::replica::member::state", "server::replica::member::persistence"),
+    ("server::revocations", "server::security::revocations"),
+    ("server::serve::budget", "server::serve::limits::budget"),
+    ("server::serve::handshake", "server::serve::connection::handshake"),
+    ("server::serve::lifecycle", "server::serve::connection::lifecycle"),
+    ("server::serve::mail", "server::serve::from_replica"),
+    ("server::serve::sasl", "server::serve::auth::sasl"),
+    ("server::serve::secure", "server::serve::connection::tls"),
+    ("server::serve::slow", "server::serve::inspect::slow"),
+    ("server::serve::stranger", "server::serve::connection::wrong_protocol"),
+    ("server::serve::survey", "server::serve::inspect::status_query"),
+    ("server::serve::throttle", "server::serve::limits::throttle"),
+    ("server::serve::tickets", "server::serve::auth::kerberos"),
+    ("server::serve::writes", "server::serve::write"),
+    ("server::signals", "server::process::signals"),
+    ("server::supervisor", "server::process::systemd"),
+];
+
+/// Returns the target to print for a module path, if the two differ.
+pub(super) fn public_name(module: &str) -> Option<String> {
+    module.strip_prefix(CRATE_PREFIX).map(|rest| format!("{PUBLIC_PREFIX}{rest}"))
+}
+
+/// Returns filter directives (`target=level`) for all modules that `directive` selects, including `directive` itself.
+pub(super) fn expand(directive: &str) -> Vec<String> {
+    let Some(rest) = directive.strip_prefix(PUBLIC_PREFIX) else { return vec![directive.to_owned()] };
+    let (target, level) = rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len()));
+    let mut paths = vec![target.to_owned()];
+    for (earlier, current) in MOVED {
+        match target.strip_prefix(earlier) {
+            Some(below) => paths.push(format!("{current}{below}")),
+            // The module has left the selected subtree. One that is still inside needs no directive, and one would override
+            // more specific directives of the user.
+            None if earlier.starts_with(target) && !current.starts_with(target) => paths.push((*current).to_owned()),
+            None => {}
+        }
+    }
+    let both = |path: &String| [PUBLIC_PREFIX, CRATE_PREFIX].map(|prefix| format!("{prefix}{path}{level}"));
+    paths.iter().flat_map(both).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directive_selects_the_modules_that_its_path_named_in_any_release() {
+        for (directive, expected) in [
+            ("ringkeeper::server=debug", "ringkeeper_server=debug"),
+            ("ringkeeper::server=debug", "ringkeeper_codec::progress=debug"),
+            ("ringkeeper::server::admin=off", "ringkeeper_server::admin=off"),
+            ("ringkeeper::server::http::restore=off", "ringkeeper_server::admin::restore=off"),
+            ("ringkeeper::command=warn", "ringkeeper::command=warn"),
+            ("ringkeeper::command=warn", "ringkeeper_cli::command::job=warn"),
+        ] {
+            assert!(expand(directive).iter().any(|found| found == expected), "{:?}", expand(directive));
+        }
+        assert!(!expand("ringkeeper::server=debug").iter().any(|found| found.contains("admin")));
+        assert_eq!(expand("storage=debug"), ["storage=debug"]);
+    }
+}
