@@ -8,6 +8,7 @@
 //! Invariant: for any input, decoding returns a record or a `DecodeError`. It never panics, and its allocations are
 //! proportional to the bytes actually received.
 
+mod aliases;
 pub mod buffer;
 pub mod conn;
 pub mod listener;

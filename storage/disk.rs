@@ -247,3 +247,7 @@ pub(crate) fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
 pub(crate) fn join(dir: &Path, name: &str) -> PathBuf {
     dir.join(name)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{FreeSpace as Free, OpenMode as Open};

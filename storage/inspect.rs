@@ -65,6 +65,10 @@ pub async fn last_seq<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<u6
     Ok(exam.recovered.last_seq)
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{LogPresence as LogLook, LogSummary as LogSign, inspect as look};
+
 #[cfg(test)]
 mod tests {
     use futures_lite::future::block_on;

@@ -19,6 +19,7 @@
 //! Payloads are opaque: this crate knows nothing about proposals or znodes. `DESIGN.md` describes the file formats and
 //! crash cases.
 
+mod aliases;
 pub mod disk;
 pub mod error;
 pub mod generation;
@@ -53,3 +54,7 @@ pub use recover::{LogReader, LogScan, Recovered, TornTail};
 pub use register::Register;
 pub use repair::{Repaired, repair};
 pub use snapshot::{LoadError, Loaded, SnapshotReader, SnapshotWriter, Snapshots};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{LogPresence as LogLook, LogScan as Exam, LogSummary as LogSign, TornTail as Cut, inspect as look};

@@ -526,3 +526,7 @@ fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeq
     }
     known
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{LogScan as Exam, TornTail as Cut};

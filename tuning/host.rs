@@ -288,3 +288,9 @@ impl HostFacts {
 #[cfg(test)]
 #[path = "host/tests.rs"]
 mod tests;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    DirectoryProblem as DirectoryFault, FindingSubject as Subject, HostRequirements as Needs, evaluate as judge,
+};

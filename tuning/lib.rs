@@ -26,3 +26,7 @@ pub use layout::{Group, Layout, LayoutParseError};
 pub use placement::{Executor, Pin, Plan, PlanError, PlanOptions, Role, plan};
 pub use sys::ring::{Cooperation, cooperation, set_cooperative};
 pub use topology::{Cpu, Machine};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::PlanOptions as Wishes;

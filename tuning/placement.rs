@@ -371,3 +371,7 @@ fn idle(executor: &Executor) -> String {
 #[cfg(test)]
 #[path = "placement/tests.rs"]
 mod tests;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::PlanOptions as Wishes;

@@ -235,6 +235,10 @@ pub fn clock() -> Duration {
     last.duration_since(begin) / CLOCK_READINGS
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{Percentiles as Times, stall_time as standstill};
+
 #[cfg(test)]
 mod tests {
     use super::*;

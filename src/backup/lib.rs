@@ -24,6 +24,7 @@
 //! `state` loads that state for a restore or for `browse`, and `verify` checks all states.
 
 pub mod admin_client;
+mod aliases;
 pub mod browse;
 mod catalog;
 mod damage;

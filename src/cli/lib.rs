@@ -9,6 +9,7 @@
 //! `overlap` to detect that a source and a target are the same znodes.
 
 mod access;
+mod aliases;
 pub mod command;
 pub mod commands;
 mod copying;

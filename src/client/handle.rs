@@ -190,6 +190,7 @@ impl Client {
         self.0.acl.borrow().clone()
     }
 
+    /// Records `path` as the first znode that this client created, unless one is already recorded.
     pub fn note_created(&self, path: &str) {
         if !self.has_created() {
             self.0.created.get_or_init(|| path.into());
@@ -197,6 +198,7 @@ impl Client {
         }
     }
 
+    /// Returns whether this client has created a znode.
     pub fn has_created(&self) -> bool {
         self.0.created.get().is_some()
     }

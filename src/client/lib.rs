@@ -10,6 +10,7 @@
 //! `members` reconfigures an ensemble or previews a reconfiguration. `four_letter` and `survey` query servers without a
 //! session.
 
+mod aliases;
 pub mod balance;
 pub mod connect_string;
 pub mod core;

@@ -4,6 +4,7 @@
 //! Every recipe is async code on a [`Client`](crate::client::handle::Client). It reads the tree, and reads it again
 //! after each event or state change. `ephemerals` manages the znodes through which a process takes part in a recipe.
 
+mod aliases;
 pub mod barrier;
 pub mod config;
 pub mod counter;

@@ -8,6 +8,7 @@
 //! - `rule` implements one `auth_to_local` rule, and `java_regex` the Java regular expressions in it.
 //! - `realm` finds the default realm in krb5.conf.
 
+mod aliases;
 pub mod digest_md5;
 pub mod gssapi;
 pub mod login_file;

@@ -15,6 +15,7 @@
 //! gets data for backups through [`backup_source`]. [`security`], [`process`], [`metrics`] and [`task`] support all roles.
 
 pub mod admin;
+mod aliases;
 pub mod backup_source;
 pub mod error;
 pub mod executor;

@@ -34,12 +34,15 @@ const RSA_MODULUS_LEN_MIN: usize = 2048 / 8;
 /// The role of the peer that presents a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
+    /// The peer opened the connection.
     Client,
+    /// The peer accepted the connection.
     Server,
 }
 
 /// Why a chain is refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the message of each variant describes it")]
 pub enum ChainError {
     #[error("its certificate cannot be parsed")]
     Malformed,

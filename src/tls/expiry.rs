@@ -20,7 +20,9 @@ pub const TRUST_STORE: &str = "trust";
 pub struct Certificate {
     /// The kind of port that uses it.
     pub port: &'static str,
+    /// [`KEY_STORE`] or [`TRUST_STORE`].
     pub store: &'static str,
+    /// The subject's distinguished name.
     pub subject: String,
     /// The serial number, in hexadecimal.
     pub serial: String,

@@ -140,3 +140,7 @@ impl Effects {
         self.digest_mismatch = Some(DigestMismatch { expected, actual });
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NodeChange as Change;

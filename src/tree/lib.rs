@@ -56,6 +56,7 @@ extern crate std;
 
 // Types that describe requests and transactions.
 pub mod acl;
+mod aliases;
 pub mod code;
 pub mod owner;
 pub mod path;

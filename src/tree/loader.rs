@@ -198,3 +198,7 @@ impl TreeLoader {
 fn is_built_in(node_path: &str) -> bool {
     crate::tree::SPECIAL_PATHS.contains(&node_path)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::SnapshotSource as Source;

@@ -86,3 +86,7 @@ impl Tree {
         self.ttls.len()
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::ReaperSweep as Sweep;

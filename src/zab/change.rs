@@ -127,6 +127,10 @@ fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
     Ok(())
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::MembershipChange as Change;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -422,3 +422,7 @@ impl ElectionConnManager {
 
 #[cfg(test)]
 mod tests;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ElectionConnAction as SwitchboardAction, ElectionConnManager as Switchboard};

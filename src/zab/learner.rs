@@ -601,3 +601,7 @@ impl LearnerStage {
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{LearnerExit as Failure, LearnerInit as LearnerParts};

@@ -93,6 +93,10 @@ impl HeldData {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{DataOrigin as Origin, HeldData as Holds};
+
 #[cfg(test)]
 mod tests {
     use super::*;

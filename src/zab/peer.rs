@@ -584,3 +584,7 @@ impl Peer {
 
 #[cfg(test)]
 mod tests;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::PeerInit as Start;

@@ -98,6 +98,10 @@ impl QuorumVerifier {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::QuorumVerifier as Verifier;
+
 #[cfg(test)]
 mod tests {
     use proptest::collection::{btree_map, btree_set};

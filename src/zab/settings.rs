@@ -57,3 +57,7 @@ impl Default for ZabLimits {
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::ZabLimits as Limits;

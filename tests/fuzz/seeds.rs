@@ -1,4 +1,4 @@
-//! Writes the seed corpora to `fuzz/corpus/<target>/`: the repository's captures of ZooKeeper and its clients, the
+//! Writes the seed corpora to `tests/fuzz/corpus/<target>/`: the repository's captures of ZooKeeper and its clients, the
 //! output of our own encoders, and a dictionary for zoo.cfg.
 //!
 //! Seeds are generated instead of checked in, so that a format change cannot leave stale ones.

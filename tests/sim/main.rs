@@ -97,7 +97,7 @@ fn main() -> ExitCode {
                 wish.bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
             }
             _ => {
-                eprintln!("invalid option: {name} {value}; the options are documented in tests/bin/sim.rs");
+                eprintln!("invalid option: {name} {value}; the options are documented in tests/sim/main.rs");
                 return ExitCode::from(2);
             }
         }

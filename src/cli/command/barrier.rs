@@ -68,6 +68,7 @@ struct BarrierPath {
     path: String,
 }
 
+/// Runs `ringkeeper barrier`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {

@@ -31,6 +31,7 @@ const KERBEROS: &str = "kerberos";
 const SERVICE: &str = "zookeeper/_HOST";
 
 #[derive(Clone, Debug, Args)]
+#[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub struct ClientArguments {
     /// Connect string: the client addresses of one or more servers, optionally followed by a chroot that all paths are
     /// relative to.
@@ -64,11 +65,14 @@ pub(super) fn split_credentials(text: &str) -> Result<(String, String), &'static
 /// Why a command failed, and its exit code if that differs from the default.
 #[derive(Debug)]
 pub struct CommandError {
+    /// The exit code, if it is not the general one for a failure.
     pub code: Option<u8>,
+    /// The message for the user.
     pub text: String,
 }
 
 impl CommandError {
+    /// Creates an error with a specific exit code.
     pub fn new(code: u8, text: impl Into<String>) -> CommandError {
         CommandError { code: Some(code), text: text.into() }
     }

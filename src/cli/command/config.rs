@@ -100,6 +100,7 @@ impl SettingsPaths {
     }
 }
 
+/// Runs `ringkeeper config`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {

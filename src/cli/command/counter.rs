@@ -72,6 +72,7 @@ enum Action {
     },
 }
 
+/// Runs `ringkeeper counter`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let form = arguments.form.map(|form| match form {
         EncodingName::Long => Form::Long,

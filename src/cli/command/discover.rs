@@ -59,6 +59,7 @@ struct ServicePath {
     path: String,
 }
 
+/// Runs `ringkeeper discover`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {

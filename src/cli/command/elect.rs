@@ -50,6 +50,7 @@ pub struct Arguments {
     command: Vec<String>,
 }
 
+/// Runs `ringkeeper elect`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let path = arguments.client.path(&arguments.path);
     if arguments.show {

@@ -61,6 +61,7 @@ struct GroupPath {
     path: String,
 }
 
+/// Runs `ringkeeper group`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {

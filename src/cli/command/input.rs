@@ -14,6 +14,7 @@ use super::client_arguments::CommandError;
 const LINES_MAX: usize = 100;
 
 #[derive(Debug, Args)]
+#[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub struct Input {
     /// Data to send, one item per argument. By default, all of standard input is sent as one item.
     #[arg(value_name = "TEXT", conflicts_with = "lines")]

@@ -64,6 +64,7 @@ pub struct CommandInput {
 
 /// A session that acquires a resource and runs commands while holding it.
 pub struct Job<'a> {
+    /// The job's session.
     pub client: &'a Client,
     arguments: &'a ClientArguments,
     signals: mpsc::UnboundedReceiver<ReceivedSignal>,

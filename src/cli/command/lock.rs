@@ -59,6 +59,7 @@ pub struct Arguments {
     command: Vec<String>,
 }
 
+/// Runs `ringkeeper lock`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     Job::run(&arguments.client, arguments.timeout, async |job| {
         let mode = if arguments.shared { Mode::Shared } else { Mode::Exclusive };

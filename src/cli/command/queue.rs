@@ -81,6 +81,7 @@ struct QueuePath {
     path: String,
 }
 
+/// Runs `ringkeeper queue`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {

@@ -39,6 +39,7 @@ pub struct Arguments {
     command: Vec<String>,
 }
 
+/// Runs `ringkeeper semaphore`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     Job::run(&arguments.client, arguments.timeout, async |job| {
         let layout = if arguments.kazoo { Layout::Kazoo } else { Layout::Curator };

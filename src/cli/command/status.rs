@@ -38,6 +38,7 @@ pub struct Arguments {
     json: bool,
 }
 
+/// Runs `ringkeeper status`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
     if !arguments.all {

@@ -112,6 +112,7 @@ fn reader_name(text: &str) -> Result<String, &'static str> {
     is_name.then(|| text.to_owned()).ok_or("expected a name without a slash")
 }
 
+/// Runs `ringkeeper topic`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.action {
         Action::Publish { place, input, keep, keep_for } => arguments.client.run(async |client| {

@@ -592,3 +592,7 @@ fn close_unexpected(link: LinkId, packet: &Packet, stage: &'static str) -> Actio
 fn next_epoch(accepted: Epoch) -> Epoch {
     Epoch::new(accepted.to_u32().saturating_add(1))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{HandlerStage as Stage, LearnerHandler as Handler, RequestFlow as Requests};

@@ -1,4 +1,4 @@
-//! Runs a few seeds of every profile. Use `bin/sim.rs` to run more.
+//! Runs a few seeds of every profile. Use `sim/main.rs` to run more.
 
 use super::trial::EnsembleTrial;
 use crate::faults::Profile;

@@ -1,4 +1,4 @@
-//! Runs a few seeds of every recipe, and checks that injected bugs are detected. Use `bin/sim.rs` to run more.
+//! Runs a few seeds of every recipe, and checks that injected bugs are detected. Use `sim/main.rs` to run more.
 
 use client::injected_bug::InjectedClientBug;
 

@@ -1,0 +1,38 @@
+//! Paths from earlier releases, which must keep compiling. New code uses the current names.
+//!
+//! Each module re-exports the crate that replaced it, and adds the old name of every item that has moved or been renamed.
+
+#![allow(missing_docs, unused_qualifications, reason = "the items are documented under their current names")]
+
+pub mod answer;
+pub mod backup;
+pub mod cli;
+pub mod client;
+pub mod config;
+pub mod load;
+pub mod recipe;
+pub mod sasl;
+pub mod server;
+pub mod tls;
+
+use std::io;
+use std::sync::Arc;
+
+use ::client::transport;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio_rustls::TlsConnector;
+
+pub use ::client::balance;
+pub use ::output::cause;
+pub use ::output::dates;
+pub use ::random;
+pub use ::runtime;
+
+pub fn speak(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) {
+    transport::enable(settings, ::tls::verify::explain_to_client);
+}
+
+pub fn connector(host: &str) -> io::Result<Option<(TlsConnector, ServerName<'static>)>> {
+    transport::settings().map(|settings| Ok((TlsConnector::from(settings), transport::server_name(host)?))).transpose()
+}

@@ -1,0 +1,27 @@
+//! Old names of renamed methods and variants, which must keep compiling. New code uses the current names.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use hyper::header::HeaderValue;
+
+use crate::admin_client::AdminClient;
+use crate::store::BackupStore;
+
+#[doc(hidden)]
+impl BackupStore {
+    pub fn name(&self, received: &Path) -> io::Result<PathBuf> {
+        self.rename_received(received)
+    }
+
+    pub fn receiving(&self) -> io::Result<PathBuf> {
+        self.clear_receiving()
+    }
+}
+
+#[doc(hidden)]
+impl AdminClient {
+    pub fn known_by(self, proof: HeaderValue) -> AdminClient {
+        self.with_authorization(proof)
+    }
+}

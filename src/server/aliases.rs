@@ -1,0 +1,322 @@
+//! Old names of renamed methods and variants, which must keep compiling. New code uses the current names.
+
+#![allow(non_upper_case_globals, reason = "the constants stand in for enum variants")]
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use ids::{Sid, Zxid};
+use net::buffer::{ReceiveBuffer, ReplyFrame};
+use net::conn::Connection;
+use rustls::pki_types::CertificateDer;
+use storage::{Disk, SyncError};
+
+use crate::executor::shared::Shared;
+use crate::executor::turn::Roles;
+use crate::link::links::Links;
+use crate::log::recovery::data_paths::DataPaths;
+use crate::log::server_log::{ServerLog, Synced};
+use crate::mailbox::MailboxEnds;
+use crate::mailbox::messages::ConnId;
+use crate::metrics::{Counter, LatencyHistogram, Metrics, Summary, SummaryStats, ValueHistogram};
+use crate::replica::Replica;
+use crate::replica::member::Member;
+use crate::serve::Frontend;
+use crate::serve::auth::AuthOutcome;
+use crate::serve::auth::kerberos::{KerberosVerifier, VerifyRequest};
+use crate::serve::auth::login::SaslState;
+use crate::serve::connection::incoming::PortTlsMode;
+use crate::serve::connection::tls::{ClientTlsAcceptor, TlsRejection};
+use crate::serve::four_letter::command::FourLetterCommand;
+use crate::serve::four_letter::status_report::StatusReport;
+use crate::serve::inspect::top::{SketchEntry, TopSketch};
+use crate::serve::limits::backpressure::{PauseCause, ReadPass};
+use crate::serve::read::chunked_reply::ChunkedReply;
+use crate::start::dump::{DumpEntry, ThreadDump};
+use crate::task::clock::Now;
+use crate::task::mutex::MutexGuard;
+use crate::task::notify::Notify;
+use crate::task::request_channel::RequestChannel;
+
+#[doc(hidden)]
+impl Metrics {
+    pub fn note(&mut self, summary: Summary, value: u64) {
+        self.record(summary, value);
+    }
+
+    pub fn behind(&mut self, learner: Sid, txns: u64, ms: u64) {
+        self.record_learner_lag(learner, txns, ms);
+    }
+
+    pub fn counted(&self, counter: Counter) -> u64 {
+        self.counter_value(counter)
+    }
+
+    pub fn noted_since(&self, before: &Metrics, summary: Summary) -> u64 {
+        self.sum_since(before, summary)
+    }
+}
+
+#[doc(hidden)]
+impl ValueHistogram {
+    pub fn figures(&self) -> SummaryStats {
+        self.stats()
+    }
+}
+
+#[doc(hidden)]
+impl LatencyHistogram {
+    pub fn figures(&self) -> SummaryStats {
+        self.stats()
+    }
+}
+
+#[doc(hidden)]
+impl PortTlsMode {
+    pub const Either: PortTlsMode = PortTlsMode::Optional;
+
+    pub const Tls: PortTlsMode = PortTlsMode::Required;
+}
+
+#[doc(hidden)]
+impl AuthOutcome {
+    pub const Forgotten: AuthOutcome = AuthOutcome::Cleared;
+}
+
+#[doc(hidden)]
+impl Frontend {
+    pub fn has_memory_to_give_back(&mut self, now: Now) -> bool {
+        self.should_release_memory(now)
+    }
+
+    pub fn look_after(&mut self, now: Now) {
+        self.check_connections(now);
+    }
+
+    pub fn doing(&self, now: Now) -> String {
+        self.describe(now)
+    }
+
+    pub fn show_certificate(
+        &mut self,
+        id: ConnId,
+        certificate: &CertificateDer<'_>,
+        has_to_fit: bool,
+    ) -> Result<(), TlsRejection> {
+        self.authenticate_certificate(id, certificate, has_to_fit)
+    }
+
+    pub fn tell_refused(&mut self, id: ConnId, refusal: &TlsRejection) {
+        self.report_tls_rejection(id, refusal);
+    }
+
+    pub fn survey_for_thread(&mut self, word: FourLetterCommand, answer: oneshot::Sender<StatusReport>, now: Now) {
+        self.query_status_for_thread(word, answer, now);
+    }
+
+    pub fn expire_surveys(&mut self, now: Now) -> bool {
+        self.expire_status_queries(now)
+    }
+}
+
+#[doc(hidden)]
+impl<K> TopSketch<K> {
+    pub fn loads(&self) -> &[SketchEntry<K>] {
+        self.entries()
+    }
+}
+
+#[doc(hidden)]
+impl PauseCause {
+    pub const Itself: PauseCause = PauseCause::OwnBacklog;
+}
+
+#[doc(hidden)]
+impl ReadPass {
+    pub fn serve(&mut self) {
+        self.on_frame_handled();
+    }
+}
+
+#[doc(hidden)]
+impl SaslState {
+    pub const Away: SaslState = SaslState::Verifying;
+
+    pub const Over: SaslState = SaslState::Finished;
+}
+
+#[doc(hidden)]
+impl ChunkedReply {
+    pub fn give(self, frame: &mut ReplyFrame<'_>) {
+        self.append_to(frame);
+    }
+}
+
+#[doc(hidden)]
+impl TlsRejection {
+    pub const Crowded: TlsRejection = TlsRejection::TooManyHandshakes;
+}
+
+#[doc(hidden)]
+impl ClientTlsAcceptor {
+    pub async fn greet(
+        &self,
+        link: &Connection,
+        inbox: &mut ReceiveBuffer,
+        greeting: PortTlsMode,
+        shared: &Shared,
+    ) -> Result<(), TlsRejection> {
+        self.accept(link, inbox, greeting, shared).await
+    }
+}
+
+#[doc(hidden)]
+impl KerberosVerifier {
+    pub fn judge(&mut self, task: VerifyRequest) {
+        self.submit(task);
+    }
+}
+
+#[doc(hidden)]
+impl<Q, A> RequestChannel<Q, A> {
+    pub async fn ask(&self, asked: Q) -> Option<A> {
+        self.request(asked).await
+    }
+}
+
+#[doc(hidden)]
+impl Links {
+    pub fn is_quiet(&self) -> bool {
+        self.has_no_connections()
+    }
+
+    pub fn hear_near_replica(self: &Rc<Self>) {
+        self.receive_from_near_replica();
+    }
+}
+
+#[doc(hidden)]
+impl<T: Send + 'static> MailboxEnds<T> {
+    pub fn apart() -> (MailboxEnds<T>, MailboxEnds<T>) {
+        Self::between_executors()
+    }
+}
+
+#[doc(hidden)]
+impl Notify {
+    pub fn ring(&self) {
+        self.notify();
+    }
+}
+
+#[doc(hidden)]
+impl Replica {
+    pub fn prefetch_asked(&self, messages: &[crate::mailbox::messages::ToReplica]) {
+        self.prefetch_requests(messages);
+    }
+
+    pub fn is_choked(&self) -> bool {
+        self.is_congested()
+    }
+
+    pub fn doing(&self) -> String {
+        self.status_line()
+    }
+
+    pub fn member_pause(&mut self, now: Now) -> Duration {
+        self.time_to_next_tick(now)
+    }
+}
+
+#[doc(hidden)]
+impl Shared {
+    pub fn count_copy(&self, counter: Counter) {
+        self.count_admin(counter);
+    }
+
+    pub fn copies(&self) -> Metrics {
+        self.admin_metrics()
+    }
+}
+
+#[doc(hidden)]
+impl ThreadDump {
+    pub fn tell(&self, signal: &str) {
+        self.log(signal);
+    }
+
+    pub fn enrol(&self, roles: String) -> DumpEntry {
+        self.register(roles)
+    }
+}
+
+#[doc(hidden)]
+impl Roles {
+    pub fn order<R>(&self, now: Now, act: impl FnOnce(&mut Replica) -> R) -> R {
+        self.with_replica(now, act)
+    }
+
+    pub fn serves(&self) -> bool {
+        self.has_frontend()
+    }
+
+    pub fn orders(&self) -> bool {
+        self.has_replica()
+    }
+}
+
+#[doc(hidden)]
+impl DataPaths {
+    pub fn are_two(&self) -> bool {
+        self.has_separate_log_dir()
+    }
+
+    pub fn of(&self, generation: u64) -> DataPaths {
+        self.with_generation(generation)
+    }
+
+    pub fn unfinished(&self) -> PathBuf {
+        self.import_dir()
+    }
+}
+
+#[doc(hidden)]
+impl<D: Disk> ServerLog<D> {
+    pub fn take(&self, zxid: Zxid, entry: &[u8]) {
+        self.append_or_queue(zxid, entry);
+    }
+
+    pub fn take_waiting(&self) {
+        self.append_queued();
+    }
+
+    pub fn want_purge(&self, oldest: u64) {
+        self.request_purge(oldest);
+    }
+
+    pub fn forget_purges(&self) {
+        self.cancel_purges();
+    }
+
+    pub async fn end_preparing(&self) -> MutexGuard<'_> {
+        self.finish_preparing().await
+    }
+
+    pub async fn sync_within(&self, _pass: &MutexGuard<'_>) -> Result<Synced, SyncError> {
+        self.sync_locked(_pass).await
+    }
+}
+
+#[doc(hidden)]
+impl Member {
+    pub fn written_members(&self) -> (Arc<str>, bool) {
+        self.config_to_save()
+    }
+
+    pub fn tell_hosts(&self) {
+        self.send_hosts_to_link();
+    }
+}
