@@ -34,8 +34,8 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
         return parent.history().to_owned();
     }
     tracing::warn!(
-        "{} shares no node with the earlier timelines: the server may have lost its data, or belong to another ensemble. --keep does \
-         not remove those timelines. If the data was lost, restore it from {}",
+        "the data in {} has no znode in common with the earlier backups: the server may have lost its data, or belong to \
+         another ensemble. --keep does not remove the earlier backups. If the data was lost, restore it from {}",
         listing.dir.display(),
         previous.dir.display()
     );

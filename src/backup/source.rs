@@ -55,8 +55,8 @@ pub enum SourceError {
     Refused(String),
     /// The server's history is shorter than the backup's.
     #[error(
-        "the server is at {server}, but the backup has reached {backup}: it has lost its data, or belongs to another ensemble. \
-         Restore it, use another backup directory, or pass --allow-older to back it up as it is"
+        "the server is at zxid {server}, but the backup has reached {backup}: the server has lost its data, or belongs to \
+         another ensemble. Restore the server, use another backup directory, or pass --allow-older to back it up as it is"
     )]
     Older {
         /// The server's last transaction.

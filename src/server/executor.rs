@@ -1,10 +1,10 @@
 //! The lifecycle of one executor: it starts its roles, runs until the server stops, and shuts them down in order.
 //!
-//! Startup connects the mailboxes, recovers the data (log role), gives the replica and each serving core a tree, and
+//! Startup connects the mailboxes, recovers the data (log role), gives the replica and each frontend a tree, and
 //! spawns the tasks.
 //!
 //! Invariant: shutdown follows the flow of messages. The replica stops accepting requests and waits for those in
-//! flight. It then sends `End` to the serving cores and the log, which stop after receiving it.
+//! flight. It then sends `End` to the frontends and the log, which stop after receiving it.
 
 mod founder;
 mod member;
@@ -64,7 +64,7 @@ pub struct ExecutorContext {
     pub stop: Stop,
     /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
-    /// Lets other threads request status reports from a serving core.
+    /// Lets other threads request status reports from a frontend.
     pub desk: RequestChannel<FourLetterCommand, StatusReport>,
     /// Lets other threads read znodes.
     pub views: RequestChannel<NodeQuery, Result<NodeView, Code>>,
@@ -74,7 +74,7 @@ pub struct ExecutorContext {
     pub reloads: Reloads,
     /// The TLS configuration of the client port.
     pub certificates: Option<Certificates>,
-    /// The number of serving cores.
+    /// The number of frontends.
     pub serve_cores: usize,
     /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,

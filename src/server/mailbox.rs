@@ -6,7 +6,7 @@
 //! - A *near* mailbox is a queue within one executor. It is emptied in the same turn (`drain`), or by a task
 //!   (`receive`). A task can fall behind, so in that case the bounds below apply too.
 //! - A *far* mailbox is a bounded channel of batches between two executors. A turn's messages are batched, so that the
-//!   other core is woken only once. There is no timer: even a single message is sent at the end of its turn.
+//!   other frontend is woken only once. There is no timer: even a single message is sent at the end of its turn.
 //!
 //! Invariant: messages arrive in the order in which they were posted, and none is lost while both ends exist. Messages
 //! for a role that has stopped are dropped.

@@ -1,4 +1,4 @@
-//! The metrics of one core, under ZooKeeper's metric names.
+//! The metrics of one frontend, under ZooKeeper's metric names.
 //!
 //! As in ZooKeeper there are three kinds: counters, summaries (average, minimum, maximum, count, sum) and latencies,
 //! which are summaries with percentiles. The percentiles come from an HDR histogram instead of ZooKeeper's sample of
@@ -13,7 +13,7 @@
 //! window     percentiles of the last minutes
 //! ```
 //!
-//! Each core has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are read.
+//! Each frontend has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are read.
 //! Gauges are not stored here: they are read from the server's state when `mntr` runs.
 
 pub mod catalog;
@@ -35,7 +35,7 @@ pub use stats::{LatencyHistogram, RequestLatency, Sizes, SummaryStats, ValueHist
 /// Maximum number of top-level znodes whose quota violations are counted separately.
 const NAMESPACES_MAX: usize = 1000;
 
-/// The metrics of one role on one core.
+/// The metrics of one role on one frontend.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     counters: Vec<u64>,
@@ -143,7 +143,7 @@ impl Metrics {
         *self = Metrics::new();
     }
 
-    /// Adds another core's metrics to these.
+    /// Adds another frontend's metrics to these.
     pub fn merge(&mut self, other: &Metrics) {
         for (mine, theirs) in self.counters.iter_mut().zip(&other.counters) {
             *mine = mine.saturating_add(*theirs);

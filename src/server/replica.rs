@@ -2,11 +2,11 @@
 //!
 //! A write takes this path:
 //!
-//! 1. [`Replica::handle`] receives it from a serving core. A follower or observer forwards it to the leader
+//! 1. [`Replica::handle`] receives it from a frontend. A follower or observer forwards it to the leader
 //!    (`member/learning.rs`), where it arrives in `member/leading.rs`.
 //! 2. `write.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
 //! 3. `log_port.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member/mod.rs`).
-//! 4. `announce.rs` learns that it is committed, and sends it to every serving core, in order.
+//! 4. `announce.rs` learns that it is committed, and sends it to every frontend, in order.
 //!
 //! The other files are not on this path: `sessions.rs` opens and expires sessions, `snapshots.rs` and `housekeeping.rs` do
 //! background work, and the rest of `member/` handles elections, catching up and reconfiguration.
@@ -60,13 +60,13 @@ use syncs::SyncHistory;
 
 /// The arguments of [`Replica::new`].
 pub struct ReplicaParts {
-    /// The recovered tree. Shared with the serving core on this executor, if there is one.
+    /// The recovered tree. Shared with the frontend on this executor, if there is one.
     pub tree: Rc<RefCell<Tree>>,
-    /// Whether the replica applies transactions to `tree` itself, because no serving core shares it.
+    /// Whether the replica applies transactions to `tree` itself, because no frontend shares it.
     pub applies: bool,
     /// The connection to the log.
     pub log: Rc<LogPort>,
-    /// The mailboxes to the serving cores, by core index.
+    /// The mailboxes to the frontends, by core index.
     pub serve: Vec<Outlet<ToServe>>,
     /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
@@ -103,7 +103,7 @@ const NOT_DUE: (u64, u64) = (u64::MAX, u64::MAX);
 /// The replica role: orders writes and tracks sessions.
 pub struct Replica {
     tree: Rc<RefCell<Tree>>,
-    /// Whether the replica applies announced transactions itself. Otherwise the serving core on this executor does.
+    /// Whether the replica applies announced transactions itself. Otherwise the frontend on this executor does.
     applies: bool,
     effects: Effects,
     prep: Prep,
@@ -231,7 +231,7 @@ impl Replica {
         }
     }
 
-    /// Handles a message from a serving core, or holds it until the log has room.
+    /// Handles a message from a frontend, or holds it until the log has room.
     ///
     /// Heartbeats and surveys need no ordering and are handled immediately, so they still work while writes wait.
     pub fn handle(&mut self, message: ToReplica, now: Now) {
@@ -295,7 +295,7 @@ impl Replica {
         }
     }
 
-    /// Collects the data for a four-letter command from the replica and all serving cores. The results go to the core
+    /// Collects the data for a four-letter command from the replica and all frontends. The results go to the frontend
     /// that received the command.
     fn start_survey(&mut self, survey: StatusQueryId, word: FourLetterCommand, now: Now) {
         let by_expiry = |sessions: &SessionTracker| {

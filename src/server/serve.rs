@@ -1,11 +1,11 @@
-//! The serve role: the client connections of one serving core. It parses requests, answers reads, forwards writes to
+//! The serve role: the client connections of one frontend. It parses requests, answers reads, forwards writes to
 //! the replica and notifies watchers.
 //!
 //! A write takes this path:
 //!
 //! 1. [`connection::tasks`] reads bytes from the socket, and [`Frontend::on_bytes`] splits them into frames.
 //! 2. `dispatch.rs` decodes the header, and `write.rs` sends the write to the [replica](crate::replica).
-//! 3. `from_replica.rs` receives the committed transaction, and `write.rs` applies it to this core's tree.
+//! 3. `from_replica.rs` receives the committed transaction, and `write.rs` applies it to this frontend's tree.
 //! 4. `watching.rs` notifies watchers, and [`reply`] encodes the response.
 //!
 //! A read goes from `dispatch.rs` to [`read`], and waits in the connection's [`queue`] if an earlier request is unanswered.
@@ -97,9 +97,9 @@ struct Slot {
     conn: Option<Conn>,
 }
 
-/// The state of one serving core.
+/// The state of one frontend.
 pub struct Frontend {
-    /// The core's index.
+    /// The frontend's index.
     core: u16,
     settings: Rc<ServeSettings>,
     tree: Rc<RefCell<Tree>>,
@@ -107,9 +107,9 @@ pub struct Frontend {
     shared: Arc<Shared>,
     /// The server's current mode, which determines how clients are served.
     mode: Mode,
-    /// The client port is open, and this core is the one that logs mode changes.
+    /// The client port is open, and this frontend is the one that logs mode changes.
     is_open: bool,
-    /// The number of serving cores. Server-wide limits such as `globalOutstandingLimit` are divided among them.
+    /// The number of frontends. Server-wide limits such as `globalOutstandingLimit` are divided among them.
     serve_cores: usize,
     slots: Vec<Slot>,
     free: Vec<u32>,
@@ -125,7 +125,7 @@ pub struct Frontend {
     sending: Vec<ConnId>,
     /// Totals over the queues of all connections.
     waiting: Rc<Cell<Backlog>>,
-    /// This core's share of `globalOutstandingLimit`.
+    /// This frontend's share of `globalOutstandingLimit`.
     in_process_max: usize,
     /// Connections whose reading is paused.
     paused: WaitQueues,
@@ -149,7 +149,7 @@ pub struct Frontend {
     pub ended: Rc<Notify>,
     /// Notified when a status query starts, so that a task can enforce its timeout.
     pub survey_work: Rc<Notify>,
-    /// This core's metrics.
+    /// This frontend's metrics.
     pub metrics: Metrics,
     /// The number of requests since startup, shared with the other roles on the executor.
     pub requests: Rc<Cell<u64>>,
@@ -169,7 +169,7 @@ pub struct Frontend {
 }
 
 impl Frontend {
-    /// Creates a core with no connections.
+    /// Creates a frontend with no connections.
     pub fn new(
         (core, serve_cores): (u16, usize),
         settings: Rc<ServeSettings>,
@@ -300,7 +300,7 @@ impl Frontend {
         Err(self.pause(id, cause, *turn, now))
     }
 
-    /// Returns whether this core exceeds its share of `globalOutstandingLimit`.
+    /// Returns whether this frontend exceeds its share of `globalOutstandingLimit`.
     fn is_over_limit(&self) -> bool {
         self.waiting.get().requests > self.in_process_max
     }

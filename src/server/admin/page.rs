@@ -3,7 +3,7 @@
 //! The markup, style and scripts are separate files in `page/` and are combined into one response. The script polls
 //! `/page/now` once a second and fetches other data when the user views it.
 //!
-//! Invariant: the content security policy allows only this script, forbids turning text into markup, and blocks
+//! Invariant: the content security policy allows only this script, forbids parsing strings as HTML, and blocks
 //! requests to other servers.
 
 mod change;

@@ -1,4 +1,4 @@
-//! Starts the roles that need a tree: the replica, a serving core, or both.
+//! Starts the roles that need a tree: the replica, a frontend, or both.
 //!
 //! Invariant: the member ports open last, after the client port, so every peer that connects can be served.
 
@@ -41,7 +41,7 @@ use crate::task::notify::Notify;
 const STANDALONE_SID: u8 = 1;
 
 impl ExecutorState {
-    /// Starts the replica, a serving core, or both.
+    /// Starts the replica, a frontend, or both.
     pub(super) async fn start_roles(
         &mut self,
         loaded: RecoveredData,
@@ -118,7 +118,7 @@ impl ExecutorState {
         Some(member::parts(config, membership, epochs, links, self.common.stop.clone()))
     }
 
-    /// Starts accepting connections, from the listening socket or from the core that owns it.
+    /// Starts accepting connections, from the listening socket or from the frontend that owns it.
     async fn start_serving(
         &mut self,
         roles: &Rc<Roles>,

@@ -61,7 +61,7 @@ impl Drop for HandshakeGuard<'_> {
 #[derive(Debug)]
 struct ConnectionCounts {
     per_address: HashMap<IpAddr, u32>,
-    /// The number of connections per serving core, including those still being handed to it.
+    /// The number of connections per frontend, including those still being handed to it.
     per_core: Vec<usize>,
     total: usize,
 }
@@ -85,7 +85,7 @@ pub struct ConnectionLimits {
 }
 
 impl Shared {
-    /// Creates the state for a server with `serve_cores` serving cores.
+    /// Creates the state for a server with `serve_cores` frontends.
     pub fn new(serve_cores: usize, trace_mask: i64) -> Shared {
         Shared {
             log_is_behind: AtomicBool::new(false),
@@ -185,12 +185,12 @@ impl Shared {
         is_new
     }
 
-    /// Returns the bytes held by the connections of all cores. Each core's share is accurate to one step.
+    /// Returns the bytes held by the connections of all frontends. Each frontend's share is accurate to one step.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
-    /// Updates one core's share of the held bytes from `before` to `after`.
+    /// Updates one frontend's share of the held bytes from `before` to `after`.
     pub fn change_held(&self, before: usize, after: usize) {
         // A decrease wraps around twice, which gives the right result because the total is never negative.
         self.held_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
@@ -206,7 +206,7 @@ impl Shared {
         self.trace_mask.store(mask, Ordering::Relaxed);
     }
 
-    /// Assigns a new connection to the serving core that has the fewest, and returns that core.
+    /// Assigns a new connection to the frontend that has the fewest, and returns that frontend.
     pub fn assign(&self) -> u16 {
         let per_core = &mut self.counts().per_core;
         let fewest =

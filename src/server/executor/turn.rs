@@ -34,7 +34,7 @@ pub struct Roles {
     from_serve: Option<Inlet<ToReplica>>,
     from_replica: Option<Inlet<ToServe>>,
     links: Option<Rc<Links>>,
-    /// One per serving core on another executor. Notified when the replica can take that core's messages again.
+    /// One per frontend on another executor. Notified when the replica can take that frontend's messages again.
     has_room: RefCell<Vec<Rc<Notify>>>,
 }
 
@@ -217,9 +217,9 @@ impl Roles {
         }
     }
 
-    /// Receives from a serving core on another executor, pausing while the replica is congested.
+    /// Receives from a frontend on another executor, pausing while the replica is congested.
     ///
-    /// After a pause it takes one batch even if the replica is congested again. Otherwise the serving core on the
+    /// After a pause it takes one batch even if the replica is congested again. Otherwise the frontend on the
     /// replica's executor could starve it.
     async fn receive_from_far_serve(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let has_room = Rc::new(Notify::default());

@@ -26,9 +26,9 @@ use crate::task::notify::Notify;
 /// One executor's unconnected mailbox ends, and the channel on which it receives its tree.
 #[derive(Default)]
 pub struct Wiring {
-    /// The index of the serving core on this executor.
+    /// The index of the frontend on this executor.
     serve: Option<u16>,
-    /// One per serving core.
+    /// One per frontend.
     to_replica: Vec<MailboxEnds<ToReplica>>,
     to_serve: Vec<MailboxEnds<ToServe>>,
     /// Carry accepted sockets from the listening core to the others.
@@ -59,7 +59,7 @@ pub struct RecoveredData {
 
 /// The connected mailboxes of one executor, by role. `None` for roles on other executors.
 pub struct Wired {
-    /// The serving core.
+    /// The frontend.
     pub serve: Option<ServeEnds>,
     /// The replica.
     pub replica: Option<ReplicaEnds>,
@@ -71,7 +71,7 @@ pub struct Wired {
     pub loaded: Option<oneshot::Receiver<RecoveredData>>,
 }
 
-/// The mailboxes of a serving core.
+/// The mailboxes of a frontend.
 pub struct ServeEnds {
     /// The core's index.
     pub number: u16,
@@ -87,7 +87,7 @@ pub struct ServeEnds {
 
 /// The mailboxes of the replica.
 pub struct ReplicaEnds {
-    /// To the serving cores, in index order.
+    /// To the frontends, in index order.
     pub to_serve: Vec<Outlet<ToServe>>,
     /// To the log.
     pub to_log: Outlet<ToLog>,
@@ -99,7 +99,7 @@ pub struct ReplicaEnds {
 
 /// The incoming mailboxes of the replica.
 pub struct ReplicaInlets {
-    /// From the serving cores, in index order.
+    /// From the frontends, in index order.
     pub serve: Vec<Inlet<ToReplica>>,
     /// From the log.
     pub log: Inlet<FromLog>,

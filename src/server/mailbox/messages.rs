@@ -3,10 +3,10 @@
 //! A write travels from serve to the replica ([`ToReplica`]), on to the log ([`ToLog`]), back to the replica
 //! ([`FromLog`]), and back to serve ([`ToServe`]).
 //!
-//! Invariant: the replica's messages to one core stay in order. A core that handles a reply has therefore applied every
+//! Invariant: the replica's messages to one frontend stay in order. A frontend that handles a reply has therefore applied every
 //! transaction committed before it.
 //!
-//! Serving cores do not send each other messages: a survey goes through the replica. Accepted sockets have their own
+//! Frontends do not send each other messages: a survey goes through the replica. Accepted sockets have their own
 //! mailboxes.
 
 use std::path::PathBuf;
@@ -30,22 +30,22 @@ use super::Weigh;
 use crate::serve::four_letter::command::FourLetterCommand;
 use crate::serve::four_letter::status::{RoleStatus, StatusQueryId};
 
-/// Identifies a connection by its slot on a serving core. The generation distinguishes it from earlier users of the
+/// Identifies a connection by its slot on a frontend. The generation distinguishes it from earlier users of the
 /// slot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ConnId {
-    /// Index into the core's connections.
+    /// Index into the frontend's connections.
     pub slot: u32,
     /// How many connections had the slot before.
     pub generation: u32,
 }
 
-/// Identifies a client connection across all serving cores.
+/// Identifies a client connection across all frontends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientConn {
-    /// The index of the serving core.
+    /// The index of the frontend.
     pub core: u16,
-    /// The connection on that core.
+    /// The connection on that frontend.
     pub conn: ConnId,
 }
 
@@ -58,7 +58,7 @@ pub struct ReplyTo {
     pub ticket: u32,
 }
 
-/// A committed transaction, to be applied by every serving core.
+/// A committed transaction, to be applied by every frontend.
 #[derive(Debug)]
 pub struct Committed {
     /// The transaction.
@@ -108,7 +108,7 @@ pub struct Write {
     pub received: Instant,
 }
 
-/// From a serving core to the replica.
+/// From a frontend to the replica.
 #[derive(Debug)]
 pub enum ToReplica {
     /// A write. Answered with `Committed` or `Refused`.
@@ -168,14 +168,14 @@ pub enum ToReplica {
     },
     /// Start a survey: collect the data for a four-letter command from all roles.
     Ask(StatusQueryId, FourLetterCommand),
-    /// A core's part of a survey, to be forwarded to the core that started it.
+    /// A frontend's part of a survey, to be forwarded to the frontend that started it.
     Facts(StatusQueryId, Box<RoleStatus>),
 }
 
-/// From the replica to a serving core.
+/// From the replica to a frontend.
 #[derive(Debug)]
 pub enum ToServe {
-    /// Apply this transaction, notify watchers, and reply if the request came from this core.
+    /// Apply this transaction, notify watchers, and reply if the request came from this frontend.
     Committed(Arc<Committed>),
     /// Reply with an error, in request order.
     Refused {
@@ -241,13 +241,13 @@ pub enum ToServe {
         /// The contents of `/zookeeper/config`: version, text, and time in ms since 1970.
         config: Option<(Zxid, Arc<str>, i64)>,
     },
-    /// Replace this core's tree. No clients are being served.
+    /// Replace this frontend's tree. No clients are being served.
     Replace(Arc<Tree>),
-    /// The tree has been replaced. Sent instead of `Replace` to a core that shares the replica's tree.
+    /// The tree has been replaced. Sent instead of `Replace` to a frontend that shares the replica's tree.
     Replaced,
-    /// Collect this core's data for a four-letter command.
+    /// Collect this frontend's data for a four-letter command.
     Ask(StatusQueryId, FourLetterCommand),
-    /// One role's part of a survey that this core started.
+    /// One role's part of a survey that this frontend started.
     Facts(StatusQueryId, Box<RoleStatus>),
     /// The last message: the server is stopping. Send the remaining replies and close the connections.
     End,
@@ -349,7 +349,7 @@ pub enum ToLog {
     End,
 }
 
-/// Encoded transactions stored back to back. They share one allocation, because another core has to free it.
+/// Encoded transactions stored back to back. They share one allocation, because another frontend has to free it.
 #[derive(Debug, Default)]
 pub struct Entries {
     bytes: Vec<u8>,

@@ -155,7 +155,7 @@ names! {
         SessionsDrained = "session_queues_drained",
         /// Reads that had waited for a write of their session and were answered after a committed batch.
         ReadsReleased = "reads_issued_from_session_queue",
-        /// Reads that had waited for a write of their session, per transaction in a committed batch.
+        /// The average number of waiting reads that one committed transaction released, sampled once per batch.
         ReadsPerWrite = "reads_after_write_in_session_queue",
         /// Queued reads when a batch was committed.
         ReadsWaiting = "read_commit_proc_req_queued",

@@ -58,7 +58,7 @@ impl SummaryStats {
     }
 }
 
-/// Creates an auto-resizing histogram. It stays small because every status query copies all histograms on a core that
+/// Creates an auto-resizing histogram. It stays small because every status query copies all histograms on a frontend that
 /// serves clients.
 fn auto_resizing(digits: u8) -> Histogram<u64> {
     Histogram::new(digits).expect("the precision is a constant that hdrhistogram accepts")

@@ -1,8 +1,8 @@
-//! Announces committed transactions to every serving core, in order, and applies backpressure when the log falls
+//! Announces committed transactions to every frontend, in order, and applies backpressure when the log falls
 //! behind.
 //!
 //! Invariant: an announced transaction reaches the replica's tree before the next write is prepared. Either the replica
-//! applies it immediately, or the serving core on the same executor applies it in the same turn.
+//! applies it immediately, or the frontend on the same executor applies it in the same turn.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -158,7 +158,7 @@ impl Replica {
         }
     }
 
-    /// Replaces the tree of the replica and of every serving core.
+    /// Replaces the tree of the replica and of every frontend.
     pub(super) fn distribute_tree(&mut self, tree: Tree) {
         let far = self.serve.iter().filter(|core| !core.is_near()).count();
         if far == 0 {
@@ -175,7 +175,7 @@ impl Replica {
         }
     }
 
-    /// Called when the serving core on this executor has applied all announced transactions.
+    /// Called when the frontend on this executor has applied all announced transactions.
     pub fn on_applied(&mut self, upto: Zxid) {
         assert_eq!(upto, self.announced, "what is announced is applied in the same turn");
         self.metrics.count(Counter::ChangesRemoved, self.prep.applied(upto));
@@ -196,7 +196,7 @@ impl Replica {
         self.serve.iter().for_each(|core| core.dispatch());
     }
 
-    /// Whether the log or a mailbox is so far behind that requests from serving cores must wait.
+    /// Whether the log or a mailbox is so far behind that requests from frontends must wait.
     pub fn is_congested(&self) -> bool {
         let is_link_full = self.member.as_ref().is_some_and(|member| member.link().is_full());
         self.is_behind() || self.log.is_full() || is_link_full || self.serve.iter().any(Outlet::is_full)
@@ -207,7 +207,7 @@ impl Replica {
         self.logged_bytes - self.synced_bytes > self.behind_bytes || !self.held.is_empty()
     }
 
-    /// Publishes whether the log is behind, and notifies the serving cores when it has caught up.
+    /// Publishes whether the log is behind, and notifies the frontends when it has caught up.
     fn update_backpressure(&self) {
         let is_behind = self.is_behind();
         if self.shared.log_is_behind() != is_behind {
@@ -225,7 +225,7 @@ impl Replica {
             && self.member.as_ref().is_none_or(|member| member.link().is_drained())
     }
 
-    /// Sends `End` to every serving core, the link and the log, after all other messages.
+    /// Sends `End` to every frontend, the link and the log, after all other messages.
     pub fn end(&mut self, now: Now) {
         self.serve.iter().for_each(|core| core.post(ToServe::End));
         self.member.iter().for_each(|member| member.link().post(ToLink::End));

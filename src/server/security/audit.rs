@@ -25,7 +25,7 @@ use crate::task::clock::Now;
 /// [`AUDIT_TARGET`] as abbreviated by the pattern in ZooKeeper's logback.xml.
 const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
 
-/// The user that the server runs as. Looked up once, so that a serving core never has to read the user database.
+/// The user that the server runs as. Looked up once, so that a frontend never has to read the user database.
 pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().0);
 /// Whether the server has started serving clients.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);

@@ -1,4 +1,4 @@
-//! A serving core's state for one connection. The socket and its buffers belong to `net`.
+//! A frontend's state for one connection. The socket and its buffers belong to `net`.
 //!
 //! Invariant: replies are sent in request order. A request stays in `queue` while an earlier one is unanswered.
 
@@ -118,7 +118,7 @@ pub type Stall = Option<(Instant, Progress)>;
 
 /// One connection.
 pub struct Conn {
-    /// The connection's id on this core.
+    /// The connection's id on this frontend.
     pub id: ConnId,
     /// The socket, shared with the task that reads it.
     pub link: Rc<dyn ClientLink>,

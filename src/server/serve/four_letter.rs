@@ -1,5 +1,5 @@
-//! Four-letter commands. Those that need only this core's state are answered immediately; the others need a status
-//! query of all cores.
+//! Four-letter commands. Those that need only this frontend's state are answered immediately; the others need a status
+//! query of all frontends.
 
 pub mod command;
 pub(crate) mod conf;
@@ -89,7 +89,7 @@ impl Frontend {
         self.finish(id);
     }
 
-    /// Returns the output of a command that needs only this core's state, or `None` for other commands.
+    /// Returns the output of a command that needs only this frontend's state, or `None` for other commands.
     fn local_command_output(&self, word: FourLetterCommand, mask: Option<i64>) -> Option<String> {
         Some(match word {
             FourLetterCommand::Ruok => "imok".to_owned(),
@@ -158,7 +158,7 @@ impl Frontend {
         }
     }
 
-    /// Returns the status of this core's connections, for `cons` and `stat`.
+    /// Returns the status of this frontend's connections, for `cons` and `stat`.
     pub(super) fn connections(&self) -> Vec<ConnStatus> {
         self.all().map(conn_status).collect()
     }
@@ -291,7 +291,7 @@ fn connections(survey: &StatusQuery) -> Vec<ConnStatus> {
     survey.serve.iter().flat_map(|core| core.conns.iter().cloned()).collect()
 }
 
-/// Returns the watching sessions by path, across all cores.
+/// Returns the watching sessions by path, across all frontends.
 fn by_path(serve: &[ServeStatus]) -> BTreeMap<&str, Vec<SessionId>> {
     let mut out: BTreeMap<&str, Vec<SessionId>> = BTreeMap::new();
     for (path, sessions) in serve.iter().flat_map(|core| &core.by_path) {
@@ -304,7 +304,7 @@ fn ephemerals(tree: &Tree) -> Vec<(SessionId, Vec<String>)> {
     tree.ephemeral_owners().map(|(session, paths)| (session, paths.collect())).collect()
 }
 
-/// Returns the watch totals across all cores. Several cores may watch the same path.
+/// Returns the watch totals across all frontends. Several cores may watch the same path.
 pub fn watch_totals(serve: &[ServeStatus]) -> WatchTotals {
     let sum = |of: fn(&WatchTotals) -> usize| serve.iter().map(|core| of(&core.watches)).sum();
     let paths = match serve {

@@ -1,4 +1,4 @@
-//! Handles the messages that the replica sends to this core.
+//! Handles the messages that the replica sends to this frontend.
 //!
 //! Invariant: messages are handled in the order in which they were sent. A message for a closed connection is dropped.
 //! Its slot may have been reused, but then with a different generation.

@@ -1,4 +1,4 @@
-//! A connection's queue of unanswered requests, and the totals over all queues of a core.
+//! A connection's queue of unanswered requests, and the totals over all queues of a frontend.
 //!
 //! Invariant: the totals equal the sum over all live queues. Every change to a queue updates them, and so does dropping
 //! it.

@@ -1,4 +1,4 @@
-//! Reads, which are answered from this core's tree in each connection's request order. Long replies that take several
+//! Reads, which are answered from this frontend's tree in each connection's request order. Long replies that take several
 //! turns are in `listing` and `multi_read`.
 //!
 //! Invariant: a watch is registered in the same turn as its read, so that any later change fires it.

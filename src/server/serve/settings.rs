@@ -1,4 +1,4 @@
-//! The settings that a serving core needs, derived from the configuration.
+//! The settings that a frontend needs, derived from the configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use tree::tree::TreeOptions;
 
 use crate::mailbox::messages::Mode;
 
-/// The settings and constants of a serving core.
+/// The settings and constants of a frontend.
 pub struct ServeSettings {
     /// Longest frame a client may send, bytes.
     pub frame_len_max_bytes: usize,

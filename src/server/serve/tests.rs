@@ -1,4 +1,4 @@
-//! Tests of a serving core in isolation, with fake client connections and a scripted replica.
+//! Tests of a frontend in isolation, with fake client connections and a scripted replica.
 
 use std::cell::{Cell, RefMut};
 use std::io;
@@ -106,7 +106,7 @@ impl Client {
     }
 }
 
-/// A serving core and its messages to the replica.
+/// A frontend and its messages to the replica.
 struct Core {
     frontend: Frontend,
     to_replica: Inlet<ToReplica>,

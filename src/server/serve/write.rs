@@ -1,5 +1,5 @@
-//! Both ends of a write on a serving core, in order: `submit` sends it to the replica, and `apply` takes it back as a
-//! committed transaction, changes this core's tree, notifies watchers and replies to the client.
+//! Both ends of a write on a frontend, in order: `submit` sends it to the replica, and `apply` takes it back as a
+//! committed transaction, changes this frontend's tree, notifies watchers and replies to the client.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! A channel through which ordinary threads send requests to a role on an executor.
+//! A channel through which ordinary threads send requests to an async task on an executor.
 //!
-//! Any thread may call [`RequestChannel::request`]. One task of the role receives the requests with
+//! Any thread may call [`RequestChannel::request`]. That task receives the requests with
 //! [`RequestChannel::next`] and replies. At most [`QUEUE_LEN_MAX`] requests are queued. The caller applies its own
 //! timeout.
 

@@ -1,4 +1,4 @@
-//! Implements the serving core's `ClientLink` over a simulated stream.
+//! Implements the frontend's `ClientLink` over a simulated stream.
 //!
 //! Bytes move from the outbox to the process's output queue as far as the stream's window allows. The rest follows once
 //! the client has received them.

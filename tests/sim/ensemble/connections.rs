@@ -1,7 +1,7 @@
 //! A server's client connections. This reimplements the tasks of `server::serve::connections` as explicit steps.
 //!
-//! Received bytes are buffered, as in a socket. `step` advances one connection that can make progress, and the serving
-//! core handles its requests. `flush` then passes the output to the simulated network.
+//! Received bytes are buffered, as in a socket. `step` advances one connection that can make progress, and the
+//! frontend handles its requests. `flush` then passes the output to the simulated network.
 //!
 //! Invariant: connections are served round-robin. A connection under backpressure leaves its received bytes unread.
 //!
@@ -42,7 +42,7 @@ struct Connection {
     /// Bytes that have arrived but that the server has not read yet.
     arrived: Vec<u8>,
     accepted: Millis,
-    /// The serving core's last instruction for this connection, and when it was given.
+    /// The frontend's last instruction for this connection, and when it was given.
     next: (ReaderAction, Millis),
 }
 

@@ -36,7 +36,7 @@ pub fn prep_settings(setup: &Setup) -> PrepSettings {
     PrepSettings { create2_in_multi_as_create: true, reconfig_enabled, schemes, ..PrepSettings::default() }
 }
 
-/// Returns the serving core's settings.
+/// Returns the frontend's settings.
 pub fn serve_settings(setup: &Setup, now: Now) -> ServeSettings {
     let base = Path::new("/data");
     let tick_ms = setup.limits.tick_ms as i32;

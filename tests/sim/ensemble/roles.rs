@@ -46,15 +46,15 @@ pub const RECORD_LEN_MAX: usize = 12 << 10;
 
 /// The roles of a server that has finished recovery.
 pub struct Roles {
-    /// The tree, shared by the replica and the serving core.
+    /// The tree, shared by the replica and the frontend.
     pub tree: Rc<RefCell<Tree>>,
     /// The replica.
     pub replica: Rc<RefCell<Replica>>,
-    /// The serving core.
+    /// The frontend.
     pub frontend: Frontend,
     /// The client connections.
     pub connections: Connections,
-    /// Reports the serving core's activity to the checker.
+    /// Reports the frontend's activity to the checker.
     pub monitor: ServeMonitor,
     /// The stop request, which any role can set.
     pub stop: Stop,
@@ -171,7 +171,7 @@ impl Roles {
         acted | self.deliver_to_links(sockets, context)
     }
 
-    /// Delivers the serving core's messages to the replica.
+    /// Delivers the frontend's messages to the replica.
     fn deliver_to_replica(&mut self, now: Now) -> bool {
         let replica = &mut *self.replica.borrow_mut();
         let mut acted = false;
@@ -183,7 +183,7 @@ impl Roles {
         acted
     }
 
-    /// Delivers the replica's messages to the serving core.
+    /// Delivers the replica's messages to the frontend.
     fn deliver_to_serve(&mut self, context: &mut Context<'_, Process>, now: Now) -> bool {
         let view = ServerView { tree: &self.tree, replica: &self.replica, connections: &self.connections, context };
         let mut messages = self.monitor.intercept(&self.to_serve, view).peekable();

@@ -1,4 +1,4 @@
-//! Intercepts the messages from the replica to the serving core. The effect of each message is inspected before the
+//! Intercepts the messages from the replica to the frontend. The effect of each message is inspected before the
 //! core receives the next one.
 //!
 //! Invariant: the core receives messages in the same batches as in production. Every transaction that it applies is
@@ -18,7 +18,7 @@ use super::connections::Connections;
 use super::{Process, Report, txn_summary};
 use crate::world::Context;
 
-/// Tracks a server's state from the messages between its replica and its serving core.
+/// Tracks a server's state from the messages between its replica and its frontend.
 pub struct ServeMonitor {
     /// The mode in which the server serves clients.
     pub mode: Mode,
@@ -36,7 +36,7 @@ impl Default for ServeMonitor {
 
 /// The parts of a server that the monitor inspects.
 pub struct ServerView<'a, 'w> {
-    /// The tree to which the serving core applies transactions.
+    /// The tree to which the frontend applies transactions.
     pub tree: &'a RefCell<Tree>,
     /// The replica that sends the messages.
     pub replica: &'a RefCell<Replica>,
@@ -55,7 +55,7 @@ enum LastMessage {
 }
 
 impl ServeMonitor {
-    /// Records a request from the serving core to the replica.
+    /// Records a request from the frontend to the replica.
     pub fn on_request(&mut self, message: &ToReplica) {
         let asked = match message {
             ToReplica::Write(write) => write.asked,

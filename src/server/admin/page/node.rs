@@ -1,6 +1,6 @@
 //! The web page's tree browser, which reads one node per request.
 //!
-//! The JSON request is authenticated and sent to a serving core, and the node is returned as JSON. 64-bit numbers are
+//! The JSON request is authenticated and sent to a frontend, and the node is returned as JSON. 64-bit numbers are
 //! sent as strings, because JavaScript numbers have only 53 bits.
 //!
 //! Invariant: ACLs are checked against the caller's identities and the user entered in the form, but never against an

@@ -1,6 +1,6 @@
 //! The busiest clients and paths of the last minute.
 //!
-//! Each poll adds what the serving cores have sampled since the previous poll to a [`TopWindow`]. It sums the samples
+//! Each poll adds what the frontends have sampled since the previous poll to a [`TopWindow`]. It sums the samples
 //! over [`WINDOW`] and lists the top [`ROWS_MAX`] of each kind.
 
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ const ROWS_MAX: usize = 12;
 /// A path is listed only if it accounts for at least 1/N of the total load.
 const SHARE_MIN_DIVISOR: u64 = 50;
 
-/// The samples of all cores, one entry per poll.
+/// The samples of all frontends, one entry per poll.
 #[derive(Default)]
 pub struct TopWindow(VecDeque<(Instant, TopSamples)>);
 

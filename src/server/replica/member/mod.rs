@@ -1,5 +1,5 @@
 //! Makes the replica a member of an ensemble. It drives the Zab state machine and executes its actions through the
-//! mailboxes to the link, the log and the serving cores.
+//! mailboxes to the link, the log and the frontends.
 //!
 //! Bytes from peers are decoded to packets and passed to `zab::Peer`, which returns actions. A client's write is
 //! proposed if this member is the leader, and forwarded to the leader otherwise. It is announced once it commits.
@@ -422,7 +422,7 @@ impl Replica {
     }
 
     /// Starts serving clients once the tree has every transaction that was committed when this member joined the epoch.
-    /// It checks the tree, because the serving core may not have applied an announced transaction yet.
+    /// It checks the tree, because the frontend may not have applied an announced transaction yet.
     pub(super) fn open_if_applied(&mut self) {
         let applied = self.tree.borrow().last_zxid();
         let Some(member) = self.member.as_mut() else { return };
@@ -446,7 +446,7 @@ impl Replica {
         self.serve_as(mode);
     }
 
-    /// Tells the serving cores to accept clients in `mode`.
+    /// Tells the frontends to accept clients in `mode`.
     fn serve_as(&mut self, mode: Mode) {
         let member = self.member_mut();
         let version = Zxid::from_u64(member.config.version());

@@ -95,7 +95,7 @@ impl Replica {
         });
     }
 
-    /// Replaces the tree here and on every serving core. No clients may be served at this time.
+    /// Replaces the tree here and on every frontend. No clients may be served at this time.
     pub(super) fn replace_tree(&mut self, tree: Tree) {
         assert!(!self.is_serving() && !self.is_read_only(), "clients would see the state change under them");
         let zxid = tree.last_zxid();

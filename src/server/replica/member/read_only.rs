@@ -6,7 +6,7 @@
 //! Invariant: no client is served while the tree is replaced, because read-only mode ends with the election, before any
 //! sync. Clients see everything that was applied. After a restart that is the whole log, as in ZooKeeper.
 //!
-//! The serving cores reject writes, and clients that do not allow read-only mode. Sessions are handled in `local`.
+//! The frontends reject writes, and clients that do not allow read-only mode. Sessions are handled in `local`.
 
 use ids::Millis;
 

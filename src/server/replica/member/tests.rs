@@ -1,4 +1,4 @@
-//! Tests of a single member. The test acts as the log and the serving core, and any other members stay silent.
+//! Tests of a single member. The test acts as the log and the frontend, and any other members stay silent.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -89,7 +89,7 @@ impl Harness {
         Now { wall: now, monotonic: now, instant: Instant::now() }
     }
 
-    /// Advances time, with a disk that syncs instantly. Returns the messages sent to the serving core.
+    /// Advances time, with a disk that syncs instantly. Returns the messages sent to the frontend.
     fn pass(&mut self, ms: i64) -> Vec<ToServe> {
         let end = self.now_ms + ms;
         let mut told = Vec::new();

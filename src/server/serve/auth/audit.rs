@@ -31,7 +31,7 @@ struct PendingWrite {
     body: Bytes,
 }
 
-/// The audit state of one core.
+/// The audit state of one frontend.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
     pending: HashMap<(ConnId, u32), PendingWrite>,
@@ -157,7 +157,7 @@ impl Frontend {
         self.audit.pending.insert((asked.origin.conn, asked.ticket), underway);
     }
 
-    /// Logs the outcome of a write by one of this core's clients.
+    /// Logs the outcome of a write by one of this frontend's clients.
     pub(crate) fn audit(&mut self, id: ConnId, ticket: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
         let Some(settings) = &self.settings.audit else { return };
         let Some(underway) = self.audit.pending.remove(&(id, ticket)) else { return };

@@ -1,6 +1,6 @@
 //! Verifies Kerberos tickets on a separate thread, because each verification reads files and may resolve names.
 //!
-//! A client's token is sent to the thread, and a task on the core sends the result to the client.
+//! A client's token is sent to the thread, and a task on the frontend sends the result to the client.
 //!
 //! Invariant: a connection is not read while its token is being verified.
 
@@ -37,11 +37,11 @@ pub struct VerifyResult {
     step: SaslStep,
 }
 
-/// One core's verification thread, which starts with the first ticket.
+/// One frontend's verification thread, which starts with the first ticket.
 pub struct KerberosVerifier {
     pool: ThreadPool,
     answers: UnboundedSender<VerifyResult>,
-    /// The receiver of results, which the core's task takes.
+    /// The receiver of results, which the frontend's task takes.
     pub judged: Option<UnboundedReceiver<VerifyResult>>,
 }
 

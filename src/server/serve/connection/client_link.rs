@@ -1,8 +1,8 @@
-//! The interface through which a serving core writes to a client's connection and closes it.
+//! The interface through which a frontend writes to a client's connection and closes it.
 //!
 //! Invariant: no method waits. Bytes that the client does not accept immediately are sent by a separate task.
 //!
-//! Receiving is not part of the interface: the reader task passes received bytes to the core. The simulator has its own
+//! Receiving is not part of the interface: the reader task passes received bytes to the frontend. The simulator has its own
 //! implementation.
 
 use std::cell::RefMut;

@@ -57,7 +57,7 @@ impl Frontend {
             large_bytes: 0,
             wait: Wait::Commit { ticket: asked.ticket },
         });
-        // The replica checks whether the client has seen a later state, because this core may lag slightly behind it.
+        // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
         let seen = Zxid::from_wire(request.last_zxid_seen);
         if request.session_id == 0 {
             self.to_replica.post(ToReplica::Open { asked, timeout_ms, seen });

@@ -1,4 +1,4 @@
-//! A new connection on its way from the core that accepted it to the core that will serve it.
+//! A new connection on its way from the frontend that accepted it to the frontend that will serve it.
 
 use net::listener::Accepted;
 

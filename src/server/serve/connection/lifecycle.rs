@@ -150,7 +150,7 @@ impl Frontend {
         self.settings = Rc::new(self.settings.reloaded(config));
     }
 
-    /// Marks the client port as open, and makes this core the one that logs mode changes.
+    /// Marks the client port as open, and makes this frontend the one that logs mode changes.
     pub fn open(&mut self) {
         self.is_open = true;
         self.log_mode();

@@ -1,7 +1,7 @@
-//! The tasks of a serving core: one accepts connections for all cores, one adopts the connections handed to this core,
+//! The tasks of a frontend: one accepts connections for all frontends, one adopts the connections handed to this frontend,
 //! one per connection reads, and one expires slow handshakes.
 //!
-//! Each address has one listening socket, and every connection goes to the core that has the fewest. With a socket per
+//! Each address has one listening socket, and every connection goes to the frontend that has the fewest. With a socket per
 //! core (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
 //! connections. A second server run by the same user would also start on the same port without an error.
 //!
@@ -54,7 +54,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const BIND_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long accepting pauses when a core's hand-over channel is full. The kernel's backlog holds new connections
+/// How long accepting pauses when a frontend's hand-over channel is full. The kernel's backlog holds new connections
 /// meanwhile.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(1);
 
@@ -108,11 +108,11 @@ impl ClientLink for Connection {
     }
 }
 
-/// The state that a serving core's connection tasks share.
+/// The state that a frontend's connection tasks share.
 pub struct Connections {
     roles: Rc<Roles>,
     shared: Arc<Shared>,
-    /// The core's index.
+    /// The frontend's index.
     number: u16,
     pool: Rc<Pool>,
     handshaking: Handshaking,
@@ -132,7 +132,7 @@ impl Connections {
         Connections { roles, shared, number, pool, handshaking: Handshaking::default(), tls_acceptor: greeter }
     }
 
-    /// Accepts connections until a listening socket fails. Runs on core 0; `others` are the serving cores from 1 on.
+    /// Accepts connections until a listening socket fails. Runs on core 0; `others` are the frontends from 1 on.
     ///
     /// # Errors
     /// If a listening socket fails.

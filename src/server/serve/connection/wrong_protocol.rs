@@ -1,6 +1,6 @@
 //! Detects peers that use another protocol on the client port, and logs which protocol it is and how to fix it.
 //!
-//! Each serving core logs at most one warning per protocol per [`WARNING_INTERVAL`], with the number of suppressed
+//! Each frontend logs at most one warning per protocol per [`WARNING_INTERVAL`], with the number of suppressed
 //! warnings. A health check may connect every second, and a misconfigured fleet of clients retries forever.
 
 use std::time::{Duration, Instant};

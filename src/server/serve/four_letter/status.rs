@@ -12,25 +12,25 @@ use crate::serve::inspect::top::TopSamples;
 /// Identifies a status query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StatusQueryId {
-    /// The core that started the query.
+    /// The frontend that started the query.
     pub core: u16,
-    /// The query's sequence number on that core.
+    /// The query's sequence number on that frontend.
     pub number: u32,
 }
 
 /// One role's part of a status query.
 #[derive(Debug)]
 pub enum RoleStatus {
-    /// The status of a serving core.
+    /// The status of a frontend.
     Serve(ServeStatus),
     /// The status of the replica.
     Replica(ReplicaStatus),
 }
 
-/// The status of a serving core. Only the fields that the command needs are filled in.
+/// The status of a frontend. Only the fields that the command needs are filled in.
 #[derive(Debug, Default)]
 pub struct ServeStatus {
-    /// The core's metrics.
+    /// The frontend's metrics.
     pub metrics: Option<Metrics>,
     /// The number of connections.
     pub connections: usize,

@@ -29,7 +29,7 @@ pub struct StatusReport {
     pub gauges: String,
     /// The merged metrics of all roles.
     pub metrics: Metrics,
-    /// The status of each serving core.
+    /// The status of each frontend.
     pub serve: Vec<ServeStatus>,
     /// The status of the replica.
     pub replica: ReplicaStatus,

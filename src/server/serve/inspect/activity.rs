@@ -1,4 +1,4 @@
-//! A one-line description of a serving core's state, for the thread dump.
+//! A one-line description of a frontend's state, for the thread dump.
 
 use crate::serve::Frontend;
 use crate::task::clock::Now;

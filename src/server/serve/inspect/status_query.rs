@@ -1,7 +1,7 @@
-//! Status queries: collect the state of every serving core and of the replica, for a four-letter command or the admin
+//! Status queries: collect the state of every frontend and of the replica, for a four-letter command or the admin
 //! port.
 //!
-//! The query goes to the replica, which forwards it to every core. Each core's part comes back through the replica. The
+//! The query goes to the replica, which forwards it to every frontend. Each frontend's part comes back through the replica. The
 //! result is built when all parts have arrived, or from the available parts after [`STATUS_QUERY_TIMEOUT`]. With one
 //! executor, all of this happens in one turn. `four_letter` formats the output.
 //!
@@ -22,10 +22,10 @@ use crate::serve::four_letter::status::{ReplicaStatus, RoleStatus, ServeStatus, 
 use crate::serve::four_letter::status_report::StatusReport;
 use crate::task::clock::Now;
 
-/// How long a query waits for an unresponsive core. A core should never need even 1% of this.
+/// How long a query waits for an unresponsive core. A frontend should never need even 1% of this.
 pub const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The status queries in progress on this core.
+/// The status queries in progress on this frontend.
 #[derive(Debug, Default)]
 pub(crate) struct StatusQueries {
     last: u32,
@@ -42,7 +42,7 @@ pub(crate) struct StatusQuery {
     began: Now,
     /// The merged metrics of all roles.
     pub(crate) metrics: Metrics,
-    /// The status of each serving core that has responded.
+    /// The status of each frontend that has responded.
     pub(crate) serve: Vec<ServeStatus>,
     /// The replica's status.
     pub(crate) replica: ReplicaStatus,
@@ -93,7 +93,7 @@ impl Frontend {
         self.survey_work.notify();
     }
 
-    /// Sends this core's part of a query to the replica.
+    /// Sends this frontend's part of a query to the replica.
     pub(crate) fn send_core_status(&mut self, survey: StatusQueryId, word: FourLetterCommand) {
         let facts = ServeStatus {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),

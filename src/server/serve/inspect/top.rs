@@ -89,7 +89,7 @@ impl<K> TopSketch<K> {
 }
 
 impl<K: PartialEq> TopSketch<K> {
-    /// Merges another core's sketch, keeping the busiest entries.
+    /// Merges another frontend's sketch, keeping the busiest entries.
     fn merge(&mut self, other: TopSketch<K>) {
         for load in other.0 {
             match self.0.iter_mut().find(|mine| mine.key == load.key) {
@@ -105,7 +105,7 @@ impl<K: PartialEq> TopSketch<K> {
     }
 }
 
-/// One core's samples since they were last collected.
+/// One frontend's samples since they were last collected.
 #[derive(Clone, Debug, Default)]
 pub struct TopSamples {
     /// By path, without the sequence number of sequential nodes.
@@ -126,7 +126,7 @@ pub struct SampledClient {
 }
 
 impl TopSamples {
-    /// Merges another core's samples, keeping the busiest entries.
+    /// Merges another frontend's samples, keeping the busiest entries.
     pub fn merge(&mut self, other: TopSamples) {
         self.paths.merge(other.paths);
         self.parents.merge(other.parents);
@@ -142,7 +142,7 @@ struct EntryIndexes {
     parent: Option<usize>,
 }
 
-/// The request sampler of one core.
+/// The request sampler of one frontend.
 #[derive(Debug)]
 pub(crate) struct RequestSampler {
     samples: TopSamples,

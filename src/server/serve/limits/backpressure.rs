@@ -35,7 +35,7 @@ pub enum PauseCause {
 /// A position in a wait queue. The lowest has waited longest.
 pub type WaitPosition = u64;
 
-/// A core's wait queues, one per cause.
+/// A frontend's wait queues, one per cause.
 #[derive(Debug, Default)]
 pub struct WaitQueues {
     by_cause: [BTreeMap<WaitPosition, ConnId>; 4],

@@ -1,6 +1,6 @@
 //! The memory budget of all connections: received bytes, queued requests, and unsent replies and notifications.
 //!
-//! `update_memory_usage` updates this core's total whenever a connection's usage changes. The total is published to
+//! `update_memory_usage` updates this frontend's total whenever a connection's usage changes. The total is published to
 //! `Shared` in steps. Above [`PRESSURE_PARTS`] eighths of the limit, memory is short, and connections that use more
 //! than a little are not read. At the limit, the connections that use the most are closed.
 //!
@@ -30,7 +30,7 @@ const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;
 const PRESSURE_PARTS: usize = 6;
 const PARTS: usize = 8;
 
-/// A core publishes its total when it has changed by 1/N of the core's share of the limit.
+/// A frontend publishes its total when it has changed by 1/N of the frontend's share of the limit.
 const PUBLISH_STEPS: usize = 64;
 
 /// How long a client that uses much memory may make no progress while memory is short.
@@ -44,19 +44,19 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RELEASE_MIN_BYTES: usize = 16 << 20;
 const RELEASE_DELAY: Duration = Duration::from_secs(3);
 
-/// This core's view of the memory budget.
+/// This frontend's view of the memory budget.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit_bytes: usize,
-    /// The memory used by this core's connections.
+    /// The memory used by this frontend's connections.
     held_bytes: usize,
-    /// The value of `held_bytes` that was last published to the other cores.
+    /// The value of `held_bytes` that was last published to the other frontends.
     published_bytes: usize,
     /// Peak usage since memory was last returned to the OS.
     peak_bytes: usize,
     /// Since when usage has been well below the peak.
     below_peak_since: Option<Instant>,
-    /// This core's share. If every core stays within its share, the limit holds.
+    /// This frontend's share. If every frontend stays within its share, the limit holds.
     share_bytes: usize,
 }
 
@@ -131,12 +131,12 @@ impl Frontend {
         is_calm
     }
 
-    /// Returns the memory used by all of the server's connections, as far as this core knows.
+    /// Returns the memory used by all of the server's connections, as far as this frontend knows.
     fn held_by_all(&self) -> usize {
         (self.shared.held_bytes() + self.budget.held_bytes).saturating_sub(self.budget.published_bytes)
     }
 
-    /// Returns the memory used by this core's connections.
+    /// Returns the memory used by this frontend's connections.
     pub(crate) fn held_here(&self) -> usize {
         self.budget.held_bytes
     }

@@ -176,7 +176,7 @@ impl Frontend {
         if is_large { u32::try_from(frame_len).unwrap_or(u32::MAX) } else { 0 }
     }
 
-    /// Implements `enableEagerACLCheck`: checks a write against this core's applied tree before it enters the pipeline.
+    /// Implements `enableEagerACLCheck`: checks a write against this frontend's applied tree before it enters the pipeline.
     /// Returns the error code if it is rejected.
     pub(crate) fn eager_refusal(&mut self, question: RequestContext, op: OpCode, body: &[u8]) -> Option<Code> {
         let is_checked =
