@@ -34,7 +34,7 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
         return parent.history().to_owned();
     }
     tracing::warn!(
-        "the data in {} has no znode in common with the earlier backups: the server may have lost its data, or belong to \
+        "the data in {} shares no node with the earlier backups: the server may have lost its data, or belong to \
          another ensemble. --keep does not remove the earlier backups. If the data was lost, restore it from {}",
         listing.dir.display(),
         previous.dir.display()

@@ -160,7 +160,10 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
             return Err(refused());
         }
     }
-    let directives: Vec<String> = level.split(',').flat_map(targets::expand).collect();
+    // Of two directives for one module the later one wins, so the more specific one must be expanded last.
+    let mut parts: Vec<&str> = level.split(',').collect();
+    parts.sort_by_key(|part| part.rfind('='));
+    let directives: Vec<String> = parts.into_iter().flat_map(targets::expand).collect();
     EnvFilter::builder().parse(directives.join(",")).map_err(|_| refused())
 }
 
@@ -173,6 +176,12 @@ mod tests {
         for level in ["info", "WARN", "off", "trace", "info,ringkeeper::server=debug"] {
             assert!(filter(level).is_ok(), "{level}");
         }
+    }
+
+    #[test]
+    fn the_more_specific_directive_wins_for_a_moved_module() {
+        let filter = filter("ringkeeper::server::log=off,ringkeeper::server=debug").unwrap().to_string();
+        assert!(filter.contains("ringkeeper_codec::progress=off"), "{filter}");
     }
 
     #[test]

@@ -51,9 +51,12 @@ pub(super) fn public_name(module: &str) -> Option<String> {
     module.strip_prefix(CRATE_PREFIX).map(|rest| format!("{PUBLIC_PREFIX}{rest}"))
 }
 
-/// Returns filter directives (`target=level`) for all modules that `directive` selects, including `directive` itself.
+/// Returns filter directives (`target=level`) for all modules that `directive` selects.
 pub(super) fn expand(directive: &str) -> Vec<String> {
-    let Some(rest) = directive.strip_prefix(PUBLIC_PREFIX) else { return vec![directive.to_owned()] };
+    let Some(rest) = directive.strip_prefix(PUBLIC_PREFIX) else {
+        // The only module that has moved in a crate whose targets do not start with `ringkeeper`.
+        return vec![directive.replace("storage::os::room", "storage::os::space")];
+    };
     let (target, level) = rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len()));
     let mut paths = vec![target.to_owned()];
     for (earlier, current) in MOVED {
