@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::placement::Role;
+use crate::role::Role;
 use crate::topology::parse_cpu_list;
 
 /// The layout that the configuration asks for.

@@ -16,6 +16,7 @@ pub mod layout;
 pub mod placement;
 pub mod probe;
 pub mod profile;
+mod role;
 pub mod setup;
 pub mod shell;
 mod sys;

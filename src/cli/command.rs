@@ -3,6 +3,7 @@
 //! Each has a module with its `Arguments` and a `run` function. They share the connection options in [`client_arguments`], and
 //! those that start another program run it as a [`job`].
 
+mod acl_check;
 pub mod barrier;
 pub mod client_arguments;
 pub mod config;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use proto::record::Request;
 
 use crate::core::{Failure, Reply};
-use crate::znodes::parent;
+use crate::path::parent;
 
 /// A typical client bug that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,6 +19,7 @@ pub mod four_letter;
 pub mod handle;
 pub mod injected_bug;
 pub mod members;
+mod path;
 pub mod servers;
 pub mod sockets;
 pub mod survey;

@@ -18,6 +18,7 @@ use tree::code::Code;
 use crate::core::{Failure, Reply, State};
 use crate::error::ClientError;
 use crate::handle::Client;
+pub use crate::path::parent;
 
 /// The lifetime and naming of a new znode. The values are those of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,11 +86,6 @@ pub fn delete(path: impl Into<String>) -> MultiOp<'static> {
 /// Builds a setData operation for a multi, conditional on `version`.
 pub fn set<'a>(path: &'a str, data: &'a [u8], version: i32) -> MultiOp<'a> {
     MultiOp::SetData(SetDataRequest { path: Some(path.into()), data: Some(data), version })
-}
-
-/// Returns the parent of `path`. For a child of the root, this is the empty string.
-pub fn parent(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
 /// Decodes the body of a reply. `path` is used in the error.

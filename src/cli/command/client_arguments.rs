@@ -18,9 +18,9 @@ use proto::record::Acl;
 use sasl::gssapi::Service;
 use signal_hook::consts::SIGTERM;
 
+use super::acl_check::warn_if_unprotected;
 use super::credentials::Credentials;
 use super::exit::Exit;
-use super::recipe_arguments::warn_if_unprotected;
 use super::signals::{SIGNALLED, signals};
 
 /// How long the ensemble may be unreachable before a command reports it.
@@ -55,11 +55,6 @@ pub struct ClientArguments {
     /// long. Servers limit the value to their configured range.
     #[arg(long, global = true, value_name = "MS", default_value_t = 10_000)]
     pub session_timeout: u32,
-}
-
-pub(super) fn split_credentials(text: &str) -> Result<(String, String), &'static str> {
-    let (scheme, proof) = text.split_once(':').ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
-    Ok((scheme.to_owned(), proof.to_owned()))
 }
 
 /// Why a command failed, and its exit code if that differs from the default.
@@ -107,7 +102,7 @@ impl ClientArguments {
         work: impl Future<Output = Result<T, CommandError>>,
     ) -> Result<T, CommandError> {
         let ended = sockets::run(client, async {
-            let mut warning = pin!(warn_if_unprotected(self, client));
+            let mut warning = pin!(warn_if_unprotected(self.acl.as_deref(), self.credentials.0.is_some(), client));
             let mut is_checked = false;
             let checking = async {
                 warning.as_mut().await;
@@ -237,7 +232,7 @@ pub(super) fn node_path(text: &str) -> Result<String, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::command::credentials::split_credentials;
 
     /// Regression test: credentials without a scheme were silently ignored, so the request was sent unauthenticated.
     #[test]

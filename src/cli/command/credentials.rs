@@ -12,8 +12,6 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 
-use super::client_arguments::split_credentials;
-
 const VARIABLE: &str = "RINGKEEPER_AUTH";
 const FILE_VARIABLE: &str = "RINGKEEPER_AUTH_FILE";
 const SECRET_VARIABLES: [&str; 2] = [VARIABLE, "RINGKEEPER_BACKUP_AUTH"];
@@ -130,6 +128,11 @@ fn parse_file(bytes: &[u8]) -> Result<(String, String), &'static str> {
 /// Removes the variables that hold credentials from the environment of a child process.
 pub fn without_credentials(command: &mut Command) -> &mut Command {
     SECRET_VARIABLES.into_iter().fold(command, Command::env_remove)
+}
+
+pub(super) fn split_credentials(text: &str) -> Result<(String, String), &'static str> {
+    let (scheme, proof) = text.split_once(':').ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
+    Ok((scheme.to_owned(), proof.to_owned()))
 }
 
 #[cfg(test)]
