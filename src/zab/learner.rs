@@ -16,6 +16,7 @@
 
 mod origin;
 mod reconfig;
+mod stage;
 
 use ids::{Epoch, Millis, Sid, Zxid};
 
@@ -28,6 +29,7 @@ use crate::origin::DataOrigin;
 use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
 use crate::settings::ZabLimits;
 use crate::vote::ABSTAINING;
+use stage::LearnerStage;
 
 /// The first retry delay when connecting. The leader may finish its election slightly later than its learners.
 const RETRY_FIRST_MS: i64 = 10;
@@ -38,33 +40,6 @@ const TRIES_MAX: u32 = 8;
 /// The factor on the suspect timeout before this member serves, when a Ringkeeper leader may be busy with other
 /// learners.
 const SYNC_TIMEOUT_FACTOR: i64 = 4;
-
-/// The stage of the learner's term.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum LearnerStage {
-    /// Connecting to the leader, or waiting until `retry_at` to try again.
-    Connecting { retry_at: Option<Millis>, pause_ms: i64, tries: u32 },
-    /// The hello was sent.
-    Greeting,
-    /// Saving the new epoch as accepted.
-    Promising,
-    /// ACKEPOCH was sent.
-    Promised,
-    /// Truncating the log.
-    Truncating { last: Zxid },
-    /// Loading a snapshot.
-    Loading,
-    /// Receiving the history.
-    Streaming,
-    /// NEWLEADER has arrived, and the log is being synced.
-    Syncing,
-    /// Saving the new epoch as current.
-    SavingEpoch,
-    /// NEWLEADER was acknowledged.
-    Acked,
-    /// In sync and serving clients.
-    Serving,
-}
 
 /// Why a learner's term ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -586,19 +561,6 @@ impl Learner {
     fn fail(&mut self, reason: &'static str) {
         let wants_all = self.wants_all;
         self.failure.get_or_insert(LearnerExit { reason, is_suspect: false, wants_all, successor: None });
-    }
-}
-
-impl LearnerStage {
-    const fn name(self) -> &'static str {
-        match self {
-            LearnerStage::Connecting { .. } => "before the connection was established",
-            LearnerStage::Greeting => "instead of LEADERINFO",
-            LearnerStage::Promising | LearnerStage::Promised => "instead of DIFF, TRUNC or SNAP",
-            LearnerStage::Truncating { .. } | LearnerStage::Loading | LearnerStage::Streaming => "before NEWLEADER",
-            LearnerStage::Syncing | LearnerStage::SavingEpoch | LearnerStage::Acked => "before UPTODATE",
-            LearnerStage::Serving => "after UPTODATE",
-        }
     }
 }
 
