@@ -1,7 +1,7 @@
 //! Code shared by the benchmarks: server processes, loads against them, and results with their spread.
 //!
 //! `cluster.rs` runs each experiment for each program in turn. A `Trial` starts the servers (`server`), loads them with
-//! `ringkeeper::load`, and records the results in a `Report`.
+//! the `load` crate, and records the results in a `Report`.
 //!
 //! The load generator is the one that ships with Ringkeeper, so users can repeat these measurements.
 

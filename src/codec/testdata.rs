@@ -1,6 +1,8 @@
 //! Test data captured from ZooKeeper 3.8.0 and 3.9.3, on disk and on an observer's connection. Each file is one line of
 //! hex.
 
+#![allow(clippy::unwrap_used, reason = "only tests use this module")]
+
 use proto::jute::Reader;
 
 fn bytes(hex: &str) -> Vec<u8> {

@@ -50,6 +50,14 @@ pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
     runtime::run_with_files(recovery::inspect(config)).map_err(RunError::from).flatten()
 }
 
+/// Returns the exit status for a server that failed to start, or stopped with an error.
+pub(super) fn exit_for_error(error: &RunError) -> Exit {
+    match error {
+        RunError::DataDirectory(_) => Exit::DataDirectory,
+        _ => Exit::Unexpected,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,13 +75,5 @@ mod tests {
         assert_eq!(exit_for(std::slice::from_ref(&warned)), None);
         assert_eq!(exit_for(&[warned, no_directory.clone()]), Some(Exit::DataDirectory));
         assert_eq!(exit_for(&[no_directory, no_ring]), Some(Exit::Unexpected));
-    }
-}
-
-/// Returns the exit status for a server that failed to start, or stopped with an error.
-pub(super) fn exit_for_error(error: &RunError) -> Exit {
-    match error {
-        RunError::DataDirectory(_) => Exit::DataDirectory,
-        _ => Exit::Unexpected,
     }
 }

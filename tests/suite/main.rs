@@ -7,6 +7,8 @@
 //! A missing dependency, such as a peer program or a compiler, fails the test that needs it. No test is skipped
 //! silently.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
+
 mod admin;
 mod admin_access;
 mod admin_page;

@@ -45,7 +45,7 @@ pub(super) fn product_folders() -> impl Iterator<Item = &'static str> {
 }
 
 fn read(path: &str) -> Table {
-    fs::read_to_string(root().join(path)).unwrap().parse().unwrap()
+    fs::read_to_string(root().join(path)).expect("the file exists").parse().expect("it is TOML")
 }
 
 /// Returns the names of a crate's dependencies, without those that only its tests use.
@@ -69,11 +69,11 @@ fn reachable(start: &str, next: impl Fn(&str) -> Vec<String>) -> BTreeSet<String
 /// Returns all packages that a package needs, directly or not, according to the lock file. Test dependencies count too.
 fn packages_needed_by(package: &str) -> BTreeSet<String> {
     let mut edges: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for entry in read("Cargo.lock")["package"].as_array().unwrap() {
+    for entry in read("Cargo.lock")["package"].as_array().expect("a list") {
         let listed = entry.get("dependencies").and_then(Value::as_array).into_iter().flatten();
         // A package that is present in several versions is listed as "name version".
-        let names = listed.map(|name| name.as_str().unwrap().split(' ').next().unwrap().to_owned());
-        edges.entry(entry["name"].as_str().unwrap().to_owned()).or_default().extend(names);
+        let names = listed.map(|name| name.as_str().expect("a name").split(' ').take(1).collect::<String>());
+        edges.entry(entry["name"].as_str().expect("a name").to_owned()).or_default().extend(names);
     }
     reachable(package, |name| edges[name].clone())
 }

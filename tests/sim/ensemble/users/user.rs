@@ -1,4 +1,4 @@
-//! Drives a client session over simulated streams, as `ringkeeper::client::sockets` does over real sockets.
+//! Drives a client session over simulated streams, as `client::sockets` does over real sockets.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
