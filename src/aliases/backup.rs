@@ -1,4 +1,4 @@
-//! The module `ringkeeper::backup`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::backup` in earlier releases.
 
 pub use ::backup::*;
 pub mod moment {

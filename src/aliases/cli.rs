@@ -1,4 +1,4 @@
-//! The module `ringkeeper::cli`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::cli` in earlier releases.
 
 pub use ::cli::*;
 pub mod commands {

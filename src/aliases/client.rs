@@ -1,4 +1,4 @@
-//! The module `ringkeeper::client`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::client` in earlier releases.
 
 pub use ::client::*;
 pub mod core {

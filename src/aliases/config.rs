@@ -1,4 +1,4 @@
-//! The module `ringkeeper::config`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::config` in earlier releases.
 
 pub use ::config::AdminSettings as Operators;
 pub use ::config::AdminTlsSettings as OperatorsTls;

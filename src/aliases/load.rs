@@ -1,4 +1,4 @@
-//! The module `ringkeeper::load`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::load` in earlier releases.
 
 pub use ::load::*;
 pub mod chart {

@@ -1,4 +1,4 @@
-//! The module `ringkeeper::recipe`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::recipe` in earlier releases.
 
 pub use ::recipe::*;
 pub mod ephemerals {

@@ -1,4 +1,4 @@
-//! The module `ringkeeper::sasl`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::sasl` in earlier releases.
 
 pub use ::config::kerberos::realm;
 pub use ::sasl::*;

@@ -1,4 +1,4 @@
-//! The module `ringkeeper::server`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::server` in earlier releases.
 
 pub use ::server::executor::turn;
 pub use ::server::process::reload;

@@ -1,4 +1,4 @@
-//! The module `ringkeeper::tls`, with the names of earlier releases.
+//! Re-exports items under the paths that they had in `ringkeeper::tls` in earlier releases.
 
 pub use ::tls::*;
 pub mod revocation {

@@ -1,4 +1,5 @@
-//! Checks that io_uring is available, and enables cooperative completions on the runtime's rings.
+//! Checks that io_uring is available, and sets `IORING_SETUP_COOP_TASKRUN` on the runtime's rings, so that completions do
+//! not interrupt a running thread.
 #![expect(unsafe_code, reason = "io_uring_setup is an unsafe system call, which the runtime does not expose")]
 
 use std::cell::Cell;

@@ -160,7 +160,7 @@ pub(super) async fn warn_if_exposed(office: Arc<AdminState>) {
     };
     if grants_all(&schemes(&office.config), &root_acl, &[]) {
         tracing::warn!(
-            "the admin port {address} is reachable from other hosts, and / is open to all: every caller that it admits can use the \
+            "the admin port {address} is reachable from other hosts, and the ACL of the root znode is open to all: any caller can use the \
              enabled routes to download, change or replace the data, protected nodes included. Restrict the ACL of /, or set \
              admin.serverAddress=127.0.0.1"
         );

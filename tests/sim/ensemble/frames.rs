@@ -15,7 +15,7 @@ use super::line;
 use crate::check::{Answer, Path, WriteId};
 use crate::network::NodeId;
 
-/// The first path number used for sequential znodes.
+/// The simulator represents paths as numbers. Those from this one on are sequential znodes.
 const SEQUENTIAL: Path = 1000;
 
 /// An operation that a simulated client requests.

@@ -50,7 +50,7 @@ fn empty_members_abstain_if_another_has_data() {
     }
 }
 
-/// Regression: the first leader decided the id and died before any write. A follower that had adopted its epoch was
+/// Regression: the first leader chose the ensemble id and died before any write. A follower that had adopted its epoch was
 /// treated as wiped and abstained.
 #[test]
 fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
