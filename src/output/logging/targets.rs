@@ -84,7 +84,7 @@ mod tests {
             ("ringkeeper::server::admin=off", "ringkeeper_server::admin=off"),
             ("ringkeeper::server::http::restore=off", "ringkeeper_server::admin::restore=off"),
             ("ringkeeper::command=warn", "ringkeeper::command=warn"),
-            ("ringkeeper::command=warn", "ringkeeper_cli::command::job=warn"),
+            ("ringkeeper::command=warn", "ringkeeper_cli::command::group=warn"),
         ] {
             assert!(expand(directive).iter().any(|found| found == expected), "{:?}", expand(directive));
         }
