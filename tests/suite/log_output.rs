@@ -163,7 +163,11 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
     let server = LoggingServer::start(Stdio::null());
     let ask = format!("{} reconfig --server {} --remove 3 --dry-run", binary().display(), server.address);
     let full = run(Command::new("sh").args(["-c", &format!("{ask} >/dev/full")]), END_LIMIT);
-    assert_eq!((full.status.code(), full.stderr.contains("cannot write to standard output")), (Some(1), true), "{full:?}");
+    assert_eq!(
+        (full.status.code(), full.stderr.contains("cannot write to standard output")),
+        (Some(1), true),
+        "{full:?}"
+    );
     let closed = run(Command::new("sh").args(["-c", &format!("({ask}; echo $? >&2) | true")]), END_LIMIT);
     assert!(!closed.stderr.contains("panicked"), "{closed:?}");
     let mute = run(Command::new("sh").args(["-c", &format!("{ask} 2>/dev/full >/dev/full")]), END_LIMIT);

@@ -92,11 +92,13 @@ fn is_field_read(field: &str, text: &str) -> bool {
 
 #[test]
 fn every_field_of_the_configuration_is_read_by_the_server() {
+    // The mapping of Kerberos principals is in this crate too, but the server runs it for every login.
+    let is_config = |path: &str| path.starts_with(CONFIG) && !path.starts_with("src/config/kerberos");
     // Pure crates have fields of the same names, and never see the configuration.
-    let server = source(|path| !path.starts_with(CONFIG) && !PURE.iter().any(|pure| path.starts_with(pure)));
+    let server = source(|path| !is_config(path) && !PURE.iter().any(|pure| path.starts_with(pure)));
     let mut count = 0;
     let mut problems = Vec::new();
-    for (path, text) in source(|path| path.starts_with(CONFIG) && !path.starts_with(KEYS)) {
+    for (path, text) in source(|path| is_config(path) && !path.starts_with(KEYS)) {
         for (owner, field) in fields(&text).into_iter().filter(|(owner, _)| !NO_CONFIGURATION.contains(&owner.as_str()))
         {
             count += 1;
