@@ -10,6 +10,7 @@
 //! - [`shell`] and [`systemd`]: quote paths for shell commands and for unit files.
 //! - [`probe`]: measures the host's fsync, round-trip and wake-up latency.
 
+mod driver;
 pub mod host;
 pub mod knobs;
 pub mod layout;
@@ -23,6 +24,7 @@ mod sys;
 pub mod systemd;
 pub mod topology;
 
+pub use driver::Driver;
 pub use layout::{Group, Layout, LayoutParseError};
 pub use placement::{Executor, Pin, Plan, PlanError, PlanOptions, Role, plan};
 pub use sys::ring::{Cooperation, cooperation, set_cooperative};

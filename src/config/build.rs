@@ -85,6 +85,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
             storage: storage(settings),
             layout: settings.text("ringkeeper.layout").parse().expect("checked as a layout when it was merged"),
             spin_us: settings.int_if_set("ringkeeper.spin").map(|us| u32::try_from(us).expect("bounded by its key")),
+            driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
         },
     }
 }

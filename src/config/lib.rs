@@ -165,4 +165,7 @@ pub struct LocalSettings {
     /// `ringkeeper.spin`: how long an idle executor polls before it sleeps, in µs; at most 1,000,000. With `None`
     /// (`auto`), the CPU placement plan decides.
     pub spin_us: Option<u32>,
+    /// `ringkeeper.runtime`: the event loop of every executor. With `None` (`auto`), each executor gets the available
+    /// driver that suits it.
+    pub driver: Option<tuning::Driver>,
 }

@@ -1,10 +1,14 @@
 //! Ringkeeper's own keys, which ZooKeeper does not have.
 
+use tuning::Driver;
+
 use super::Scope::Own;
 use super::{Key, ValueKind, int, key, unset};
 
 /// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
+
+const DRIVERS: &[&str] = &["auto", Driver::Glommio.name(), Driver::Uring.name(), Driver::Epoll.name()];
 
 const STRATEGIES: &[&str] = &["auto", "buffered", "blocking", "direct", "direct-dsync", "mapped"];
 
@@ -13,6 +17,11 @@ pub(super) const KEYS: &[Key] = &[
         .about("Which of the serve, replica, log and link roles share a thread, and on which CPUs they run."),
     key("ringkeeper.spin", Own, ValueKind::IntOrAuto { max: 1_000_000, unit: "µs" }, "auto")
         .about("How long an idle thread polls for work before it sleeps; with `auto` it depends on the layout."),
+    key("ringkeeper.runtime", Own, ValueKind::Word(DRIVERS, false), "auto").about(
+        "The event loop. `auto` uses glommio for threads that poll, the built-in loop on io_uring for threads that \
+         sleep, and epoll where io_uring is unavailable. Any other value applies to all threads, and the server does \
+         not start if that driver is unavailable.",
+    ),
     key("ringkeeper.log.strategy", Own, ValueKind::Word(STRATEGIES, false), "auto")
         .about("How appends to the transaction log are written and synced to disk."),
     unset("ringkeeper.log.segmentSizeKb", Own, int(1024, 4_194_304, "KiB"))

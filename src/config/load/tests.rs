@@ -436,6 +436,16 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
 }
 
 #[test]
+fn the_runtime_setting_selects_a_driver() {
+    assert_eq!(config("", &[]).local.driver, None);
+    for driver in tuning::Driver::ALL {
+        assert_eq!(config(&format!("ringkeeper.runtime={driver}"), &[]).local.driver, Some(driver));
+    }
+    let found = with("ringkeeper.runtime=tokio").load(&[]).map(|_| ()).unwrap_err();
+    assert!(found[0].contains("allowed: auto, glommio, uring, epoll"), "{found:?}");
+}
+
+#[test]
 fn relative_directories_become_absolute_with_a_warning() {
     let folder = Folder::with("dataDir=data\nclientPort=2181");
     assert!(folder.load(&[]).unwrap().config.local.data_dir.is_absolute());
