@@ -31,7 +31,7 @@ pub fn run(address: SocketAddr) -> io::Result<()> {
         let pool = Pool::new();
         let listener = Listener::bind(ListenAddress::At(address), &ListenOptions::default(), &pool)?;
         loop {
-            glommio::spawn_local(answer(listener.accept().await?, Rc::clone(&pool))).detach();
+            runtime::spawn(answer(listener.accept().await?, Rc::clone(&pool))).detach();
         }
     });
     served.map_err(|error| io::Error::other(error.to_string()))?

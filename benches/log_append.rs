@@ -21,7 +21,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use criterion::Criterion;
-use glommio::timer::sleep;
+use runtime::sleep;
 use storage::{Log, LogOptions, OsDisk, Strategy, Wait};
 
 /// The number of rounds, and of iterations per round.
@@ -176,7 +176,7 @@ fn track(dir: &Path) {
 }
 
 fn on_executor<R: Future>(run: impl FnOnce() -> R) -> R::Output {
-    runtime::run_with_files(run()).expect("an executor")
+    runtime::Executor::new(None).expect("an executor").run(run())
 }
 
 /// Busy threads that occupy every CPU.

@@ -11,8 +11,7 @@
 //! TLS (`handshake`, `tls_stream`) does not change any of this. It only encrypts the bytes that pass through the
 //! socket.
 //!
-//! An idle connection has one io_uring poll in the kernel and no buffer. It uses about 1 KiB, including its reader task
-//! and glommio's state (measured over 8,000 connections).
+//! An idle connection has no buffer. It uses about 1 KiB, including its reader task and the runtime's state.
 
 mod handshake;
 mod tls_stream;
@@ -22,28 +21,23 @@ use std::{
     future::poll_fn,
     io::{self, IoSlice},
     net::SocketAddr,
-    pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_lite::io::{AsyncRead, AsyncWrite};
-use glommio::net::TcpStream;
+use runtime::{socket::Stream, yield_now};
 use rustix::{
     io::Errno,
-    net::{SendAncillaryBuffer, SendFlags, Shutdown, sockopt},
+    net::{SendAncillaryBuffer, SendFlags, Shutdown, SocketAddrAny, sockopt},
 };
 
 pub use handshake::Handshakes;
 use rustls::pki_types::CertificateDer;
 use tls_stream::TlsStream;
 
-use crate::{
-    buffer::{Blocks, Pool, ReceiveBuffer, ReplyBuffer},
-    sys,
-};
+use crate::buffer::{Blocks, Pool, ReceiveBuffer, ReplyBuffer};
 
 /// Maximum slices per send. A turn's small replies form one slice; each large value adds two.
 const SLICES_MAX: usize = 16;
@@ -76,7 +70,7 @@ pub enum Flushed {
 /// A TCP connection.
 #[derive(Debug)]
 pub struct Connection {
-    stream: RefCell<TcpStream>,
+    stream: Stream,
     outbox: RefCell<ReplyBuffer>,
     /// Set after the TLS handshake.
     tls: OnceCell<Box<TlsStream>>,
@@ -92,15 +86,14 @@ impl Connection {
     ///
     /// # Errors
     /// If the peer has already disconnected.
-    pub(crate) fn new(stream: TcpStream, options: ConnectionOptions, pool: &Rc<Pool>) -> io::Result<Connection> {
-        stream.set_nodelay(true)?;
+    pub(crate) fn new(stream: Stream, options: ConnectionOptions, pool: &Rc<Pool>) -> io::Result<Connection> {
+        sockopt::set_tcp_nodelay(&stream, true)?;
         if options.keepalive {
-            sockopt::set_socket_keepalive(sys::stream_fd(&stream), true)?;
+            sockopt::set_socket_keepalive(&stream, true)?;
         }
-        let mut peer = stream.peer_addr()?;
-        peer.set_ip(peer.ip().to_canonical());
+        let peer = canonical(rustix::net::getpeername(&stream)?.ok_or(Errno::NOTCONN)?)?;
         Ok(Connection {
-            stream: RefCell::new(stream),
+            stream,
             outbox: RefCell::new(ReplyBuffer::new(pool)),
             tls: OnceCell::new(),
             peer,
@@ -123,7 +116,7 @@ impl Connection {
         options: ConnectionOptions,
         pool: &Rc<Pool>,
     ) -> io::Result<Connection> {
-        let connection = Connection::new(TcpStream::connect_timeout(address, timeout).await?, options, pool)?;
+        let connection = Connection::new(Stream::connect(address, timeout).await?, options, pool)?;
         // If nothing listens on a port in the ephemeral range, the kernel may pick that same port as our local port.
         // TCP then connects the socket to itself.
         if connection.local_addr()? == connection.peer {
@@ -142,9 +135,7 @@ impl Connection {
     /// # Errors
     /// If the system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        let mut local = self.stream.borrow().local_addr()?;
-        local.set_ip(local.ip().to_canonical());
-        Ok(local)
+        canonical(rustix::net::getsockname(&self.stream)?)
     }
 
     /// Returns whether the connection uses TLS.
@@ -168,7 +159,7 @@ impl Connection {
     /// If cancelled, nothing has been received.
     pub async fn receive(&self, inbox: &mut ReceiveBuffer) -> io::Result<usize> {
         if self.last_receive_was_full.take() {
-            yield_to_reactor().await;
+            yield_now().await;
         }
         poll_fn(|cx| self.poll_receive(cx, inbox)).await
     }
@@ -211,7 +202,7 @@ impl Connection {
         }
         let space = inbox.space();
         let space_len = space.len();
-        let received = Pin::new(&mut *self.stream.borrow_mut()).poll_read(cx, space);
+        let received = self.stream.poll_read(cx, space);
         match received {
             Poll::Ready(Ok(count_bytes)) if count_bytes > 0 => {
                 inbox.received(count_bytes);
@@ -232,17 +223,14 @@ impl Connection {
     /// If cancelled, nothing has been received.
     pub async fn receive_bytes(&self, blocks: &Blocks, len_max_bytes: usize) -> io::Result<Bytes> {
         if self.last_receive_was_full.take() {
-            yield_to_reactor().await;
+            yield_now().await;
         }
         poll_fn(|cx| {
             if self.is_closed() {
                 return Poll::Ready(Ok(Bytes::new()));
             }
             let received = match self.tls.get() {
-                None => {
-                    let mut stream = self.stream.borrow_mut();
-                    blocks.poll_receive(len_max_bytes, |room| Pin::new(&mut *stream).poll_read(cx, room))
-                }
+                None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
                 Some(sealed) => {
                     let mut rest = sealed.plaintext.borrow_mut();
                     if rest.bytes().is_empty() {
@@ -318,7 +306,7 @@ impl Connection {
         while self.pending_bytes() > 0 {
             match self.send()? {
                 Ok(_) if self.pending_bytes() == 0 => break,
-                Ok(_) => yield_to_reactor().await,
+                Ok(_) => yield_now().await,
                 Err(Errno::AGAIN | Errno::INTR) => poll_fn(|cx| self.poll_until_writable(cx)).await?,
                 Err(error) => return Err(error.into()),
             }
@@ -326,13 +314,13 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits until the socket is writable. glommio registers for writability only as part of a write, so this tries to
+    /// Waits until the socket is writable. The runtime waits for that only as part of a write, so this tries to
     /// write the first slice.
     fn poll_until_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); 1];
         outbox.slices(&mut slices, SEND_BYTES_MAX);
-        let sent = ready!(Pin::new(&mut *self.stream.borrow_mut()).poll_write(cx, &slices[0]))?;
+        let sent = ready!(self.stream.poll_write(cx, &slices[0]))?;
         outbox.advance(sent);
         Poll::Ready(Ok(()))
     }
@@ -354,8 +342,7 @@ impl Connection {
         if used == 0 {
             return Ok(Ok(0));
         }
-        let stream = self.stream.borrow();
-        let (socket, flags) = (sys::stream_fd(&stream), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+        let (socket, flags) = (&self.stream, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
         let sent = match &slices[..used] {
             [one] => rustix::net::send(socket, one, flags),
             many => rustix::net::sendmsg(socket, many, &mut SendAncillaryBuffer::default(), flags),
@@ -371,7 +358,7 @@ impl Connection {
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
             // Fails only when the peer has already broken the connection.
-            let _ = rustix::net::shutdown(sys::stream_fd(&self.stream.borrow()), Shutdown::Both);
+            let _ = rustix::net::shutdown(&self.stream, Shutdown::Both);
         }
     }
 
@@ -392,23 +379,23 @@ impl Connection {
         let farewell = async {
             self.flush().await?;
             while self.is_flushing.get() && !self.is_closed() {
-                glommio::timer::sleep(FLUSH_POLL_INTERVAL).await;
+                runtime::sleep(FLUSH_POLL_INTERVAL).await;
             }
             if let Some(sealed) = self.tls.get() {
                 sealed.end();
                 self.flush().await?;
             }
-            rustix::net::shutdown(sys::stream_fd(&self.stream.borrow()), Shutdown::Write).map_err(io::Error::from)?;
+            rustix::net::shutdown(&self.stream, Shutdown::Write)?;
             while poll_fn(|cx| self.poll_socket(cx, inbox)).await? > 0 {
                 inbox.skip(inbox.bytes().len());
                 if self.last_receive_was_full.take() {
-                    yield_to_reactor().await;
+                    yield_now().await;
                 }
             }
-            Ok(())
+            io::Result::Ok(())
         };
         // The connection is closed regardless of an error or a timeout.
-        let _ = glommio::timer::timeout(timeout, farewell).await;
+        let _ = runtime::timeout(timeout, farewell).await;
         self.close();
     }
 }
@@ -421,10 +408,11 @@ impl Drop for Connection {
     }
 }
 
-/// Lets the executor poll I/O and timers before this task continues. glommio polls only when no task can run or when
-/// its preemption timer expires (100 ms by default), so a task that merely wakes itself delays every other socket.
-async fn yield_to_reactor() {
-    glommio::timer::sleep(Duration::from_micros(1)).await;
+/// Converts a socket's address. An IPv4 address that is mapped into IPv6 is returned as IPv4.
+fn canonical(address: SocketAddrAny) -> io::Result<SocketAddr> {
+    let mut address = SocketAddr::try_from(address)?;
+    address.set_ip(address.ip().to_canonical());
+    Ok(address)
 }
 
 struct ResetOnDrop<'c>(&'c Cell<bool>);

@@ -12,7 +12,6 @@ mod aliases;
 pub mod buffer;
 pub mod conn;
 pub mod listener;
-mod sys;
 pub mod tls;
 
 #[doc(hidden)]

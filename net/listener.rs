@@ -3,8 +3,8 @@
 //! After `bind`, each `accept` returns a `Connection` on the calling executor. `accept_any` returns a connection that
 //! any executor can adopt. Per-address and total connection limits are left to the server.
 //!
-//! SO_REUSEPORT is not set, although glommio's own `bind` sets it. With it, a second server run by the same user would
-//! start without an error and take half of the first server's clients.
+//! SO_REUSEPORT is not set. With it, a second server run by the same user would start without an error and take half of
+//! the first server's clients.
 
 use std::{
     io,
@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use glommio::net::{AcceptedTcpStream, TcpListener};
+use runtime::socket::{self, Stream};
 use rustix::{
     io::Errno,
     net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt},
@@ -23,7 +23,6 @@ use rustix::{
 use crate::{
     buffer::Pool,
     conn::{Connection, ConnectionOptions},
-    sys,
 };
 
 /// How long `accept` pauses when the process or host is out of file descriptors or memory. Long enough to avoid
@@ -65,7 +64,7 @@ impl Default for ListenOptions {
 /// A listening socket, bound to one executor.
 #[derive(Debug)]
 pub struct Listener {
-    inner: TcpListener,
+    inner: socket::Listener,
     connection: ConnectionOptions,
     pool: Rc<Pool>,
 }
@@ -85,7 +84,7 @@ impl Listener {
                 listening => listening?,
             },
         };
-        Ok(Listener { inner: sys::listener_from(socket), connection: options.connection, pool: Rc::clone(pool) })
+        Ok(Listener { inner: socket::Listener::new(socket)?, connection: options.connection, pool: Rc::clone(pool) })
     }
 
     /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
@@ -116,7 +115,7 @@ impl Listener {
     /// # Errors
     /// If the system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.inner.local_addr()?)
+        Ok(rustix::net::getsockname(&self.inner)?.try_into()?)
     }
 
     /// Accepts the next connection, skipping peers that have already disconnected. If file descriptors or memory run
@@ -146,16 +145,16 @@ impl Listener {
     pub async fn accept_any(&self) -> io::Result<Accepted> {
         let mut is_reported = false;
         loop {
-            let error = match self.inner.shared_accept().await {
-                Ok(stream) => return Ok(Accepted { stream, connection: self.connection }),
-                Err(error) => io::Error::from(error),
+            let error = match self.inner.accept().await {
+                Ok(socket) => return Ok(Accepted { socket, connection: self.connection }),
+                Err(error) => error,
             };
             match error.raw_os_error().map(Errno::from_raw_os_error) {
                 Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => {
                     if !std::mem::replace(&mut is_reported, true) {
                         tracing::warn!(%error, pause = ?EXHAUSTED_PAUSE, "cannot accept connections, trying again");
                     }
-                    glommio::timer::sleep(EXHAUSTED_PAUSE).await;
+                    runtime::sleep(EXHAUSTED_PAUSE).await;
                 }
                 Some(Errno::BADF | Errno::INVAL | Errno::NOTSOCK | Errno::OPNOTSUPP) | None => return Err(error),
                 // An error of the peer or the network (accept(2) lists a dozen). The listening socket is fine.
@@ -165,11 +164,10 @@ impl Listener {
     }
 }
 
-/// An accepted connection that is not yet bound to an executor. If it is dropped unbound, the socket stays open until
-/// the process exits.
+/// An accepted connection that is not yet bound to an executor. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Accepted {
-    stream: AcceptedTcpStream,
+    socket: OwnedFd,
     connection: ConnectionOptions,
 }
 
@@ -179,7 +177,7 @@ impl Accepted {
     /// # Errors
     /// If the peer has already disconnected.
     pub fn bind(self, pool: &Rc<Pool>) -> io::Result<Connection> {
-        Connection::new(self.stream.bind_to_executor(), self.connection, pool)
+        Connection::new(Stream::new(self.socket)?, self.connection, pool)
     }
 }
 
@@ -189,7 +187,6 @@ fn is_missing(error: &io::Error) -> bool {
 
 fn listen_at(address: SocketAddr, options: &ListenOptions) -> Result<OwnedFd, Errno> {
     let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    // The socket is blocking on purpose: io_uring's accept returns immediately on a non-blocking socket.
     let socket = rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, Some(ipproto::TCP))?;
     sockopt::set_socket_reuseaddr(socket.as_fd(), true)?;
     if address.is_ipv6() {

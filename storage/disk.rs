@@ -1,6 +1,6 @@
 //! The disk interface: the few operations that the log and the snapshots need, and their guarantees.
 //!
-//! It is implemented by [`OsDisk`](crate::os::OsDisk) (io_uring) and [`MemDisk`](crate::mem::MemDisk) (in memory, with
+//! It is implemented by [`OsDisk`](crate::os::OsDisk) (real files) and [`MemDisk`](crate::mem::MemDisk) (in memory, with
 //! fault injection).
 //!
 //! - `write_durable` and `sync` make a file's contents durable, but not its name. `sync_dir` makes names durable, but
@@ -52,7 +52,7 @@ pub enum Wait {
     Async,
     /// The thread blocks in a plain system call. This saves two thread wake-ups, but nothing else runs in the meantime.
     ///
-    /// Where there is no such call ([`Strategy::Direct`], an in-memory disk), it behaves like `Async`.
+    /// On an in-memory disk, it behaves like `Async`.
     Blocking,
 }
 

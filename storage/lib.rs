@@ -9,7 +9,7 @@
 //! - [`snapshot`]: writes chunked, checksummed snapshots atomically, and loads the newest readable one.
 //! - [`register`]: stores a small value that is replaced atomically.
 //! - [`generation`]: replaces one complete state with another.
-//! - [`disk`]: the disk interface. [`os`] implements it with io_uring through glommio, and [`mem`] in memory, with
+//! - [`disk`]: the disk interface. [`os`] implements it with real files, and [`mem`] in memory, with
 //!   fault injection.
 //! - [`lock`]: allows one server per directory.
 //! - [`error`]: one error type per operation.

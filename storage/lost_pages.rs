@@ -6,7 +6,7 @@ use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
 use futures_lite::future::block_on;
-use glommio::LocalExecutor;
+use runtime::Executor;
 
 use crate::disk::{BLOCK, Disk, Strategy, UNREADABLE};
 use crate::error::{OpenError, ReadError, RegisterError, RepairError, SnapshotError, TruncateError};
@@ -199,7 +199,7 @@ fn on_disk(dir: &Path, strategy: Strategy) -> LogOptions {
 #[test]
 fn a_file_truncated_during_a_read_is_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
+    Executor::new(None).unwrap().run(async {
         let options = on_disk(dir.path(), Strategy::Buffered);
         let (log, _) = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
         for seq in 1..=20 {
@@ -230,7 +230,7 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
 #[test]
 fn a_record_stored_into_a_lost_page_is_not_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
+    Executor::new(None).unwrap().run(async {
         let options = on_disk(dir.path(), Strategy::Mapped);
         let (log, _) = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
         log.append(1, b"one").unwrap();

@@ -7,32 +7,36 @@ use std::{
 };
 
 use bytes::Bytes;
-use glommio::{LocalExecutorBuilder, Placement};
 use proto::frame::LEN_MAX_DEFAULT;
 use proto::record::ReplyHeader;
+use runtime::{Driver, Executor};
 
 use super::*;
 use crate::listener::{ListenAddress, ListenOptions, Listener};
 
-/// Runs `server` with one accepted connection, and `client` with the other end on its own thread.
+/// Runs `server` with one accepted connection, and `client` with the other end on its own thread. Does so on each
+/// driver, and returns the client's result, which must be the same on all.
 fn with_peer<C, R, S, F>(client: C, server: S) -> R
 where
-    C: FnOnce(Peer) -> R + Send + 'static,
-    R: Send + 'static,
-    S: FnOnce(Rc<Connection>, ReceiveBuffer) -> F,
+    C: FnOnce(Peer) -> R + Copy + Send + 'static,
+    R: PartialEq + Send + 'static,
+    S: Fn(Rc<Connection>, ReceiveBuffer) -> F,
     F: Future<Output = ()>,
 {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound).make().unwrap();
-    executor.run(async {
-        let pool = Pool::new();
-        let loopback = ListenAddress::At("127.0.0.1:0".parse().unwrap());
-        let listener = Listener::bind(loopback, &ListenOptions::default(), &pool).unwrap();
-        let address = listener.local_addr().unwrap();
-        let client = thread::spawn(move || client(Peer::connect(address).unwrap()));
-        let connection = Rc::new(listener.accept().await.unwrap());
-        server(connection, ReceiveBuffer::new(&pool)).await;
-        client.join().unwrap()
-    })
+    let [first, others @ ..] = Driver::ALL.map(|driver| {
+        Executor::new(Some(driver)).unwrap().run(async {
+            let pool = Pool::new();
+            let loopback = ListenAddress::At("127.0.0.1:0".parse().unwrap());
+            let listener = Listener::bind(loopback, &ListenOptions::default(), &pool).unwrap();
+            let address = listener.local_addr().unwrap();
+            let client = thread::spawn(move || client(Peer::connect(address).unwrap()));
+            let connection = Rc::new(listener.accept().await.unwrap());
+            server(connection, ReceiveBuffer::new(&pool)).await;
+            client.join().unwrap()
+        })
+    });
+    assert!(others.iter().all(|other| *other == first), "the drivers differ");
+    first
 }
 
 async fn next_frame(connection: &Connection, inbox: &mut ReceiveBuffer) -> Option<Vec<u8>> {
@@ -95,9 +99,9 @@ fn a_slow_reader_gets_everything_in_order() {
         assert_eq!(flushed, Flushed::Remainder, "the data exceeds any socket buffer");
         let flushing = {
             let connection = Rc::clone(&connection);
-            glommio::spawn_local(async move { connection.flush().await.unwrap() })
+            runtime::spawn(async move { connection.flush().await.unwrap() })
         };
-        glommio::executor().yield_now().await;
+        yield_now().await;
         (VALUES / 2..VALUES).for_each(|nr| answer(&connection, &value(nr)));
         assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
         flushing.await;
@@ -123,13 +127,13 @@ fn close_wakes_the_reader_and_the_writer() {
         (0..100).for_each(|_| answer(&connection, &Bytes::from(vec![0; 100_000])));
         let writer = {
             let connection = Rc::clone(&connection);
-            glommio::spawn_local(async move { connection.flush().await })
+            runtime::spawn(async move { connection.flush().await })
         };
         let reader = {
             let connection = Rc::clone(&connection);
-            glommio::spawn_local(async move { connection.receive(&mut inbox).await })
+            runtime::spawn(async move { connection.receive(&mut inbox).await })
         };
-        glommio::timer::sleep(Duration::from_millis(20)).await;
+        runtime::sleep(Duration::from_millis(20)).await;
         connection.close();
         connection.close();
         assert_eq!(reader.await.unwrap(), 0);
@@ -145,7 +149,7 @@ fn a_closed_connection_receives_nothing_more() {
         thread::sleep(Duration::from_millis(50));
     };
     with_peer(client, |connection, mut inbox| async move {
-        glommio::timer::sleep(Duration::from_millis(20)).await;
+        runtime::sleep(Duration::from_millis(20)).await;
         connection.close();
         assert_eq!(connection.receive(&mut inbox).await.unwrap(), 0);
     });
@@ -160,7 +164,7 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
     with_peer(client, |connection, mut inbox| async move {
         let reader = {
             let connection = Rc::clone(&connection);
-            glommio::spawn_local(async move {
+            runtime::spawn(async move {
                 let mut received = 0;
                 while connection.receive(&mut inbox).await.unwrap() > 0 {
                     received += inbox.bytes().len();
@@ -170,7 +174,7 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
             })
         };
         // This sleep would never return if the reader monopolised the executor.
-        glommio::timer::sleep(Duration::from_millis(100)).await;
+        runtime::sleep(Duration::from_millis(100)).await;
         connection.close();
         assert!(reader.await > 1 << 20);
     });
@@ -186,8 +190,8 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
     };
     let received = with_peer(client, |connection, _| async move {
         (0..100).for_each(|_| answer(&connection, &Bytes::from(vec![0; 100_000])));
-        let cancelled = glommio::timer::timeout(Duration::from_millis(5), async { Ok(connection.flush().await?) });
-        assert!(cancelled.await.is_err());
+        let cancelled = runtime::timeout(Duration::from_millis(5), connection.flush());
+        assert!(cancelled.await.is_none());
         connection.flush().await.unwrap();
     });
     assert_eq!(received, 100 * 100_008);
@@ -227,8 +231,7 @@ fn finish_times_out_if_the_peer_does_not_close() {
 
 #[test]
 fn a_connection_is_small() {
-    // Together with glommio's poll (about 400 bytes) and the task, these sizes determine the cost of ten thousand idle
-    // clients.
+    // Together with the runtime's state and the task, these sizes determine the cost of ten thousand idle clients.
     assert!(size_of::<Connection>() <= 512, "{}", size_of::<Connection>());
     assert!(size_of::<ReceiveBuffer>() <= 64, "{}", size_of::<ReceiveBuffer>());
 }

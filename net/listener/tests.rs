@@ -2,20 +2,23 @@
 
 use std::{net::TcpStream as Peer, process::Command, thread};
 
-use glommio::{LocalExecutorBuilder, Placement};
+use runtime::{Driver, Executor};
 use rustix::process::{Resource, Rlimit};
 
 use super::*;
 
 const ANY: ListenAddress = ListenAddress::Any { port: 0 };
 
-fn run<F: Future>(test: F) -> F::Output {
-    LocalExecutorBuilder::new(Placement::Unbound).make().unwrap().run(test)
+/// Runs a test on each driver.
+fn run(test: impl AsyncFn()) {
+    for driver in Driver::ALL {
+        Executor::new(Some(driver)).unwrap().run(test());
+    }
 }
 
 #[test]
 fn the_wildcard_accepts_ipv4_and_ipv6() {
-    run(async {
+    run(async || {
         let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
         let address = listener.local_addr().unwrap();
         let mut addresses = vec!["127.0.0.1"];
@@ -34,7 +37,7 @@ fn the_wildcard_accepts_ipv4_and_ipv6() {
 
 #[test]
 fn a_taken_port_is_an_error() {
-    run(async {
+    run(async || {
         let pool = Pool::new();
         let first = Listener::bind(ANY, &ListenOptions::default(), &pool).unwrap();
         let same = ListenAddress::Any { port: first.local_addr().unwrap().port() };
@@ -45,7 +48,7 @@ fn a_taken_port_is_an_error() {
 
 #[test]
 fn bind_each_skips_addresses_that_the_host_lacks() {
-    run(async {
+    run(async || {
         let pool = Pool::new();
         let bind = |addresses: &[&str]| {
             let at: Vec<SocketAddr> = addresses.iter().map(|address| address.parse().unwrap()).collect();
@@ -68,7 +71,7 @@ const CHILD_MARK: &str = "RINGKEEPER_TEST_EXHAUSTED";
 #[test]
 fn accepting_survives_exhausted_descriptors() {
     if std::env::var_os(CHILD_MARK).is_some() {
-        run(accept_without_descriptors());
+        run(accept_without_descriptors);
         return;
     }
     let name = thread::current().name().unwrap().to_owned();
@@ -89,10 +92,11 @@ async fn accept_without_descriptors() {
     while let Ok(another) = client.try_clone() {
         spare.push(another);
     }
-    let freeing = glommio::spawn_local(async move {
-        glommio::timer::sleep(EXHAUSTED_PAUSE * 2).await;
+    let freeing = runtime::spawn(async move {
+        runtime::sleep(EXHAUSTED_PAUSE * 2).await;
         drop(spare);
     });
     assert_eq!(listener.accept().await.unwrap().peer_addr(), client.local_addr().unwrap());
     freeing.await;
+    rustix::process::setrlimit(Resource::Nofile, limit).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Drives sessions on ordinary sockets. Commands use this, because they must also run where io_uring is blocked.
+//! Drives sessions on ordinary sockets. Commands use this, because they need no executor.
 //!
 //! [`run`] loops: it polls the future, performs the sessions' actions, and sleeps until a socket, a timer or another
 //! thread wakes it.

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use glommio::timer::sleep;
 use runtime::run_with_sockets;
+use runtime::sleep;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::count::SecondStats;

@@ -119,8 +119,8 @@ pub enum LoadError {
     /// A session has reached its limit of outstanding requests.
     #[error("a server cannot keep up; reduce the rate, the number of outstanding requests or the value size")]
     Behind,
-    /// The io_uring runtime could not be started.
-    #[error("the io_uring runtime did not start: {0}")]
+    /// The runtime could not be started.
+    #[error("the runtime did not start: {0}")]
     Runtime(#[source] RuntimeError),
     /// A thread for a fault command could not be started.
     #[error("cannot start a thread for a fault command: {0}")]

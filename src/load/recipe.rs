@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use glommio::channels::local_channel::LocalReceiver;
+use futures_channel::oneshot;
 use proto::record::{CreateResponse, GetChildrenResponse};
 
 use crate::plan::{LoadError, RESPONSE_TIMEOUT};
@@ -63,7 +63,7 @@ impl SessionPool {
             if session.request(&get(before.clone(), true)).await?.code != 0 {
                 session.notify_watchers(&before);
             }
-            told.recv().await.ok_or(Lost)?;
+            told.await.map_err(|_| Lost)?;
         }
         self.count(Operation::Lock, due, 0, Instant::now());
         session.request(&delete(place)).await.map(drop)
@@ -93,15 +93,15 @@ impl SessionPool {
     /// Changes the watched znode and waits until all watchers are notified. Changes run one at a time, and the time
     /// spent waiting for the watches to be set again is part of the next one's latency.
     async fn notify(&self, session: &Session, task: Task, due: Instant) -> Result<(), Lost> {
-        let _turn = self.audience_turn.acquire_permit(1).await.map_err(|_| Lost)?;
+        let _turn = self.audience_turn.acquire().await;
         let mut audience = self.audience.take();
         if audience.is_empty() {
             // The previous operation lost a connection, so the watches must be set again.
             audience = self.set_watches().await?;
         }
         let answer = session.request(&set(self.watched(), self.value(task))).await?;
-        for member in &audience {
-            member.recv().await.ok_or(Lost)?;
+        for member in audience {
+            member.await.map_err(|_| Lost)?;
         }
         self.count(task.operation, due, answer.code, Instant::now());
         self.audience.replace(self.set_watches().await?);
@@ -109,7 +109,7 @@ impl SessionPool {
     }
 
     /// Sets the watch on each watcher session.
-    async fn set_watches(&self) -> Result<Vec<LocalReceiver<()>>, Lost> {
+    async fn set_watches(&self) -> Result<Vec<oneshot::Receiver<()>>, Lost> {
         let watched = self.watched();
         let (told, asked): (Vec<_>, Vec<_>) = self
             .audience_sessions()

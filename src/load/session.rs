@@ -19,15 +19,15 @@ use client::connect_string::Address;
 use client::core::{Action, Core, Failure, Reply, RequestId, SessionConfig, State};
 use client::servers::Servers as Order;
 use client::transport;
+use futures_channel::oneshot;
 use futures_lite::future;
-use glommio::channels::local_channel::{LocalReceiver, LocalSender, new_bounded};
-use glommio::timer::sleep;
 use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
 use net::tls::Session as TlsSession;
 use proto::jute::{Record, decode};
 use proto::record::Request;
+use runtime::sleep;
 use rustls::ClientConfig;
 
 use crate::template::Template;
@@ -103,7 +103,7 @@ enum Recipient {
     /// The benchmark's statistics.
     Load(SentRequest),
     /// A caller that awaits the reply.
-    Caller(LocalSender<RawReply>),
+    Caller(oneshot::Sender<RawReply>),
 }
 
 /// The connection change that a step produced, if any.
@@ -127,7 +127,7 @@ pub struct Session {
     unsent_bytes: Cell<usize>,
     outstanding: RefCell<VecDeque<(RequestId, Recipient)>>,
     /// The callers that wait for a watch event, by path.
-    watchers: RefCell<HashMap<String, Vec<LocalSender<()>>>>,
+    watchers: RefCell<HashMap<String, Vec<oneshot::Sender<()>>>>,
     /// Reusable buffers for a frame and for the actions of a step.
     frame: RefCell<Vec<u8>>,
     actions: RefCell<Vec<Action>>,
@@ -258,12 +258,12 @@ impl Session {
 
     /// Queues any request, and returns a future for its reply.
     pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
-        let (sender, receiver) = new_bounded(1);
+        let (sender, receiver) = oneshot::channel();
         let mut actions = Vec::new();
         let ticket = self.core.borrow_mut().submit(request, millis(Instant::now()), &mut actions);
         self.outstanding.borrow_mut().push_back((ticket, Recipient::Caller(sender)));
         self.run_actions(&mut actions, Instant::now(), &mut |_, _, _| {});
-        async move { receiver.recv().await.ok_or(Lost) }
+        async move { receiver.await.map_err(|_| Lost) }
     }
 
     /// Sends a request and waits for the reply.
@@ -278,8 +278,8 @@ impl Session {
 
     /// Returns a receiver for the next event on `path`. It is closed without an event if the connection is lost. Call
     /// this before sending the request that sets the watch.
-    pub fn watch(&self, path: &str) -> LocalReceiver<()> {
-        let (sender, receiver) = new_bounded(1);
+    pub fn watch(&self, path: &str) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
         self.watchers.borrow_mut().entry(path.to_owned()).or_default().push(sender);
         receiver
     }
@@ -299,7 +299,7 @@ impl Session {
         let Some(connection) = self.connection.borrow().clone() else { return };
         // The reader also sees a broken connection, so errors are ignored here.
         if let Ok(Flushed::Remainder) = connection.try_flush() {
-            glommio::spawn_local(async move {
+            runtime::spawn(async move {
                 let _ = connection.flush().await;
             })
             .detach();
@@ -446,7 +446,7 @@ impl Session {
             (Recipient::Caller(sender), Some(code)) => {
                 let record = outcome.map(|reply| reply.record).unwrap_or_default();
                 // The send fails if the caller no longer waits.
-                let _ = sender.try_send(RawReply { code, record });
+                let _ = sender.send(RawReply { code, record });
             }
             // Dropping the sender reports the loss to the caller.
             (Recipient::Caller(_), None) => {}
@@ -456,7 +456,7 @@ impl Session {
     /// Notifies and removes all watchers of `path`.
     pub fn notify_watchers(&self, path: &str) {
         for sender in self.watchers.borrow_mut().remove(path).into_iter().flatten() {
-            let _ = sender.try_send(());
+            let _ = sender.send(());
         }
     }
 

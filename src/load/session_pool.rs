@@ -12,15 +12,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use async_lock::Semaphore;
+use futures_channel::oneshot;
 use futures_lite::future;
-use glommio::channels::local_channel::LocalReceiver;
-use glommio::sync::Semaphore;
-use glommio::timer::sleep;
 use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::Handshakes;
 use proto::record::{GetChildrenResponse, Request, SyncRequest};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use runtime::sleep;
 
 use crate::count::{self, LoadRecorder, SecondStats};
 use crate::fault::FaultResult;
@@ -77,7 +77,7 @@ pub struct SessionPool {
     underway: Cell<usize>,
     pub(super) begun: Cell<u32>,
     /// The receivers that wait for the next change of the watched znode, and the permit to change it.
-    pub(super) audience: RefCell<Vec<LocalReceiver<()>>>,
+    pub(super) audience: RefCell<Vec<oneshot::Receiver<()>>>,
     pub(super) audience_turn: Semaphore,
     recorder: RefCell<Option<LoadRecorder>>,
     failure: RefCell<Option<LoadError>>,
@@ -103,7 +103,7 @@ impl SessionPool {
         let count = load.sessions + load.idle;
         while clients.len() < count {
             let batch = (clients.len()..count).take(OPENED_AT_ONCE);
-            let open = |at| glommio::spawn_local(Session::open(Rc::clone(&servers), at, RESPONSE_TIMEOUT));
+            let open = |at| runtime::spawn(Session::open(Rc::clone(&servers), at, RESPONSE_TIMEOUT));
             for task in batch.map(open).collect::<Vec<_>>() {
                 let server = load.servers[clients.len() % load.servers.len()];
                 let (session, inbox) = task.await.map_err(|source| LoadError::Session { server, source })?;
@@ -132,9 +132,9 @@ impl SessionPool {
             is_over: Cell::new(false),
             stop: Arc::clone(&load.stop),
         });
-        let serve = |(at, inbox)| glommio::spawn_local(Rc::clone(&fleet).serve(at, inbox));
+        let serve = |(at, inbox)| runtime::spawn(Rc::clone(&fleet).serve(at, inbox));
         let mut tasks: Vec<_> = inboxes.into_iter().enumerate().map(serve).collect();
-        tasks.push(glommio::spawn_local(Rc::clone(&fleet).keep_alive()));
+        tasks.push(runtime::spawn(Rc::clone(&fleet).keep_alive()));
         Ok((fleet, SessionTasks(tasks)))
     }
 
@@ -217,7 +217,7 @@ impl SessionPool {
             session.push(template, self.value(task), SentRequest { due, task });
         } else {
             self.underway.update(|count| count + 1);
-            glommio::spawn_local(Rc::clone(self).run_recipe(at, task, due)).detach();
+            runtime::spawn(Rc::clone(self).run_recipe(at, task, due)).detach();
         }
     }
 
@@ -295,7 +295,7 @@ impl SessionPool {
                 due += self.draw.borrow_mut().gap(pace).expect("an open loop has a gap between requests");
             }
             self.check()?;
-            sleep(due.saturating_duration_since(Instant::now()).max(Duration::from_micros(1))).await;
+            runtime::sleep_until(due).await;
         }
         self.settle().await
     }
@@ -415,9 +415,8 @@ impl SessionPool {
     }
 }
 
-/// The tasks of a [`SessionPool`]. They must be cancelled, because an executor that exits leaks its pending tasks and
-/// their sockets.
-pub struct SessionTasks(Vec<glommio::Task<()>>);
+/// The tasks of a [`SessionPool`]. Cancelling them closes their sockets.
+pub struct SessionTasks(Vec<runtime::Task<()>>);
 
 impl SessionTasks {
     /// Cancels the tasks.

@@ -2,8 +2,6 @@
 //!
 //! Each kind of call has its own [`ThreadPool`], so calls that hang (such as DNS lookups) cannot starve the others. The futures
 //! do not depend on a particular executor: the admin port's tokio runtime uses them too.
-//!
-//! glommio's blocking thread is not used for this. It renames files for the log, and shares the executor's CPU.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,7 +59,12 @@ impl ThreadPool {
     /// Creates a pool that runs one call at a time, and queues the others. The caller must bound their number, for
     /// example by submitting at most one for each connection.
     pub fn serial(name: &'static str) -> ThreadPool {
-        ThreadPool::new(name, 1, usize::MAX)
+        ThreadPool::queueing(name, 1)
+    }
+
+    /// Creates a pool that runs up to `threads_max` calls at once, and queues the others.
+    pub(crate) fn queueing(name: &'static str, threads_max: usize) -> ThreadPool {
+        ThreadPool::new(name, threads_max, usize::MAX)
     }
 
     fn new(name: &'static str, threads_max: usize, calls_max: usize) -> ThreadPool {
@@ -104,6 +107,8 @@ impl ThreadPool {
         }
         state.calls += 1;
         state.queue.push_back(Box::new(call));
+        // Unlock first, or the woken thread would wait again, for the lock.
+        drop(state);
         self.0.queued.notify_one();
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use glommio::timer::sleep;
 use ids::Zxid;
+use runtime::sleep;
 use storage::Disk;
 
 use crate::log::member_store::{BACKUP_LINK, MemberStore};

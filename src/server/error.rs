@@ -36,7 +36,7 @@ pub enum RunError {
         source: io::Error,
     },
     /// The runtime did not start.
-    #[error("cannot start the io_uring runtime: {0}")]
+    #[error("cannot start the runtime: {0}")]
     Runtime(#[source] Box<dyn error::Error + Send + Sync>),
     /// The server could not continue safely.
     #[error("{0}")]

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Config, LogStrategy};
-use glommio::task::JoinHandle;
+use runtime::Task;
 use storage::{DirLock, OsDisk, Wait};
 use tree::code::Code;
 
@@ -35,7 +35,7 @@ use crate::log::recovery::data_paths::DataPaths;
 use crate::log::recovery::{self, Recovery};
 use crate::log::server_log::ServerLog;
 use crate::log::wait::{RecentLoad, WaitRule};
-use crate::log::{Glommio, LogTasks};
+use crate::log::{LogTasks, ThisExecutor};
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::FromLog;
 use crate::process::reload::Reloads;
@@ -112,7 +112,7 @@ struct ExecutorState {
     paths: DataPaths,
     log: Option<LogRole>,
     roles: Option<Rc<Roles>>,
-    accepting: Option<JoinHandle<io::Result<()>>>,
+    accepting: Option<Task<io::Result<()>>>,
     links: Option<Rc<Links>>,
     /// The number of client requests received on this executor since startup.
     requests: Rc<Cell<u64>>,
@@ -149,10 +149,10 @@ impl ExecutorState {
         let (log, ended) = (Rc::clone(keeper.log()), Rc::new(Notify::default()));
         let pipeline = self.pipeline(keeper, ends.to_replica, is_alone);
         pipeline.spawn();
-        glommio::spawn_local(serve_log_ranges(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
+        runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
         let (positions, held_mib) = (self.common.copies.positions.clone(), config.local.storage.backup_log_max_mib);
-        glommio::spawn_local(retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
-        glommio::spawn_local(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
+        runtime::spawn(retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
+        runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
         self.log = Some(LogRole { log, ended, _locks: locks });
         Ok(())
     }
@@ -161,7 +161,7 @@ impl ExecutorState {
         LogTasks {
             log: Rc::clone(keeper.log()),
             keeper: Rc::new(keeper),
-            runtime: Glommio,
+            runtime: ThisExecutor,
             reported: Rc::default(),
             reports: Rc::new(reports),
             shared: Arc::clone(&self.common.shared),

@@ -24,9 +24,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use glommio::timer::sleep;
 use ids::Zxid;
 use output::cause::with_cause;
+use runtime::sleep;
 use storage::{AppendError, Disk, OsDisk, Wait};
 
 use crate::executor::shared::{LogRoom, Shared};
@@ -57,13 +57,13 @@ pub trait Runtime: Clone + 'static {
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
 }
 
-/// The [`Runtime`] backed by this thread's glommio executor.
+/// The [`Runtime`] backed by this thread's executor.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Glommio;
+pub struct ThisExecutor;
 
-impl Runtime for Glommio {
+impl Runtime for ThisExecutor {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        glommio::spawn_local(task).detach();
+        runtime::spawn(task).detach();
     }
 
     async fn sleep(&self, time: Duration) {
@@ -72,7 +72,7 @@ impl Runtime for Glommio {
 }
 
 /// The state shared by the log role's tasks.
-pub struct LogTasks<D: Disk = OsDisk, R = Glommio> {
+pub struct LogTasks<D: Disk = OsDisk, R = ThisExecutor> {
     /// The log.
     pub log: Rc<ServerLog<D>>,
     /// Executes the disk operations that only ensemble members need, on the log and the epochs.
@@ -294,3 +294,7 @@ where
 
 #[cfg(test)]
 mod tests;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::ThisExecutor as Glommio;

@@ -20,8 +20,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::{iter, mem};
 
-use glommio::channels::shared_channel::{self, ConnectedReceiver, ConnectedSender, SharedReceiver, SharedSender};
-use glommio::{GlommioError, ResourceType};
+use async_channel::{Receiver, Sender, TrySendError};
 
 use crate::task::notify::Notify;
 
@@ -53,7 +52,7 @@ pub enum Inlet<T: Send + 'static> {
     /// From a role on the same executor.
     Near(Rc<Near<T>>),
     /// From another executor.
-    Far(ConnectedReceiver<Vec<T>>),
+    Far(Receiver<Vec<T>>),
 }
 
 /// A mailbox within an executor.
@@ -68,7 +67,7 @@ pub struct Near<T> {
 }
 
 struct Far<T: Send + 'static> {
-    sender: ConnectedSender<Vec<T>>,
+    sender: Sender<Vec<T>>,
     /// Messages that were posted but not yet sent.
     waiting: RefCell<Vec<T>>,
     waiting_bytes: Cell<usize>,
@@ -97,15 +96,15 @@ pub enum MailboxEnds<T: Send + 'static> {
     /// The sender and the receiver are both on this executor.
     Both,
     /// Only the sender is on this executor.
-    Outlet(SharedSender<Vec<T>>),
+    Outlet(Sender<Vec<T>>),
     /// Only the receiver is on this executor.
-    Inlet(SharedReceiver<Vec<T>>),
+    Inlet(Receiver<Vec<T>>),
 }
 
 impl<T: Send + 'static> MailboxEnds<T> {
     /// Creates a mailbox between two executors. Returns the sender's end and the receiver's end.
     pub fn between_executors() -> (MailboxEnds<T>, MailboxEnds<T>) {
-        let (sender, receiver) = shared_channel::new_bounded(BATCHES_MAX);
+        let (sender, receiver) = async_channel::bounded(BATCHES_MAX);
         (MailboxEnds::Outlet(sender), MailboxEnds::Inlet(receiver))
     }
 }
@@ -113,9 +112,6 @@ impl<T: Send + 'static> MailboxEnds<T> {
 impl<T: Send + Weigh + 'static> MailboxEnds<T> {
     /// Connects the ends. Must be called on the executor that will use them. `relief` is notified whenever the mailbox
     /// has room again after being full.
-    ///
-    /// This waits until the other end is connected too. To avoid a deadlock, all executors must connect their mailboxes
-    /// in the same order.
     pub async fn connect(self, relief: &Rc<Notify>) -> (Option<Outlet<T>>, Option<Inlet<T>>) {
         match self {
             MailboxEnds::Both => {
@@ -124,17 +120,17 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
             }
             MailboxEnds::Outlet(sender) => {
                 let far = Rc::new(Far {
-                    sender: sender.connect().await,
+                    sender,
                     waiting: RefCell::new(Vec::new()),
                     waiting_bytes: Cell::new(0),
                     is_stuck: Cell::new(false),
                     stuck: Notify::default(),
                     relief: Rc::clone(relief),
                 });
-                glommio::spawn_local(Rc::clone(&far).deliver()).detach();
+                runtime::spawn(Rc::clone(&far).deliver()).detach();
                 (Some(Outlet(Sending::Far(far))), None)
             }
-            MailboxEnds::Inlet(receiver) => (None, Some(Inlet::Far(receiver.connect().await))),
+            MailboxEnds::Inlet(receiver) => (None, Some(Inlet::Far(receiver))),
         }
     }
 }
@@ -195,7 +191,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
         while !self.is_stuck.get() {
             let Some(batch) = self.take_batch() else { return };
             // If the receiver has stopped, the batch is dropped.
-            if let Err(GlommioError::WouldBlock(ResourceType::Channel(batch))) = self.sender.try_send(batch) {
+            if let Err(TrySendError::Full(batch)) = self.sender.try_send(batch) {
                 self.put_back(batch);
                 self.is_stuck.set(true);
                 self.stuck.notify();
@@ -296,7 +292,7 @@ impl<T: Send + 'static> Inlet<T> {
                 }
                 near.posted.wait().await;
             },
-            Inlet::Far(receiver) => receiver.recv().await,
+            Inlet::Far(receiver) => receiver.recv().await.ok(),
         }
     }
 }

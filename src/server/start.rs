@@ -14,6 +14,7 @@ use std::{process, thread};
 use client::transport;
 use config::{Config, EffectiveSetting, Membership, TlsStores, without_secrets};
 use output::cause::with_cause;
+use runtime::{Driver, Executor};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tls::verify::explain_to_client;
 use tuning::{Plan, Role};
@@ -138,14 +139,12 @@ fn run_plan(plan: &Plan, common: ExecutorContext, dump: &ThreadDump) -> Result<(
     let wirings = wiring::wire(plan);
     let mut threads = Vec::new();
     for (executor, wiring) in plan.executors.iter().zip(wirings) {
-        let (builder, common, polls) = (runtime::builder(executor)?, common.clone(), executor.spin_us > 0);
-        let (dump, roles) = (dump.clone(), roles(executor));
+        let (planned, common, dump, roles) = (executor.clone(), common.clone(), dump.clone(), roles(executor));
         let thread = thread::Builder::new().name(thread_name(&roles)).spawn(move || {
             let _guard = EndProcessOnPanic;
             let (stop, place) = (common.stop.clone(), dump.register(roles));
-            let ended = runtime::make(builder, polls)
-                .map_err(RunError::from)
-                .and_then(|executor| runtime::run(&executor, run_executor(common, wiring, place)));
+            let ended = create_executor(&planned, common.config.local.driver)
+                .and_then(|executor| executor.run(run_executor(common, wiring, place)));
             if let Err(error) = &ended {
                 stop.set(StopReason::Fatal(with_cause(error)));
             }
@@ -154,6 +153,16 @@ fn run_plan(plan: &Plan, common: ExecutorContext, dump: &ThreadDump) -> Result<(
         threads.push(thread.map_err(|source| RunError::Runtime(source.into()))?);
     }
     finish(threads.into_iter().map(|thread| thread.join().expect("a panic exits the process")).collect())
+}
+
+/// Creates an executor on this thread, and logs its driver.
+fn create_executor(planned: &tuning::Executor, driver: Option<Driver>) -> Result<Executor, RunError> {
+    let executor = Executor::planned(planned, driver).map_err(|error| match driver {
+        Some(_) => RunError::Runtime(format!("{error}; set ringkeeper.runtime=auto to use another driver").into()),
+        None => error.into(),
+    })?;
+    tracing::info!(roles = roles(planned), driver = %executor.driver(), reason = executor.reason(), "runtime chosen");
+    Ok(executor)
 }
 
 fn certificates_of(stores: &TlsStores, of: &'static str) -> Result<Certificates, RunError> {

@@ -59,7 +59,7 @@ impl SpaceTracker {
             self.is_copied.set(true);
             *waiting = Some(Waiting(self));
         }
-        glommio::timer::sleep(RETRY_DELAY).await;
+        runtime::sleep(RETRY_DELAY).await;
     }
 }
 

@@ -1,14 +1,23 @@
-//! Tests every strategy on real files, each in its own executor.
+//! Tests every strategy on real files, on every driver.
 
 use std::path::Path;
 
-use glommio::LocalExecutor;
+use runtime::{Driver, Executor};
 
 use super::*;
+use crate::disk::{BLOCK, DiskFile, Wait, write_zeros};
 use crate::generation::{generation_dir, prepare_generation, remove_generation};
 use crate::log::{Log, LogOptions};
 use crate::register::Register;
 use crate::snapshot::{SnapshotReader, SnapshotWriter, Snapshots};
+
+/// Runs a test on each driver, in a new directory.
+fn on_each_driver(test: impl AsyncFn(&Path)) {
+    for driver in Driver::ALL {
+        let dir = tempfile::tempdir().unwrap();
+        Executor::new(Some(driver)).unwrap().run(test(dir.path()));
+    }
+}
 
 fn options(dir: &Path, strategy: Strategy) -> LogOptions {
     let mut options = LogOptions::new(dir.join("log"), 1);
@@ -91,29 +100,27 @@ async fn run_member(dir: &Path, strategy: Strategy) {
 #[test]
 fn every_strategy_reads_back_and_truncates() {
     for strategy in Strategy::ALL {
-        let dir = tempfile::tempdir().unwrap();
-        LocalExecutor::default().run(run_member(dir.path(), strategy));
+        on_each_driver(async |dir| run_member(dir, strategy).await);
     }
 }
 
 #[test]
 fn register_and_generations_on_real_files() {
-    let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
+    on_each_driver(async |dir| {
         let disk = OsDisk::new();
-        let path = dir.path().join("register");
+        let path = dir.join("register");
         let (register, found) = Register::open(&disk, &path).await.expect("a register");
         assert_eq!(found, None);
         register.save(b"one").await.expect("save");
         register.save(b"two").await.expect("save");
         drop(register);
         assert_eq!(Register::open(&disk, &path).await.expect("a register").1, Some(b"two".to_vec()));
-        let next = generation_dir(dir.path(), 1);
+        let next = generation_dir(dir, 1);
         prepare_generation(&disk, &next).await.expect("make");
         let made =
             LogOptions { may_create_after_snapshot: true, dir: next.clone(), ..options(&next, Strategy::Buffered) };
         Log::open(disk.clone(), made, 9, |_, _| Ok(()), |_, _| ()).await.expect("a log");
-        remove_generation(&disk, dir.path()).await.expect("a directory without a generation is no error");
+        remove_generation(&disk, dir).await.expect("a directory without a generation is no error");
         assert!(next.exists() && path.exists());
         remove_generation(&disk, &next).await.expect("remove");
         assert!(!next.exists());
@@ -124,34 +131,30 @@ fn register_and_generations_on_real_files() {
 #[test]
 fn every_strategy_keeps_what_it_acknowledged() {
     for strategy in Strategy::ALL {
-        let dir = tempfile::tempdir().unwrap();
-        LocalExecutor::default().run(run(dir.path(), strategy));
+        on_each_driver(async |dir| run(dir, strategy).await);
     }
 }
 
-/// Regression test: direct writes went to the polled ring on any disk. Linux 7.3 rejects an overwrite there unless the
-/// disk has poll queues, so no segment could be reused. The test counts polled writes, because other kernels accept
-/// them.
+/// Regression test: direct writes went to a polled ring on any disk. Linux 7.3 rejects an overwrite there unless the
+/// disk has poll queues, so no segment could be reused.
 #[test]
-fn direct_writes_are_not_polled() {
-    let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
+fn direct_writes_can_overwrite_a_file() {
+    on_each_driver(async |dir| {
         for open in [OpenMode::Fresh, OpenMode::Existing] {
-            let file = OsDisk::new().open(&dir.path().join("file"), open, Strategy::Direct).await.unwrap();
+            let file = OsDisk::new().open(&dir.join("file"), open, Strategy::Direct).await.unwrap();
             write_zeros(&file, 0, BLOCK as u64).await.unwrap();
             file.sync().await.unwrap();
-            assert_eq!(glommio::executor().io_stats().poll_ring.file_writes(), (0, 0));
+            assert_eq!(fs::read(dir.join("file")).unwrap(), [0; BLOCK]);
         }
     });
 }
 
 #[test]
 fn strategy_may_change_between_starts() {
-    let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
+    on_each_driver(async |dir| {
         for (at, strategy) in Strategy::ALL.into_iter().cycle().take(9).enumerate() {
             let (log, recovered) =
-                Log::open(OsDisk::new(), options(dir.path(), strategy), 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
+                Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
             assert_eq!(recovered.last_seq, at as u64);
             log.append(at as u64 + 1, b"payload").unwrap();
             log.sync_by([Wait::Async, Wait::Blocking][at % 2]).await.unwrap();
@@ -161,14 +164,13 @@ fn strategy_may_change_between_starts() {
 
 #[test]
 fn snapshot_is_written_and_read_with_real_files() {
-    let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
+    on_each_driver(async |dir| {
         let disk = OsDisk::new();
-        let mut writer = SnapshotWriter::create(disk.clone(), dir.path(), 5).await.unwrap();
+        let mut writer = SnapshotWriter::create(disk.clone(), dir, 5).await.unwrap();
         let bytes: Vec<u8> = (0..1_000_000u32).map(|n| (n % 251) as u8).collect();
         writer.write(&bytes).await.unwrap();
         writer.finish(b"meta").await.unwrap();
-        let snapshots = Snapshots::open(disk.clone(), dir.path()).await.unwrap();
+        let snapshots = Snapshots::open(disk.clone(), dir).await.unwrap();
         let mut reader = SnapshotReader::open(&disk, &snapshots.path(5)).unwrap();
         let mut back = Vec::new();
         while let Some(chunk) = reader.next_chunk().unwrap() {
@@ -180,9 +182,8 @@ fn snapshot_is_written_and_read_with_real_files() {
 
 #[test]
 fn kernel_errors_keep_their_kind() {
-    let dir = tempfile::tempdir().unwrap();
-    LocalExecutor::default().run(async {
-        let missing = dir.path().join("missing");
+    on_each_driver(async |dir| {
+        let missing = dir.join("missing");
         for strategy in Strategy::ALL {
             let error = OsDisk::new().open(&missing, OpenMode::Existing, strategy).await.err().unwrap();
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{strategy:?}: {error}");
@@ -194,7 +195,7 @@ fn kernel_errors_keep_their_kind() {
 fn file_system_without_direct_io_is_served_through_the_page_cache() {
     // /dev/shm is a tmpfs, where some kernels reject O_DIRECT and others ignore it.
     let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
-    LocalExecutor::default().run(run(dir.path(), Strategy::DirectDsync));
+    Executor::new(None).unwrap().run(run(dir.path(), Strategy::DirectDsync));
 }
 
 #[test]
@@ -203,12 +204,11 @@ fn a_large_file_is_unlinked_at_once_and_its_space_freed_gradually() {
     let path = dir.path().join("large");
     fs::write(&path, vec![1; 3 * RECLAIM_STEP_BYTES as usize]).expect("written");
     let held = fs::File::open(&path).expect("it is there");
-    let executor = LocalExecutor::default();
-    executor.run(OsDisk::new().remove_large(&path)).expect("removed");
+    Executor::new(None).unwrap().run(OsDisk::new().remove_large(&path)).expect("removed");
     assert!(!path.exists());
     while held.metadata().expect("still open").len() > 0 {
         thread::sleep(Duration::from_millis(1));
     }
-    let missing = executor.run(OsDisk::new().remove_large(&path)).expect_err("it has gone");
+    let missing = Executor::new(None).unwrap().run(OsDisk::new().remove_large(&path)).expect_err("it has gone");
     assert_eq!(missing.kind(), io::ErrorKind::NotFound);
 }

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use futures_channel::oneshot::Sender;
 use futures_lite::future;
-use glommio::timer::sleep;
 use ids::Zxid;
+use runtime::sleep;
 
 use super::POLL_INTERVAL;
 use crate::executor::turn::Roles;
@@ -21,7 +21,7 @@ use crate::task::request_channel::RequestChannel;
 pub async fn serve(roles: Rc<Roles>, desk: RequestChannel<(), Zxid>) {
     loop {
         let question = desk.next().await;
-        glommio::spawn_local(answer(Rc::clone(&roles), question.answer)).detach();
+        runtime::spawn(answer(Rc::clone(&roles), question.answer)).detach();
     }
 }
 

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use glommio::timer::sleep;
 use ids::Zxid;
+use runtime::sleep;
 use storage::{Disk as _, OsDisk};
 
 use crate::executor::shared::LogRoom;
@@ -78,7 +78,7 @@ pub async fn hold_log(log: Rc<ServerLog>, desk: RequestChannel<BackupPosition, (
         };
         log.set_holds(BackupHolds { positions: requests.unexpired(now), bytes_max: bytes_max.min(free_bytes) });
         let log = Rc::clone(&log);
-        glommio::spawn_local(async move { log.purge().await }).detach();
+        runtime::spawn(async move { log.purge().await }).detach();
     }
 }
 

@@ -6,11 +6,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use glommio::timer::sleep;
 use ids::SessionId;
 use net::buffer::Pool;
 use output::outln;
 use runtime::blocking::ThreadPool;
+use runtime::sleep;
 use tree::session::SessionTracker;
 use tree::tree::Tree;
 use zab::outbox::Epochs;
@@ -93,7 +93,7 @@ impl ExecutorState {
         if orders {
             let (desk, reloads) = (self.common.copies.snapshots.clone(), self.common.reloads.clone());
             Housekeeping::start(&roles, settings, cost.records, desk, reloads);
-            glommio::spawn_local(barrier::serve(Rc::clone(&roles), self.common.copies.barriers.clone())).detach();
+            runtime::spawn(barrier::serve(Rc::clone(&roles), self.common.copies.barriers.clone())).detach();
         }
         if let Some((number, hand_over, take_over)) = sockets {
             self.start_serving(&roles, number, hand_over, take_over).await?;
@@ -128,26 +128,26 @@ impl ExecutorState {
     ) -> Result<(), RunError> {
         let pool = Pool::new();
         let listener = if take_over.is_none() { Some(tasks::listen(&self.common.config, &pool).await?) } else { None };
-        glommio::spawn_local(tasks::step_long_answers(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::flush_rest(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::check_connections(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::time_out_status_queries(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
-        glommio::spawn_local(tasks::apply_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
+        runtime::spawn(tasks::step_long_answers(Rc::clone(roles))).detach();
+        runtime::spawn(tasks::flush_rest(Rc::clone(roles))).detach();
+        runtime::spawn(tasks::check_connections(Rc::clone(roles))).detach();
+        runtime::spawn(tasks::time_out_status_queries(Rc::clone(roles))).detach();
+        runtime::spawn(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
+        runtime::spawn(tasks::apply_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
         let tls = self.common.config.local.tls.clone().zip(self.common.certificates.clone());
         let greeter = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
         let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.common.shared), number, pool, greeter);
         let connections = Rc::new(connections);
         let timeout_ms = i64::from(self.common.config.local.sessionless_timeout_ms);
-        glommio::spawn_local(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
+        runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
         if let Some(inlet) = take_over {
-            glommio::spawn_local(Rc::clone(&connections).take_over(inlet)).detach();
+            runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
         }
         if let Some(listener) = listener {
-            glommio::spawn_local(tasks::serve_status_queries(Rc::clone(roles), self.common.desk.clone())).detach();
-            glommio::spawn_local(tasks::serve_node_queries(Rc::clone(roles), self.common.views.clone())).detach();
+            runtime::spawn(tasks::serve_status_queries(Rc::clone(roles), self.common.desk.clone())).detach();
+            runtime::spawn(tasks::serve_node_queries(Rc::clone(roles), self.common.views.clone())).detach();
             roles.frontend().open();
-            self.accepting = Some(glommio::spawn_local(connections.accept(listener, hand_over)).detach());
+            self.accepting = Some(runtime::spawn(connections.accept(listener, hand_over)));
             if let Some(greeting) = self.common.greeting.take() {
                 // Print on a separate thread, because a blocked standard output must not stall the executor.
                 drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));

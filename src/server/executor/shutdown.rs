@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use glommio::timer::{sleep, timeout};
+use runtime::{sleep, timeout};
 
 use super::{ExecutorState, LogRole};
 use crate::error::RunError;
@@ -27,10 +27,8 @@ pub(super) const DRAIN_PAUSE: Duration = Duration::from_millis(1);
 
 impl ExecutorState {
     /// Shuts down the roles. No new requests are accepted, and those in flight become durable and are answered.
-    pub(super) async fn end(self, reason: StopReason) -> Result<(), RunError> {
-        if let Some(accepting) = &self.accepting {
-            accepting.cancel();
-        }
+    pub(super) async fn end(mut self, reason: StopReason) -> Result<(), RunError> {
+        drop(self.accepting.take());
         let signal = match reason {
             StopReason::Fatal(reason) => return Err(RunError::Fatal(reason)),
             StopReason::DataDirectory(reason) => return Err(RunError::DataDirectory(reason.into())),
@@ -112,11 +110,7 @@ impl ExecutorState {
 
     /// Waits until the replica has sent `End`.
     pub(super) async fn wait_for_replica_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
-        let heard = timeout(drain_max + END_MARGIN, async {
-            ended.wait().await;
-            Ok(())
-        });
-        if heard.await.is_err() {
+        if timeout(drain_max + END_MARGIN, ended.wait()).await.is_none() {
             tracing::warn!("timed out waiting for the replica to stop; stopping anyway");
         }
         self.check_fatal()

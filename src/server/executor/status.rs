@@ -29,6 +29,6 @@ impl ExecutorState {
             parts.extend(links.as_ref().map(|links| format!("link: {} connections to members", links.connections())));
             parts.join("; ")
         };
-        glommio::spawn_local(place.answer(say)).detach();
+        runtime::spawn(place.answer(say)).detach();
     }
 }

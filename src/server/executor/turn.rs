@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use glommio::timer::sleep;
+use runtime::sleep;
 
 use super::wiring::ReplicaInlets;
 use crate::link::links::Links;
@@ -23,7 +23,7 @@ use crate::mailbox::messages::{FromLog, ToReplica, ToServe};
 use crate::metrics::{Latency, Summary};
 use crate::replica::Replica;
 use crate::serve::Frontend;
-use crate::task::clock::{self, Now};
+use crate::task::clock::Now;
 use crate::task::notify::Notify;
 
 /// The roles on one executor, except the log.
@@ -61,20 +61,20 @@ impl Roles {
             links,
             has_room: RefCell::default(),
         });
-        glommio::spawn_local(Rc::clone(&roles).resume_after_backpressure(relief)).detach();
+        runtime::spawn(Rc::clone(&roles).resume_after_backpressure(relief)).detach();
         if let Some(log) = log {
-            glommio::spawn_local(Rc::clone(&roles).receive_from_log(log)).detach();
-            glommio::spawn_local(Rc::clone(&roles).announce_unsynced()).detach();
+            runtime::spawn(Rc::clone(&roles).receive_from_log(log)).detach();
+            runtime::spawn(Rc::clone(&roles).announce_unsynced()).detach();
         }
         for inlet in far_serve {
-            glommio::spawn_local(Rc::clone(&roles).receive_from_far_serve(inlet)).detach();
+            runtime::spawn(Rc::clone(&roles).receive_from_far_serve(inlet)).detach();
         }
         for inlet in far_replica {
-            glommio::spawn_local(Rc::clone(&roles).receive_from_far_replica(inlet)).detach();
+            runtime::spawn(Rc::clone(&roles).receive_from_far_replica(inlet)).detach();
         }
         if let Some(inlet) = from_link {
-            glommio::spawn_local(Rc::clone(&roles).receive_from_link(inlet)).detach();
-            glommio::spawn_local(Rc::clone(&roles).tick_member()).detach();
+            runtime::spawn(Rc::clone(&roles).receive_from_link(inlet)).detach();
+            runtime::spawn(Rc::clone(&roles).tick_member()).detach();
         }
         roles
     }
@@ -213,7 +213,7 @@ impl Roles {
             if !self.with_replica(now, |replica| replica.announce(now)) {
                 return;
             }
-            clock::yield_to_others().await;
+            runtime::yield_now().await;
         }
     }
 

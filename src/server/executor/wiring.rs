@@ -218,7 +218,7 @@ impl Wiring {
 mod tests {
     use std::thread;
 
-    use glommio::LocalExecutor;
+    use runtime::Executor;
     use tuning::{Layout, Machine, PlanOptions, plan};
 
     use super::*;
@@ -228,7 +228,7 @@ mod tests {
         let layout: Layout = layout.parse().unwrap();
         let plan = plan(&Machine::uniform(4), &PlanOptions { layout, has_peers, ..PlanOptions::default() }).unwrap();
         let connect = |wiring: Wiring| {
-            thread::spawn(|| LocalExecutor::default().run(async { shape(&wiring.connect(&Rc::default()).await) }))
+            thread::spawn(|| Executor::new(None).unwrap().run(async { shape(&wiring.connect(&Rc::default()).await) }))
         };
         let threads: Vec<_> = wire(&plan).into_iter().map(connect).collect();
         threads.into_iter().map(|thread| thread.join().expect("everything is connected")).collect()

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use glommio::timer::sleep;
 use net::buffer::Pool;
 use net::conn::{Connection, ConnectionOptions};
+use runtime::sleep;
 
 use super::names::Resolver;
 use super::reason;

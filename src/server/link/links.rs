@@ -18,11 +18,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future;
-use glommio::timer::sleep;
 use net::buffer::{Blocks, Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
 use net::listener::Accepted;
 use runtime::blocking::ThreadPool;
+use runtime::sleep;
 
 use super::LinkSettings;
 use super::dial::{DialTarget, dial, with_handshake_timeout};
@@ -136,10 +136,10 @@ impl Links {
     /// Spawns the background tasks: resuming reads after backpressure, renewing tickets, and receiving from a replica
     /// on another executor.
     pub fn spawn(self: &Rc<Self>) {
-        glommio::spawn_local(Rc::clone(self).resume_reads()).detach();
-        glommio::spawn_local(Rc::clone(self).renew_tickets()).detach();
+        runtime::spawn(Rc::clone(self).resume_reads()).detach();
+        runtime::spawn(Rc::clone(self).renew_tickets()).detach();
         if !self.from_replica.is_near() {
-            glommio::spawn_local(Rc::clone(self).receive_from_far_replica()).detach();
+            runtime::spawn(Rc::clone(self).receive_from_far_replica()).detach();
         }
     }
 
@@ -222,7 +222,7 @@ impl Links {
         let before = self.sockets.borrow_mut().insert(id, SocketState::Dialling(Rc::clone(&dialling)));
         assert!(before.is_none(), "the replica has dialled {id:?} before");
         let links = Rc::clone(self);
-        glommio::spawn_local(async move {
+        runtime::spawn(async move {
             let connect = async {
                 // Get the ticket before connecting, so that the peer does not have to wait for our KDC.
                 let proof = match links.credentials(&call.host).await {
@@ -317,7 +317,7 @@ impl Links {
         self.has_logged_limit.set(false);
         if self.settings.login.is_some() || self.settings.tls.is_some() {
             self.incoming.set(self.incoming.get() + 1);
-            glommio::spawn_local(Rc::clone(self).admit(member_port, connection)).detach();
+            runtime::spawn(Rc::clone(self).admit(member_port, connection)).detach();
             return;
         }
         let id = self.accepted_id();
@@ -342,7 +342,7 @@ impl Links {
         self.alive.set(self.alive.get() + 1);
         self.incoming.set(self.incoming.get() + usize::from(is_accepted));
         let (links, served) = (Rc::clone(self), Rc::clone(&socket));
-        glommio::spawn_local(async move {
+        runtime::spawn(async move {
             links.serve(&served).await;
             drop(served);
             links.alive.set(links.alive.get() - 1);
@@ -393,7 +393,7 @@ impl Links {
             Some(Ok(Flushed::All)) => self.drained(socket),
             Some(Ok(Flushed::Remainder)) => {
                 socket.is_flushing.set(true);
-                glommio::spawn_local(Rc::clone(self).flush_rest(Rc::clone(socket))).detach();
+                runtime::spawn(Rc::clone(self).flush_rest(Rc::clone(socket))).detach();
             }
             Some(Err(error)) => self.broken(socket, &error),
             Some(Ok(Flushed::Underway)) | None => {}
@@ -422,7 +422,7 @@ impl Links {
     fn broken(&self, socket: &Rc<Socket>, error: &std::io::Error) {
         socket.note_broken(error);
         let socket = Rc::clone(socket);
-        glommio::spawn_local(async move {
+        runtime::spawn(async move {
             sleep(READ_GRACE).await;
             socket.connection.close();
         })

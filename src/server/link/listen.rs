@@ -14,15 +14,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use glommio::timer::sleep;
 use net::listener::{ListenAddress, ListenOptions, Listener};
+use runtime::sleep;
 
 use super::Endpoint;
 use super::links::Links;
 use super::messages::MemberPort;
 use crate::process::signals::StopReason;
 use crate::start::port;
-use crate::task::clock;
 use crate::task::notify::Notify;
 
 /// The first retry delay, which doubles up to the maximum.
@@ -41,7 +40,7 @@ impl Links {
             let shut = Rc::new(Notify::default());
             self.shut.borrow_mut().push(Rc::clone(&shut));
             let (links, at) = (Rc::clone(self), at.clone());
-            glommio::spawn_local(async move {
+            runtime::spawn(async move {
                 let failed = future::or(async { Some(listen_with_retries(&links, member_port, &at).await) }, async {
                     shut.wait().await;
                     None
@@ -107,7 +106,7 @@ async fn accept(
         *failing_since = None;
         links.on_accepted(member_port, accepted);
         // Without a yield, the ring would not be polled as long as connections are pending.
-        clock::yield_to_others().await;
+        runtime::yield_now().await;
     }
 }
 

@@ -65,10 +65,10 @@ fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, Box<str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use glommio::LocalExecutor;
+    use runtime::Executor;
 
     fn resolved(host: &str) -> Result<Vec<SocketAddr>, Box<str>> {
-        LocalExecutor::default().run(async { Resolver::default().resolve(host, 7).await })
+        Executor::new(None).unwrap().run(async { Resolver::default().resolve(host, 7).await })
     }
 
     #[test]

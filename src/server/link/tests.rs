@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use config::{MemberLogin, MemberVerifier};
 use futures_lite::future;
-use glommio::timer::sleep;
-use glommio::{LocalExecutorBuilder, Placement};
+use runtime::Executor;
+use runtime::sleep;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::links::{FINISH_MAX, Links};
@@ -187,17 +187,12 @@ async fn pair() -> (Member, SocketId, Member, SocketId) {
     (left, dialled, right, accepted)
 }
 
+fn on_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) -> thread::JoinHandle<()> {
+    thread::spawn(|| run(test))
+}
+
 fn run<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound).io_memory(64 << 10).make().unwrap();
-    executor.run(async {
-        let pulse = async {
-            loop {
-                sleep(Duration::from_millis(25)).await;
-            }
-        };
-        glommio::spawn_local(pulse).detach();
-        test().await;
-    });
+    Executor::new(None).unwrap().run(test());
 }
 
 /// Returns pieces of random lengths, and their concatenation.
@@ -529,8 +524,7 @@ fn a_slow_replica_on_another_executor_loses_no_bytes() {
     const PEERS: usize = 40;
     let ((to_link, from_replica), (to_replica, from_link)) =
         (MailboxEnds::<ToLink>::between_executors(), MailboxEnds::<FromLink>::between_executors());
-    let builder = || LocalExecutorBuilder::new(Placement::Unbound).io_memory(64 << 10);
-    let link = builder().spawn(move || async move {
+    let link = on_thread(move || async move {
         let relief = Rc::new(Notify::default());
         let from_replica = from_replica.connect(&relief).await.1.expect("it hears");
         let to_replica = to_replica.connect(&relief).await.0.expect("it posts");
@@ -553,7 +547,7 @@ fn a_slow_replica_on_another_executor_loses_no_bytes() {
             sleep(Duration::from_millis(1)).await;
         }
     });
-    let replica = builder().spawn(move || async move {
+    let replica = on_thread(move || async move {
         let to_link = to_link.connect(&Rc::default()).await.0.expect("it posts");
         let from_link = from_link.connect(&Rc::default()).await.1.expect("it hears");
         to_link.post(ToLink::Listen);
@@ -578,6 +572,6 @@ fn a_slow_replica_on_another_executor_loses_no_bytes() {
             sleep(Duration::from_millis(1)).await;
         }
     });
-    link.unwrap().join().unwrap();
-    replica.unwrap().join().unwrap();
+    link.join().unwrap();
+    replica.join().unwrap();
 }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::{MemberLoginMethod, MemberTicket, TicketVerifier};
-use glommio::timer::sleep;
+use runtime::sleep;
 use sasl::gssapi::{Exchange, GssContext, GssStep, canonical};
 use sasl::packet::Status;
 

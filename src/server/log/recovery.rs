@@ -7,7 +7,7 @@
 //!    for both (`read_ahead`).
 //! 5. Record what the next start must find (`identity`).
 //!
-//! Recovery runs on the log role's executor, because the files that it opens belong to that executor's io_uring.
+//! Recovery runs on the log role's executor, because the files that it opens belong to that executor.
 //!
 //! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
 //! register is read.

@@ -324,7 +324,7 @@ mod tests {
     fn entries_appended_during_a_segment_rollover_are_counted_as_synced() {
         const ENTRY: &[u8] = &[7; 32 << 10];
         let dir = tempfile::tempdir().expect("a directory");
-        glommio::LocalExecutor::default().run(async {
+        runtime::Executor::new(None).unwrap().run(async {
             let options = storage::LogOptions { record_len_max: 64 << 10, ..storage::LogOptions::new(dir.path(), 7) };
             let opened = Log::open(OsDisk::new(), options.with_segment_len(1 << 20), 0, |_, _| Ok(()), |_, _| ()).await;
             let log = ServerLog::new(opened.expect("a new log").0);
@@ -352,7 +352,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let options = storage::LogOptions { record_len_max: LONG, ..storage::LogOptions::new(dir.path(), 7) };
         let options = options.with_segment_len(1 << 20);
-        glommio::LocalExecutor::default().run(async {
+        runtime::Executor::new(None).unwrap().run(async {
             let opened = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await;
             let log = ServerLog::new(opened.expect("a new log").0);
             log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");

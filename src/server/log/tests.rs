@@ -1,8 +1,8 @@
 //! Tests of the log role on a real disk, driven through its mailbox as a member's replica does.
 
 use codec::snapshot::Encoder;
-use glommio::LocalExecutor;
 use ids::{Epoch, SessionId, Xid};
+use runtime::Executor;
 use storage::LogOptions;
 use tree::tree::{Tree, TreeOptions};
 use tree::txn::{Txn, TxnOp};
@@ -41,7 +41,7 @@ impl Role {
         let pipeline = LogTasks {
             log: Rc::clone(keeper.log()),
             keeper: Rc::new(keeper),
-            runtime: Glommio,
+            runtime: ThisExecutor,
             reported: Rc::default(),
             reports: Rc::new(outlet),
             shared: Arc::new(Shared::new(1, 0)),
@@ -51,7 +51,7 @@ impl Role {
             requests: Rc::default(),
         };
         pipeline.spawn();
-        glommio::spawn_local(pipeline.take_entries(entries, Rc::default())).detach();
+        runtime::spawn(pipeline.take_entries(entries, Rc::default())).detach();
         Role { orders, reports, _dir: dir }
     }
 
@@ -83,7 +83,7 @@ fn zxid(counter: u32) -> Zxid {
 
 #[test]
 fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
-    LocalExecutor::default().run(async {
+    Executor::new(None).unwrap().run(async {
         let role = Role::start().await;
         let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
         (1..=3).for_each(|counter| role.append(zxid(counter)));
@@ -107,7 +107,7 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
 
 #[test]
 fn new_segments_are_created_in_the_adopted_generation() {
-    LocalExecutor::default().run(async {
+    Executor::new(None).unwrap().run(async {
         let role = Role::start().await;
         role.append(zxid(1));
         // Wait until the next segment is ready, so that the preparing task is blocked on the old log.

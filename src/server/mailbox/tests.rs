@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use glommio::timer::sleep;
-use glommio::{LocalExecutorBuilder, Placement};
+use runtime::sleep;
+use runtime::{Driver, Executor};
 
 use super::*;
 
@@ -17,15 +17,14 @@ impl Weigh for Weighed {
     }
 }
 
-/// Runs one task on each of two executors.
+/// Runs one task on each of two executors, whose drivers differ.
 fn on_two<A, B>(left: impl FnOnce() -> A + Send + 'static, right: impl FnOnce() -> B + Send + 'static)
 where
     A: Future<Output = ()> + 'static,
     B: Future<Output = ()> + 'static,
 {
-    let builder = || LocalExecutorBuilder::new(Placement::Unbound).io_memory(64 << 10);
-    let left = builder().spawn(left).unwrap();
-    let right = builder().spawn(right).unwrap();
+    let left = std::thread::spawn(|| Executor::new(Some(Driver::Uring)).unwrap().run(left()));
+    let right = std::thread::spawn(|| Executor::new(Some(Driver::Glommio)).unwrap().run(right()));
     left.join().unwrap();
     right.join().unwrap();
 }
@@ -144,7 +143,7 @@ fn messages_for_a_stopped_receiver_are_dropped() {
 /// A receiving task can fall behind the sender even on the same executor.
 #[test]
 fn a_near_mailbox_that_a_task_empties_has_a_bound() {
-    glommio::LocalExecutor::default().run(async {
+    Executor::new(None).unwrap().run(async {
         let relief = Rc::new(Notify::default());
         let (outlet, inlet) = near(Rc::clone(&relief));
         outlet.post(Weighed(0, 0));

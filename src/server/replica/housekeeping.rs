@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use config::{Config, Purge};
 use futures_channel::oneshot;
-use glommio::timer::sleep;
 use output::cause::with_cause;
 use runtime::blocking::ThreadPool;
+use runtime::sleep;
 use storage::OsDisk;
 use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
@@ -81,12 +81,12 @@ impl Housekeeping {
             wanted: RefCell::default(),
         });
         drop(replica);
-        glommio::spawn_local(Rc::clone(&this).expire_sessions()).detach();
-        glommio::spawn_local(Rc::clone(&this).reap()).detach();
-        glommio::spawn_local(Rc::clone(&this).save_config_changes()).detach();
-        glommio::spawn_local(Rc::clone(&this).serve_snapshot_requests(desk)).detach();
-        glommio::spawn_local(Rc::clone(&this).receive_reloads(reloads)).detach();
-        glommio::spawn_local(this.take_snapshots()).detach();
+        runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
+        runtime::spawn(Rc::clone(&this).reap()).detach();
+        runtime::spawn(Rc::clone(&this).save_config_changes()).detach();
+        runtime::spawn(Rc::clone(&this).serve_snapshot_requests(desk)).detach();
+        runtime::spawn(Rc::clone(&this).receive_reloads(reloads)).detach();
+        runtime::spawn(this.take_snapshots()).detach();
     }
 
     /// Expires sessions at every multiple of the tick on the monotonic clock, which is where the expiry buckets end.
@@ -132,7 +132,7 @@ impl Housekeeping {
             let mut due = Vec::new();
             let mut sweep = ReaperSweep::new(Now::read().wall.to_i64(), never_used_ms);
             while sweep.step(&self.tree.borrow(), SWEEP_NODES, &mut due) {
-                clock::yield_to_others().await;
+                runtime::yield_now().await;
             }
             for path in due {
                 let now = Now::read();

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use glommio::LocalExecutor;
+use runtime::Executor;
 use storage::{Log, LogOptions, OsDisk};
 use tree::tree::TreeOptions;
 
@@ -44,7 +44,7 @@ fn a_wall_clock_jump_expires_no_session() {
     const TODAY: i64 = 1_800_000_000_000;
     const YEAR: i64 = 365 * 24 * 3_600_000;
     let dir = tempfile::tempdir().expect("a directory");
-    LocalExecutor::default().run(async move {
+    Executor::new(None).unwrap().run(async move {
         let mut replica = replica(dir.path()).await;
         let origin = ClientConn { core: 0, conn: ConnId { slot: 0, generation: 0 } };
         let asked = ReplyTo { origin, ticket: 1 };

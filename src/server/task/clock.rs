@@ -1,9 +1,7 @@
-//! Reads the wall clock and the monotonic clock, and lets a task yield. This is the only place where the server reads
-//! them.
+//! Reads the wall clock and the monotonic clock. This is the only place where the server reads them.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use glommio::timer::sleep;
 use ids::Millis;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -37,10 +35,6 @@ pub fn monotonic() -> Millis {
     Millis::new(now.tv_sec * 1000 + now.tv_nsec / 1_000_000)
 }
 
-/// Lets all other tasks run and the io_uring be polled.
-///
-/// A plain yield would run only the tasks that are already runnable. glommio polls the ring only when no task is
-/// runnable, or when its preemption timer fires.
-pub async fn yield_to_others() {
-    sleep(Duration::from_micros(1)).await;
-}
+// Names from earlier releases.
+#[doc(hidden)]
+pub use runtime::yield_now as yield_to_others;

@@ -19,7 +19,7 @@ const PRODUCT: [(&str, &str, &[&str]); 22] = [
     ("tree", "src/tree", &[]),
     ("zab", "src/zab", &[]),
     ("proto", "net/proto", &[]),
-    ("storage", "storage", &[]),
+    ("storage", "storage", &["runtime"]),
     ("tuning", "tuning", &[]),
     ("output", "src/output", &[]),
     ("tls", "src/tls", &[]),

@@ -275,7 +275,7 @@ pub async fn log_id(disk: &OsDisk, paths: &DataPaths) -> Result<Option<LogId>, R
 
 #[cfg(test)]
 mod tests {
-    use glommio::{LocalExecutorBuilder, Placement};
+    use runtime::Executor;
     use storage::Register;
 
     use super::*;
@@ -289,7 +289,7 @@ mod tests {
         config.local.data_log_dir = directory.path().join("log");
         let paths = DataPaths::new(&config);
         std::fs::create_dir_all(&paths.base).unwrap();
-        LocalExecutorBuilder::new(Placement::Unbound).make().unwrap().run(async {
+        Executor::new(None).unwrap().run(async {
             let disk = OsDisk::new();
             drop(Register::open(&disk, &paths.identity()).await.unwrap());
             let finding = check(&disk, &config, &paths).await.unwrap();

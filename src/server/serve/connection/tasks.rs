@@ -19,12 +19,12 @@ use std::time::{Duration, Instant};
 
 use config::{Config, LocalSettings};
 use futures_lite::StreamExt as _;
-use glommio::timer::sleep;
 use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer, ReplyBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed};
 use net::listener::{ListenAddress, ListenOptions, Listener};
 use runtime::blocking::ThreadPool;
+use runtime::sleep;
 use tree::code::Code;
 
 use super::client_link::ClientLink;
@@ -86,7 +86,7 @@ impl ClientLink for Connection {
     }
 
     fn flush_rest(self: Rc<Self>, resume: Rc<Notify>) {
-        glommio::spawn_local(async move {
+        runtime::spawn(async move {
             if self.flush().await.is_err() {
                 self.close();
             }
@@ -195,10 +195,9 @@ impl Connections {
         }
         match greeting {
             None => {
-                glommio::spawn_local(serve(Rc::clone(&self.roles), link, id, resume, ReceiveBuffer::new(&self.pool)))
-                    .detach()
+                runtime::spawn(serve(Rc::clone(&self.roles), link, id, resume, ReceiveBuffer::new(&self.pool))).detach()
             }
-            Some(greeting) => glommio::spawn_local(Rc::clone(self).serve_tls(link, id, resume, greeting)).detach(),
+            Some(greeting) => runtime::spawn(Rc::clone(self).serve_tls(link, id, resume, greeting)).detach(),
         };
     }
 
@@ -284,7 +283,7 @@ pub async fn step_long_answers(roles: Rc<Roles>) {
             if !roles.serve(now, |frontend| frontend.step_long_answers(now)) {
                 break;
             }
-            crate::task::clock::yield_to_others().await;
+            runtime::yield_now().await;
         }
     }
 }
@@ -310,7 +309,7 @@ pub async fn flush_rest(roles: Rc<Roles>) {
     loop {
         work.wait().await;
         while roles.frontend().has_unsent() {
-            crate::task::clock::yield_to_others().await;
+            runtime::yield_now().await;
             roles.settle(Now::read());
         }
     }
@@ -385,7 +384,7 @@ pub async fn serve_status_queries(roles: Rc<Roles>, desk: RequestChannel<FourLet
 pub async fn serve_node_queries(roles: Rc<Roles>, desk: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
     loop {
         let question = desk.next().await;
-        glommio::spawn_local(browse(Rc::clone(&roles), question.asked, question.answer)).detach();
+        runtime::spawn(browse(Rc::clone(&roles), question.asked, question.answer)).detach();
     }
 }
 

@@ -18,7 +18,7 @@ use tree::stat::Stat;
 
 use crate::executor::turn::Roles;
 use crate::serve::Frontend;
-use crate::task::clock::{Now, yield_to_others};
+use crate::task::clock::Now;
 
 /// Maximum bytes of data returned.
 pub const DATA_LEN_MAX: usize = 64 * 1024;
@@ -84,7 +84,7 @@ pub async fn browse(roles: Rc<Roles>, wish: NodeQuery, answer: Sender<Result<Nod
     let mut first = FirstNames { query: &wish, names: BTreeSet::new() };
     // The listing runs to its end even if the caller has given up.
     while roles.serve(Now::read(), |frontend| frontend.step_browse(listing, tree, &mut first)) {
-        yield_to_others().await;
+        runtime::yield_now().await;
     }
     shown.has_more = first.names.len() > CHILDREN_MAX;
     let names = first.names.into_iter().take(CHILDREN_MAX).collect();

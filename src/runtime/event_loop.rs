@@ -1,0 +1,166 @@
+//! The built-in event loop, which runs on io_uring or on epoll.
+//!
+//! Each iteration runs the runnable tasks and then polls for events, with one system call that also sleeps if there is
+//! nothing to do. Sockets are registered once, and report readiness edge-triggered. A timerfd ends the sleep for the
+//! timers, and an eventfd for other threads. Both are watched like sockets, and neither is ever read.
+//!
+//! Invariants:
+//!
+//! - The loop never sleeps while a task is runnable, or beyond the earliest timer.
+//! - Events are polled after at most [`TASKS_PER_POLL_MAX`] tasks, so busy tasks cannot starve sockets and timers.
+//!
+//! It deliberately has no priorities, no preemption and no work stealing.
+
+mod epoll;
+mod scheduler;
+mod source;
+mod timers;
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use crate::sys::uring::Ring;
+use epoll::Epoll;
+use scheduler::Scheduler;
+pub(crate) use source::Source;
+use timers::Timers;
+
+/// The most tasks that run between two polls for events.
+pub(crate) const TASKS_PER_POLL_MAX: usize = 1024;
+
+thread_local! {
+    /// The event loop that is running on this thread.
+    static CURRENT: RefCell<Option<Rc<EventLoop>>> = const { RefCell::new(None) };
+}
+
+/// The state of one event loop. It never leaves its thread.
+pub(crate) struct EventLoop {
+    pub scheduler: Rc<Scheduler>,
+    pub timers: Timers,
+    pub poller: RefCell<Poller>,
+    /// How long the loop keeps polling after its last task before it sleeps.
+    spin: Duration,
+}
+
+/// The kernel interface that reports events.
+pub(crate) enum Poller {
+    Uring(Box<Ring>),
+    Epoll(Epoll),
+}
+
+/// A file descriptor that an event loop watches until this is dropped.
+pub(crate) struct Registration {
+    pub source: Rc<Source>,
+    event_loop: Rc<EventLoop>,
+    key: usize,
+}
+
+impl EventLoop {
+    pub fn on_io_uring(spin: Duration) -> io::Result<Rc<EventLoop>> {
+        EventLoop::new(Poller::Uring(Box::new(Ring::new()?)), spin)
+    }
+
+    pub fn on_epoll(spin: Duration) -> io::Result<Rc<EventLoop>> {
+        EventLoop::new(Poller::Epoll(Epoll::new()?), spin)
+    }
+
+    fn new(mut poller: Poller, spin: Duration) -> io::Result<Rc<EventLoop>> {
+        let (scheduler, timers) = (Scheduler::new()?, Timers::new()?);
+        poller.watch(&Source::wake_up(scheduler.eventfd().try_clone_to_owned()?))?;
+        poller.watch(&Source::wake_up(timers.timerfd().try_clone_to_owned()?))?;
+        Ok(Rc::new(EventLoop { scheduler: Rc::new(scheduler), timers, poller: RefCell::new(poller), spin }))
+    }
+
+    /// Returns the event loop that is running on this thread. `None` means that the driver is glommio, or that there is
+    /// no executor.
+    pub fn current() -> Option<Rc<EventLoop>> {
+        CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
+    }
+
+    /// Runs `main` and all tasks until `main` completes, and then drops the remaining tasks.
+    pub fn run<T>(self: Rc<Self>, main: impl Future<Output = T>) -> T {
+        let _current = Current::enter(&self);
+        let output = self.run_until(main);
+        self.scheduler.drop_tasks();
+        output
+    }
+
+    fn run_until<T>(&self, main: impl Future<Output = T>) -> T {
+        let (mut main, waker) = (pin!(main), self.scheduler.main_waker());
+        let mut last_busy = Instant::now();
+        loop {
+            let is_main_woken = self.scheduler.take_main_wake_up();
+            if is_main_woken && let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return output;
+            }
+            let has_run = self.scheduler.run_tasks(TASKS_PER_POLL_MAX) > 0 || is_main_woken;
+            let now = Instant::now();
+            if has_run {
+                last_busy = now;
+            }
+            self.timers.fire(now);
+            self.poll(now - last_busy >= self.spin);
+            self.timers.fire(Instant::now());
+            self.scheduler.collect_tasks();
+        }
+    }
+
+    /// Wakes the tasks whose events have arrived. If `may_sleep` and no task is runnable, waits for an event first.
+    fn poll(&self, may_sleep: bool) {
+        let sleeps = may_sleep && self.scheduler.prepare_to_sleep();
+        if sleeps {
+            self.timers.arm();
+        }
+        match &mut *self.poller.borrow_mut() {
+            Poller::Uring(ring) => ring.poll(sleeps),
+            Poller::Epoll(epoll) => epoll.poll(sleeps),
+        }
+    }
+
+    /// Starts watching a socket.
+    pub fn register(self: Rc<Self>, socket: OwnedFd) -> io::Result<Registration> {
+        let source = Source::socket(socket);
+        let key = self.poller.borrow_mut().watch(&source)?;
+        Ok(Registration { source, event_loop: self, key })
+    }
+}
+
+impl Poller {
+    fn watch(&mut self, source: &Rc<Source>) -> io::Result<usize> {
+        match self {
+            Poller::Uring(ring) => Ok(ring.watch(Rc::clone(source))),
+            Poller::Epoll(epoll) => epoll.watch(Rc::clone(source)),
+        }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        match &mut *self.event_loop.poller.borrow_mut() {
+            Poller::Uring(ring) => ring.unwatch(self.key),
+            Poller::Epoll(epoll) => epoll.unwatch(self.key),
+        }
+    }
+}
+
+/// Makes an event loop the current one until this is dropped.
+struct Current;
+
+impl Current {
+    fn enter(event_loop: &Rc<EventLoop>) -> Current {
+        assert!(EventLoop::current().is_none(), "this thread is already running an executor");
+        CURRENT.set(Some(Rc::clone(event_loop)));
+        Current
+    }
+}
+
+impl Drop for Current {
+    fn drop(&mut self) {
+        drop(CURRENT.take());
+    }
+}

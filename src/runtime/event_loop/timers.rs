@@ -1,0 +1,93 @@
+//! The event loop's timers: an ordered map of deadlines, behind one timerfd.
+//!
+//! Invariant: while the loop sleeps, the timerfd expires no later than the earliest deadline. It may expire earlier,
+//! because it is not changed when a timer is cancelled. Most timers are cancelled, so most sleeps need no system call to
+//! set it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
+};
+
+/// A deadline, and a serial number that orders timers with the same deadline.
+type Key = (Instant, u64);
+
+pub(crate) struct Timers {
+    waiting: RefCell<BTreeMap<Key, Waker>>,
+    serial: Cell<u64>,
+    timerfd: OwnedFd,
+    /// The deadline that the timerfd was last set to.
+    armed: Cell<Option<Instant>>,
+}
+
+/// Removes a timer when its future is dropped.
+struct CancelOnDrop<'t>(&'t Timers, Key);
+
+impl Timers {
+    pub fn new() -> io::Result<Timers> {
+        let timerfd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
+        Ok(Timers { waiting: RefCell::default(), serial: Cell::new(0), timerfd, armed: Cell::new(None) })
+    }
+
+    /// Returns the descriptor that becomes readable when the loop must stop sleeping.
+    pub fn timerfd(&self) -> BorrowedFd<'_> {
+        self.timerfd.as_fd()
+    }
+
+    /// Completes after `deadline`. It yields even if the deadline has passed, so that a loop of short sleeps cannot
+    /// starve other tasks.
+    pub async fn wait_until(&self, deadline: Instant) {
+        let key = (deadline, self.serial.replace(self.serial.get() + 1));
+        let _cancel = CancelOnDrop(self, key);
+        self.waiting.borrow_mut().insert(key, Waker::noop().clone());
+        poll_fn(|cx| match self.waiting.borrow_mut().get_mut(&key) {
+            Some(waker) => {
+                waker.clone_from(cx.waker());
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        })
+        .await;
+    }
+
+    /// Wakes the timers whose deadline is at or before `now`, earliest first.
+    pub fn fire(&self, now: Instant) {
+        let mut waiting = self.waiting.borrow_mut();
+        while let Some(timer) = waiting.first_entry().filter(|timer| timer.key().0 <= now) {
+            timer.remove().wake();
+        }
+        self.armed.set(self.armed.get().filter(|&armed| armed > now));
+    }
+
+    /// Makes the timerfd expire no later than the earliest deadline.
+    pub fn arm(&self) {
+        let Some(&(earliest, _)) = self.waiting.borrow().keys().next() else { return };
+        if self.armed.get().is_some_and(|armed| armed <= earliest) {
+            return;
+        }
+        // A value of zero would disarm the timerfd.
+        let left = earliest.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
+        let it_value = Timespec::try_from(left).expect("the difference of two instants fits");
+        let once = Itimerspec { it_interval: Timespec::default(), it_value };
+        timerfd_settime(&self.timerfd, TimerfdTimerFlags::empty(), &once).expect("the arguments are valid");
+        self.armed.set(Some(earliest));
+    }
+
+    #[cfg(test)]
+    pub fn len(&self) -> usize {
+        self.waiting.borrow().len()
+    }
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.borrow_mut().remove(&self.1);
+    }
+}

@@ -1,0 +1,223 @@
+//! Polls for events, and writes and syncs files, with io_uring.
+//!
+//! Each socket has one multishot poll. Requests are queued here and submitted by the next [`Ring::poll`], with the same
+//! system call that waits. The kernel delivers completions only during that call (`DEFER_TASKRUN`), so it never
+//! interrupts a running task.
+//!
+//! Invariant: the descriptor and the buffer of a request are owned by its [`Operation`], which is removed only after the
+//! request's last completion. If the ring is dropped earlier, the buffer is leaked.
+#![expect(unsafe_code, reason = "the kernel accesses a request's buffer after the call that submits it")]
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::{fs, io, mem};
+
+use futures_channel::oneshot;
+use io_uring::types::{Fd, FsyncFlags};
+use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode, squeue};
+use rustix::event::epoll::EventFlags;
+use rustix::io::Errno;
+use slab::Slab;
+
+use crate::event_loop::Source;
+
+/// The queue lengths. Together they take less than half of the 64 KiB of locked memory that containers often allow.
+const SUBMISSIONS_MAX: u32 = 128;
+pub(crate) const COMPLETIONS_MAX: u32 = 1024;
+
+/// The `user_data` of cancellations, whose completions are ignored.
+const CANCELLATION: u64 = u64::MAX;
+
+/// The buffer of a file operation, and the number of bytes written.
+pub(crate) type Completion = (Vec<u8>, io::Result<usize>);
+
+pub(crate) struct Ring {
+    ring: IoUring,
+    /// The key of an operation is the `user_data` of its request.
+    operations: Slab<Operation>,
+    /// Requests that are not yet in the submission queue.
+    queued: VecDeque<squeue::Entry>,
+}
+
+enum Operation {
+    Watch { source: Rc<Source>, is_cancelled: bool },
+    File { _file: Arc<fs::File>, buffer: Vec<u8>, done: oneshot::Sender<Completion> },
+}
+
+/// Checks that io_uring is allowed, and has the operations of Linux 5.8.
+pub(crate) fn probe() -> io::Result<()> {
+    let (ring, mut probe) = (IoUring::new(1).map_err(explain)?, Probe::new());
+    match ring.submitter().register_probe(&mut probe) {
+        Ok(()) if probe.is_supported(opcode::Tee::CODE) => Ok(()),
+        Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(explain(error)),
+        _ => Err(io::Error::other("it needs Linux 5.8 or later")),
+    }
+}
+
+/// Adds the usual cause to an error from setting up a ring.
+fn explain(error: io::Error) -> io::Error {
+    let cause = match Errno::from_io_error(&error) {
+        Some(Errno::PERM | Errno::ACCESS | Errno::NOSYS) => {
+            "io_uring is blocked by a seccomp filter, a security module or kernel.io_uring_disabled, or the kernel lacks it"
+        }
+        Some(Errno::NOMEM) => "the limit on locked memory is too low for io_uring",
+        Some(Errno::INVAL) => "it needs Linux 6.1 or later",
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{cause}: {error}"))
+}
+
+impl Ring {
+    /// Creates a ring that only this thread may use.
+    pub fn new() -> io::Result<Ring> {
+        let mut builder = IoUring::builder();
+        builder.setup_cqsize(COMPLETIONS_MAX).setup_submit_all();
+        builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
+        let ring = builder.build(SUBMISSIONS_MAX).map_err(explain)?;
+        // A filter may allow io_uring_setup, but not io_uring_enter.
+        ring.submit().map_err(explain)?;
+        Ok(Ring { ring, operations: Slab::new(), queued: VecDeque::new() })
+    }
+
+    /// Starts reporting the events of `source`. Returns the key for [`unwatch`](Ring::unwatch).
+    pub fn watch(&mut self, source: Rc<Source>) -> usize {
+        self.start(poll_request(&source), Operation::Watch { source, is_cancelled: false })
+    }
+
+    /// Stops reporting a source's events. The source is released by a later poll.
+    pub fn unwatch(&mut self, key: usize) {
+        let Operation::Watch { is_cancelled, .. } = &mut self.operations[key] else { unreachable!("a watch's key") };
+        *is_cancelled = true;
+        // `PollRemove` would fail while an event of the poll is being delivered.
+        self.queued.push_back(opcode::AsyncCancel::new(key as u64).build().user_data(CANCELLATION));
+    }
+
+    /// Starts writing `buffer[range]` at `offset`.
+    pub fn write(
+        &mut self,
+        file: Arc<fs::File>,
+        buffer: Vec<u8>,
+        range: Range<usize>,
+        offset: u64,
+    ) -> oneshot::Receiver<Completion> {
+        let (bytes, len) = (buffer[range.clone()].as_ptr(), u32::try_from(range.len()).unwrap_or(u32::MAX));
+        self.start_on_file(opcode::Write::new(Fd(file.as_raw_fd()), bytes, len).offset(offset).build(), file, buffer)
+    }
+
+    /// Starts an fdatasync.
+    pub fn sync_data(&mut self, file: Arc<fs::File>) -> oneshot::Receiver<Completion> {
+        let request = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC).build();
+        self.start_on_file(request, file, Vec::new())
+    }
+
+    fn start_on_file(
+        &mut self,
+        request: squeue::Entry,
+        file: Arc<fs::File>,
+        buffer: Vec<u8>,
+    ) -> oneshot::Receiver<Completion> {
+        let (done, completion) = oneshot::channel();
+        self.start(request, Operation::File { _file: file, buffer, done });
+        completion
+    }
+
+    fn start(&mut self, request: squeue::Entry, operation: Operation) -> usize {
+        let key = self.operations.insert(operation);
+        self.queued.push_back(request.user_data(key as u64));
+        key
+    }
+
+    /// Submits the queued requests, and delivers the completions that have arrived. If `sleeps`, waits for one first.
+    pub fn poll(&mut self, mut sleeps: bool) {
+        // The kernel delivers only a few completions per call. The bound lets tasks run during a flood of events.
+        let mut completed = 0;
+        while completed < COMPLETIONS_MAX && (sleeps || self.has_work()) {
+            let submissions = self.fill_submission_queue();
+            let waits = sleeps && self.queued.is_empty();
+            let is_entered = self.enter(submissions, waits);
+            while let Some(completion) = self.next_completion() {
+                self.complete(&completion);
+                completed += 1;
+            }
+            if !is_entered {
+                return;
+            }
+            sleeps &= !waits && completed == 0;
+        }
+    }
+
+    /// Returns whether there are requests to submit or completions to fetch.
+    fn has_work(&mut self) -> bool {
+        let submissions = self.ring.submission();
+        !self.queued.is_empty() || !submissions.is_empty() || submissions.taskrun() || submissions.cq_overflow()
+    }
+
+    /// Moves requests to the submission queue while there is room. Returns the queue's length.
+    fn fill_submission_queue(&mut self) -> u32 {
+        let mut submissions = self.ring.submission();
+        // SAFETY:
+        // - alive: a request refers only to the descriptor and the buffer of its `Operation`. That is removed only in
+        //   `complete`, after the kernel has finished with both, and `drop` leaks the buffers of the remaining ones;
+        // - not moved: the buffer is a `Vec`, whose contents stay in place when the slab grows;
+        // - not modified: nothing accesses the buffer while its `Operation` owns it.
+        while self.queued.front().is_some_and(|request| unsafe { submissions.push(request) }.is_ok()) {
+            self.queued.pop_front();
+        }
+        submissions.len() as u32
+    }
+
+    /// Calls `io_uring_enter`. Returns false if it was interrupted, or the kernel was short of memory.
+    fn enter(&self, submissions: u32, waits: bool) -> bool {
+        let flags = EnterFlags::GETEVENTS.bits();
+        // SAFETY:
+        // - no argument: the flags ask for none, and none is passed;
+        // - the submitted requests are valid, as argued in `fill_submission_queue`.
+        match unsafe { self.ring.submitter().enter::<()>(submissions, waits.into(), flags, None) } {
+            Ok(_) => true,
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INTR | Errno::AGAIN | Errno::BUSY)) => {
+                false
+            }
+            Err(error) => panic!("io_uring_enter failed: {error}"),
+        }
+    }
+
+    fn next_completion(&mut self) -> Option<cqueue::Entry> {
+        self.ring.completion().next()
+    }
+
+    fn complete(&mut self, completion: &cqueue::Entry) {
+        if completion.user_data() == CANCELLATION {
+            return;
+        }
+        let (key, is_last) = (completion.user_data() as usize, !cqueue::more(completion.flags()));
+        let result = u32::try_from(completion.result()).map_err(|_| io::Error::from_raw_os_error(-completion.result()));
+        if let Operation::Watch { source, is_cancelled: false } = &self.operations[key] {
+            source.on_event(result.map_or(EventFlags::empty(), EventFlags::from_bits_retain));
+            if is_last {
+                // The kernel ends a multishot poll if the completion queue overflows. A new one reports the current state.
+                self.queued.push_back(poll_request(source).user_data(key as u64));
+            }
+        } else if is_last && let Operation::File { buffer, done, .. } = self.operations.remove(key) {
+            // The caller may have been cancelled.
+            drop(done.send((buffer, result.map(|len| len as usize))));
+        }
+    }
+}
+
+fn poll_request(source: &Source) -> squeue::Entry {
+    opcode::PollAdd::new(Fd(source.as_fd().as_raw_fd()), source.interest.bits()).multi(true).build()
+}
+
+impl Drop for Ring {
+    /// Leaks the buffers that the kernel may still read. Waiting for them would hang on a stalled disk.
+    fn drop(&mut self) {
+        for operation in self.operations.drain() {
+            if let Operation::File { buffer, .. } = operation {
+                mem::forget(buffer);
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Tests of the runtime's interface. Most run on every driver, because callers rely on the same behaviour from each.
+//!
+//! A lost wake-up shows as a hang. The tests therefore set no timeout on the executor, where it would wake the loop and
+//! hide the bug. Another thread watches them instead.
+
+mod files;
+mod sockets;
+mod tasks;
+mod timers;
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{panic, thread};
+
+use proptest::prelude::*;
+use tuning::{Pin, Role};
+
+use crate::{Driver, Executor};
+
+/// A test that takes longer than this has hung.
+const HANG: Duration = Duration::from_secs(120);
+
+/// Runs `test` on a new thread, and fails if it hangs.
+fn watched(test: impl FnOnce() + Send + 'static) {
+    let (done, is_done) = mpsc::channel::<()>();
+    let thread = thread::spawn(move || {
+        let _done = done;
+        test();
+    });
+    assert_ne!(is_done.recv_timeout(HANG), Err(RecvTimeoutError::Timeout), "the executor hangs");
+    thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
+}
+
+fn executor(driver: Driver, spin_us: u32) -> Executor {
+    // Without the serve role glommio has no periodic wake-up.
+    let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::Anywhere, spin_us };
+    Executor::planned(&planned, Some(driver)).unwrap()
+}
+
+fn run_on(driver: Driver, test: impl AsyncFnOnce() + Send + 'static) {
+    watched(move || executor(driver, 0).run(test()));
+}
+
+fn on_each_driver(test: impl AsyncFnOnce() + Clone + Send + 'static) {
+    Driver::ALL.into_iter().for_each(|driver| run_on(driver, test.clone()));
+}
+
+/// Runs `test` on the drivers of the built-in event loop.
+fn on_event_loop(test: impl AsyncFnOnce() + Clone + Send + 'static) {
+    [Driver::Uring, Driver::Epoll].into_iter().for_each(|driver| run_on(driver, test.clone()));
+}
+
+fn any_driver() -> impl Strategy<Value = Driver> {
+    prop::sample::select(&Driver::ALL[..])
+}
+
+/// Failing cases are not shrunk, because each attempt could take as long as [`HANG`].
+fn cases() -> ProptestConfig {
+    let default = ProptestConfig::default();
+    ProptestConfig { cases: default.cases / 4, max_shrink_iters: 0, failure_persistence: None, ..default }
+}
+
+#[test]
+fn auto_uses_glommio_only_for_an_executor_that_polls() {
+    let chosen = |spin_us| {
+        let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::Anywhere, spin_us };
+        Executor::planned(&planned, None).unwrap().driver()
+    };
+    assert_eq!((chosen(100), chosen(0)), (Driver::Glommio, Driver::Uring));
+}
+
+#[test]
+fn every_driver_pins_its_thread() {
+    for driver in Driver::ALL {
+        watched(move || {
+            let allowed = || rustix::thread::sched_getaffinity(None).unwrap();
+            let cpu = (0..).find(|&cpu| allowed().is_set(cpu)).unwrap();
+            let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::To(cpu), spin_us: 0 };
+            Executor::planned(&planned, Some(driver)).unwrap().run(async {
+                assert!(allowed().count() == 1 && allowed().is_set(cpu), "{driver}");
+            });
+        });
+    }
+}

@@ -1,0 +1,91 @@
+//! Tests of timers and their cancellation.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future;
+use proptest::prelude::*;
+
+use super::{any_driver, cases, on_each_driver, on_event_loop, run_on};
+use crate::event_loop::EventLoop;
+use crate::{Driver, sleep, sleep_until, spawn, timeout, yield_now};
+
+const FOREVER: Duration = Duration::MAX;
+
+proptest! {
+    #![proptest_config(cases())]
+
+    /// Each timer has a delay in µs, and is either cancelled or not.
+    #[test]
+    fn timers_fire_in_order_and_never_early_unless_cancelled(
+        driver in any_driver(),
+        timers in prop::collection::vec((0..3_000_u64, any::<bool>()), 0..40),
+    ) {
+        run_on(driver, async move || {
+            let (begin, fired) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
+            let start = |&(delay_us, is_cancelled): &(u64, bool)| {
+                // glommio completes a sleep at once if its deadline has passed, which is before we could cancel it.
+                let extra = Duration::from_secs(if is_cancelled && driver == Driver::Glommio { 3600 } else { 0 });
+                let (deadline, fired) = (begin + Duration::from_micros(delay_us) + extra, Rc::clone(&fired));
+                let task = spawn(async move {
+                    sleep_until(deadline).await;
+                    assert!(Instant::now() >= deadline);
+                    fired.borrow_mut().push(delay_us);
+                });
+                (!is_cancelled).then_some(task)
+            };
+            for task in timers.iter().filter_map(start).collect::<Vec<_>>() {
+                task.await;
+            }
+            sleep_until(begin + Duration::from_millis(3)).await;
+            let mut expected: Vec<u64> = timers.iter().filter(|timer| !timer.1).map(|timer| timer.0).collect();
+            expected.sort_unstable();
+            match EventLoop::current() {
+                Some(event_loop) => assert_eq!(event_loop.timers.len(), 0, "cancelled timers are removed"),
+                None => fired.borrow_mut().sort_unstable(),
+            }
+            assert_eq!(fired.take(), expected);
+        });
+    }
+
+    /// The timerfd is not changed when a timer is cancelled. Here it is left set to an earlier or a later time.
+    #[test]
+    fn a_cancelled_timer_does_not_delay_the_next_one(
+        driver in any_driver(),
+        rounds in prop::collection::vec((0..400_u64, prop_oneof![0..400_u64, Just(3_600_000_000)]), 1..20),
+    ) {
+        run_on(driver, async move || {
+            for (first_us, second_us) in rounds {
+                future::or(sleep(Duration::from_micros(first_us)), sleep(Duration::from_micros(second_us))).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn an_earlier_timer_replaces_the_one_that_the_loop_slept_for() {
+    on_each_driver(async || {
+        let _late = spawn(sleep(FOREVER));
+        crate::file::unblock(|| Ok(std::thread::sleep(Duration::from_millis(5)))).await.unwrap();
+        sleep(Duration::from_millis(1)).await;
+    });
+}
+
+#[test]
+fn timeout_returns_the_output_or_none() {
+    on_each_driver(async || {
+        assert_eq!(timeout(FOREVER, yield_now()).await, Some(()));
+        assert_eq!(timeout(Duration::ZERO, async { 7 }).await, Some(7), "a ready future wins");
+        assert_eq!(timeout(Duration::from_millis(1), sleep(FOREVER)).await, None);
+    });
+}
+
+#[test]
+fn a_timer_wakes_the_task_that_polled_it_last() {
+    on_event_loop(async || {
+        let mut timer = Box::pin(sleep(Duration::from_millis(1)));
+        assert!(future::poll_once(&mut timer).await.is_none());
+        spawn(timer).await;
+    });
+}
