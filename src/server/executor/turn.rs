@@ -128,8 +128,6 @@ impl Roles {
     /// Completes a turn: handles all messages between the local roles, then sends all output.
     pub fn settle(&self, now: Now) {
         while self.drain_to_replica(now) | self.drain_to_serve(now) {}
-        // Send to other members first, because clients are waiting for their ACKs.
-        self.flush_to_link();
         if let Some(frontend) = &self.frontend {
             frontend.borrow_mut().end_turn();
         }
@@ -141,11 +139,6 @@ impl Roles {
                 has_room.iter().for_each(|core| core.notify());
             }
         }
-        self.flush_to_link();
-    }
-
-    /// Lets the link on this executor handle the replica's messages.
-    fn flush_to_link(&self) {
         if let Some(links) = &self.links {
             links.receive_from_near_replica();
         }

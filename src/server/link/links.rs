@@ -1,8 +1,10 @@
 //! Manages all connections to other members and executes the replica's commands for them.
 //!
-//! [`Links::take`] handles the replica's messages of one turn. It appends their bytes to the sockets, flushes each
-//! socket once in the same turn, and reports `Drained`. Each socket, outgoing connection attempt and listening port has
-//! a task, which sends `FromLink` messages immediately.
+//! The link appends the bytes of the replica's messages to the sockets, flushes each socket once, and reports `Drained`.
+//! Each socket, outgoing connection attempt and listening port has a task, which sends `FromLink` messages immediately.
+//!
+//! If the replica is on the same executor, the flush waits for the tasks that are already runnable. Writes that arrived
+//! together are then proposed with one send, and the leader answers its own clients before it sends the COMMITs.
 //!
 //! Invariant: a socket that is not in `sockets` produces no messages, and commands for it are ignored, because they
 //! were in flight when it closed. No borrow is held across an await.
@@ -50,8 +52,10 @@ pub struct Links {
     pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
     sockets: RefCell<HashMap<SocketId, SocketState>>,
-    /// Sockets that had bytes appended in this turn.
+    /// Sockets that had bytes appended since the last flush.
     unsent: RefCell<Vec<Rc<Socket>>>,
+    /// Notified when a replica on this executor has queued bytes.
+    flush_wanted: Notify,
     /// The number of the next incoming connection.
     next_accepted: Cell<u64>,
     /// Incoming connections that still hold a file descriptor.
@@ -117,6 +121,7 @@ impl Links {
             blocks: Blocks::new(),
             sockets: RefCell::default(),
             unsent: RefCell::default(),
+            flush_wanted: Notify::default(),
             next_accepted: Cell::new(0),
             incoming: Cell::new(0),
             has_logged_limit: Cell::new(false),
@@ -133,12 +138,13 @@ impl Links {
         }
     }
 
-    /// Spawns the background tasks: resuming reads after backpressure, renewing tickets, and receiving from a replica
-    /// on another executor.
+    /// Spawns the background tasks: resuming reads after backpressure, renewing tickets, and sending for the replica.
     pub fn spawn(self: &Rc<Self>) {
         runtime::spawn(Rc::clone(self).resume_reads()).detach();
         runtime::spawn(Rc::clone(self).renew_tickets()).detach();
-        if !self.from_replica.is_near() {
+        if self.from_replica.is_near() {
+            runtime::spawn(Rc::clone(self).flush_when_wanted()).detach();
+        } else {
             runtime::spawn(Rc::clone(self).receive_from_far_replica()).detach();
         }
     }
@@ -170,7 +176,18 @@ impl Links {
         if self.from_replica.is_near()
             && let Some(messages) = self.from_replica.drain()
         {
-            self.take(messages);
+            self.execute(messages);
+            if !self.unsent.borrow().is_empty() {
+                self.flush_wanted.notify();
+            }
+        }
+    }
+
+    /// Sends the bytes that a replica on the same executor has queued.
+    async fn flush_when_wanted(self: Rc<Self>) {
+        loop {
+            self.flush_wanted.wait().await;
+            self.flush_unsent();
         }
     }
 
@@ -188,6 +205,11 @@ impl Links {
 
     /// Executes the replica's commands of one turn, then sends as much as the sockets accept without blocking.
     pub fn take(self: &Rc<Self>, messages: impl Iterator<Item = ToLink>) {
+        self.execute(messages);
+        self.flush_unsent();
+    }
+
+    fn execute(self: &Rc<Self>, messages: impl Iterator<Item = ToLink>) {
         for message in messages {
             match message {
                 _ if self.is_ended.get() => {}
@@ -207,6 +229,9 @@ impl Links {
                 ToLink::End => self.end(),
             }
         }
+    }
+
+    fn flush_unsent(self: &Rc<Self>) {
         let unsent = std::mem::take(&mut *self.unsent.borrow_mut());
         for socket in unsent {
             socket.is_listed.set(false);

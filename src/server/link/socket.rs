@@ -1,9 +1,9 @@
 //! One established connection to another member: reading, sending and closing.
 //!
 //! The socket's task calls `read` in a loop, with at most `UNREAD_MAX_BYTES` in flight to the replica. `push` queues
-//! outgoing bytes, and `flush` sends them at the end of a turn. The replica bounds that queue.
+//! outgoing bytes, and `flush` sends them. The replica bounds that queue.
 //!
-//! Invariant: nothing is reported for a socket after the replica has closed it or after `Closed`. A turn sends what the
+//! Invariant: nothing is reported for a socket after the replica has closed it or after `Closed`. A flush sends what the
 //! socket accepts immediately, and at most one task sends the rest.
 //!
 //! A failed send does not end the connection, because bytes that the peer sent before closing may still be unread. For
@@ -37,9 +37,9 @@ pub(super) struct Socket {
     is_full: Cell<bool>,
     /// Wakes the reader so that it rechecks its state.
     pub(super) wake_reader: Notify,
-    /// Whether the socket is in the list of sockets to flush in this turn.
+    /// Whether the socket is in the list of sockets to flush.
     pub(super) is_listed: Cell<bool>,
-    /// Whether a task is sending the bytes left over from earlier turns.
+    /// Whether a task is sending the bytes left over from an earlier flush.
     pub(super) is_flushing: Cell<bool>,
     /// The reason of the first failed send.
     broken: RefCell<Option<Box<str>>>,
