@@ -7,6 +7,7 @@
 //! the first server's clients.
 
 use std::{
+    cell::Cell,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     os::fd::{AsFd, OwnedFd},
@@ -28,6 +29,9 @@ use crate::{
 /// How long `accept` pauses when the process or host is out of file descriptors or memory. Long enough to avoid
 /// spinning, and well within a client's connect timeout.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
+
+/// `accept` yields after this many attempts, so that a flood of connections or errors cannot starve other tasks.
+const ATTEMPTS_PER_YIELD: u32 = 64;
 
 /// The errors for an address or address family that this host does not have.
 const ADDRESS_UNAVAILABLE: [Errno; 2] = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL];
@@ -67,6 +71,7 @@ pub struct Listener {
     inner: socket::Listener,
     connection: ConnectionOptions,
     pool: Rc<Pool>,
+    attempts: Cell<u32>,
 }
 
 impl Listener {
@@ -84,7 +89,12 @@ impl Listener {
                 listening => listening?,
             },
         };
-        Ok(Listener { inner: socket::Listener::new(socket)?, connection: options.connection, pool: Rc::clone(pool) })
+        Ok(Listener {
+            inner: socket::Listener::new(socket)?,
+            connection: options.connection,
+            pool: Rc::clone(pool),
+            attempts: Cell::new(0),
+        })
     }
 
     /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
@@ -145,6 +155,10 @@ impl Listener {
     pub async fn accept_any(&self) -> io::Result<Accepted> {
         let mut is_reported = false;
         loop {
+            self.attempts.update(|attempts| (attempts + 1) % ATTEMPTS_PER_YIELD);
+            if self.attempts.get() == 0 {
+                runtime::yield_now().await;
+            }
             let error = match self.inner.accept().await {
                 Ok(socket) => return Ok(Accepted { socket, connection: self.connection }),
                 Err(error) => error,

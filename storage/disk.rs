@@ -175,7 +175,7 @@ pub trait DiskFile: 'static {
     }
     /// Makes all bytes of this file durable.
     fn sync(&self) -> impl Future<Output = io::Result<()>>;
-    /// Closes the file. Dropping it also closes it, but later.
+    /// Closes the file, without reporting errors of unsynced writes. Dropping it also closes it, but may block the thread.
     fn close(self) -> impl Future<Output = io::Result<()>>;
 }
 

@@ -108,7 +108,7 @@ impl Disk for OsDisk {
             }
             opened => (opened?, strategy),
         };
-        Ok(OsFile::new(file, path, strategy, Rc::clone(&self.space)))
+        OsFile::new(file, path, strategy, Rc::clone(&self.space))
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {

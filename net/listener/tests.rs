@@ -81,6 +81,26 @@ fn accepting_survives_exhausted_descriptors() {
     assert!(String::from_utf8_lossy(&child.stdout).contains("1 passed"));
 }
 
+#[test]
+fn a_backlog_of_connections_does_not_starve_other_tasks() {
+    run(async || {
+        let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
+        let target = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), listener.local_addr().unwrap().port());
+        let _clients: Vec<_> = (0..=2 * ATTEMPTS_PER_YIELD).map(|_| Peer::connect(target).unwrap()).collect();
+        listener.accept_any().await.unwrap();
+        let has_run = Rc::new(Cell::new(false));
+        let flag = Rc::clone(&has_run);
+        let _other = runtime::spawn(async move {
+            runtime::sleep(Duration::ZERO).await;
+            flag.set(true);
+        });
+        for _ in 0..2 * ATTEMPTS_PER_YIELD {
+            listener.accept_any().await.unwrap();
+        }
+        assert!(has_run.get());
+    });
+}
+
 async fn accept_without_descriptors() {
     let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
     let target = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), listener.local_addr().unwrap().port());

@@ -13,7 +13,7 @@ use futures_channel::oneshot;
 use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
-/// A thread exits after it has been idle for this long.
+/// A thread exits after it has been idle for this long, unless its pool keeps it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bounded set of threads, which are started on demand. Calls start in the order in which they were submitted.
@@ -38,6 +38,8 @@ struct Shared {
     name: &'static str,
     threads_max: usize,
     calls_max: usize,
+    /// Whether the last thread stays for as long as the pool exists.
+    keeps_a_thread: bool,
     state: Mutex<State>,
     queued: Condvar,
 }
@@ -53,22 +55,24 @@ struct State {
 impl ThreadPool {
     /// Creates a pool that runs up to `calls_max` calls at once, and rejects further ones. `name` is the threads' name.
     pub fn parallel(name: &'static str, calls_max: usize) -> ThreadPool {
-        ThreadPool::new(name, calls_max, calls_max)
+        ThreadPool::new(name, calls_max, calls_max, false)
     }
 
     /// Creates a pool that runs one call at a time, and queues the others. The caller must bound their number, for
     /// example by submitting at most one for each connection.
     pub fn serial(name: &'static str) -> ThreadPool {
-        ThreadPool::queueing(name, 1)
+        ThreadPool::new(name, 1, usize::MAX, false)
     }
 
-    /// Creates a pool that runs up to `threads_max` calls at once, and queues the others.
-    pub(crate) fn queueing(name: &'static str, threads_max: usize) -> ThreadPool {
-        ThreadPool::new(name, threads_max, usize::MAX)
+    /// Creates a pool that runs up to `threads_max` calls at once, and queues the others. After its first call it never
+    /// rejects one, even if the process cannot start any more threads.
+    pub(crate) fn persistent(name: &'static str, threads_max: usize) -> ThreadPool {
+        ThreadPool::new(name, threads_max, usize::MAX, true)
     }
 
-    fn new(name: &'static str, threads_max: usize, calls_max: usize) -> ThreadPool {
-        ThreadPool(Arc::new(Shared { name, threads_max, calls_max, state: Mutex::default(), queued: Condvar::new() }))
+    fn new(name: &'static str, threads_max: usize, calls_max: usize, keeps_a_thread: bool) -> ThreadPool {
+        let (state, queued) = (Mutex::default(), Condvar::new());
+        ThreadPool(Arc::new(Shared { name, threads_max, calls_max, keeps_a_thread, state, queued }))
     }
 
     /// Runs `call` on a thread of the pool, and returns its result.
@@ -99,11 +103,12 @@ impl ThreadPool {
         }
         if state.threads <= state.calls && state.threads < self.0.threads_max {
             let shared = Arc::clone(&self.0);
-            thread::Builder::new()
-                .name(self.0.name.into())
-                .spawn(move || shared.work())
-                .map_err(BlockingError::Spawn)?;
-            state.threads += 1;
+            match thread::Builder::new().name(self.0.name.into()).spawn(move || shared.work()) {
+                Ok(_) => state.threads += 1,
+                Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
+                // The call waits for one of the existing threads.
+                Err(_) => {}
+            }
         }
         state.calls += 1;
         state.queue.push_back(Box::new(call));
@@ -126,13 +131,17 @@ impl Shared {
     }
 
     /// The loop of one thread.
-    fn work(&self) {
+    fn work(self: Arc<Self>) {
         // A new thread inherits the CPU of a pinned executor. Leave that CPU to the executor, if we are allowed to.
         let _ = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
         loop {
             let waited = self.queued.wait_timeout_while(self.state(), IDLE_TIMEOUT, |state| state.queue.is_empty());
             let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
             let Some(call) = state.queue.pop_front() else {
+                let has_pool = Arc::strong_count(&self) > 1;
+                if self.keeps_a_thread && has_pool && state.threads == 1 {
+                    continue;
+                }
                 state.threads -= 1;
                 return;
             };

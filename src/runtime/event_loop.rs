@@ -13,7 +13,6 @@
 
 mod epoll;
 mod scheduler;
-mod source;
 mod timers;
 
 use std::cell::RefCell;
@@ -24,14 +23,14 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use crate::source::Source;
 use crate::sys::uring::Ring;
 use epoll::Epoll;
 use scheduler::Scheduler;
-pub(crate) use source::Source;
 use timers::Timers;
 
 /// The most tasks that run between two polls for events.
-pub(crate) const TASKS_PER_POLL_MAX: usize = 1024;
+const TASKS_PER_POLL_MAX: usize = 1024;
 
 thread_local! {
     /// The event loop that is running on this thread.
@@ -42,15 +41,15 @@ thread_local! {
 pub(crate) struct EventLoop {
     pub scheduler: Rc<Scheduler>,
     pub timers: Timers,
-    pub poller: RefCell<Poller>,
+    poller: Poller,
     /// How long the loop keeps polling after its last task before it sleeps.
     spin: Duration,
 }
 
 /// The kernel interface that reports events.
-pub(crate) enum Poller {
-    Uring(Box<Ring>),
-    Epoll(Epoll),
+enum Poller {
+    Uring(Rc<RefCell<Ring>>),
+    Epoll(RefCell<Epoll>),
 }
 
 /// A file descriptor that an event loop watches until this is dropped.
@@ -62,24 +61,32 @@ pub(crate) struct Registration {
 
 impl EventLoop {
     pub fn on_io_uring(spin: Duration) -> io::Result<Rc<EventLoop>> {
-        EventLoop::new(Poller::Uring(Box::new(Ring::new()?)), spin)
+        EventLoop::new(Poller::Uring(Rc::new(Ring::new()?.into())), spin)
     }
 
     pub fn on_epoll(spin: Duration) -> io::Result<Rc<EventLoop>> {
-        EventLoop::new(Poller::Epoll(Epoll::new()?), spin)
+        EventLoop::new(Poller::Epoll(Epoll::new()?.into()), spin)
     }
 
-    fn new(mut poller: Poller, spin: Duration) -> io::Result<Rc<EventLoop>> {
+    fn new(poller: Poller, spin: Duration) -> io::Result<Rc<EventLoop>> {
         let (scheduler, timers) = (Scheduler::new()?, Timers::new()?);
         poller.watch(&Source::wake_up(scheduler.eventfd().try_clone_to_owned()?))?;
         poller.watch(&Source::wake_up(timers.timerfd().try_clone_to_owned()?))?;
-        Ok(Rc::new(EventLoop { scheduler: Rc::new(scheduler), timers, poller: RefCell::new(poller), spin }))
+        Ok(Rc::new(EventLoop { scheduler: Rc::new(scheduler), timers, poller, spin }))
     }
 
     /// Returns the event loop that is running on this thread. `None` means that the driver is glommio, or that there is
     /// no executor.
     pub fn current() -> Option<Rc<EventLoop>> {
         CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
+    }
+
+    /// Returns the ring of the event loop that is running on this thread, if it has one.
+    pub fn current_ring() -> Option<Rc<RefCell<Ring>>> {
+        match &EventLoop::current()?.poller {
+            Poller::Uring(ring) => Some(Rc::clone(ring)),
+            Poller::Epoll(_) => None,
+        }
     }
 
     /// Runs `main` and all tasks until `main` completes, and then drops the remaining tasks.
@@ -116,34 +123,34 @@ impl EventLoop {
         if sleeps {
             self.timers.arm();
         }
-        match &mut *self.poller.borrow_mut() {
-            Poller::Uring(ring) => ring.poll(sleeps),
-            Poller::Epoll(epoll) => epoll.poll(sleeps),
+        match &self.poller {
+            Poller::Uring(ring) => ring.borrow_mut().poll(sleeps),
+            Poller::Epoll(epoll) => epoll.borrow_mut().poll(sleeps),
         }
     }
 
     /// Starts watching a socket.
     pub fn register(self: Rc<Self>, socket: OwnedFd) -> io::Result<Registration> {
         let source = Source::socket(socket);
-        let key = self.poller.borrow_mut().watch(&source)?;
+        let key = self.poller.watch(&source)?;
         Ok(Registration { source, event_loop: self, key })
     }
 }
 
 impl Poller {
-    fn watch(&mut self, source: &Rc<Source>) -> io::Result<usize> {
+    fn watch(&self, source: &Rc<Source>) -> io::Result<usize> {
         match self {
-            Poller::Uring(ring) => Ok(ring.watch(Rc::clone(source))),
-            Poller::Epoll(epoll) => epoll.watch(Rc::clone(source)),
+            Poller::Uring(ring) => Ok(ring.borrow_mut().watch(Rc::clone(source))),
+            Poller::Epoll(epoll) => epoll.borrow_mut().watch(Rc::clone(source)),
         }
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        match &mut *self.event_loop.poller.borrow_mut() {
-            Poller::Uring(ring) => ring.unwatch(self.key),
-            Poller::Epoll(epoll) => epoll.unwatch(self.key),
+        match &self.event_loop.poller {
+            Poller::Uring(ring) => ring.borrow_mut().unwatch(self.key),
+            Poller::Epoll(epoll) => epoll.borrow_mut().unwatch(self.key),
         }
     }
 }

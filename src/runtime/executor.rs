@@ -13,12 +13,12 @@ use crate::glommio_driver;
 
 /// Runs tasks on the thread that created it.
 pub struct Executor {
-    engine: Engine,
+    state: DriverState,
     driver: Driver,
     reason: String,
 }
 
-enum Engine {
+enum DriverState {
     Glommio { executor: LocalExecutor, has_many_sockets: bool },
     EventLoop(Rc<EventLoop>),
 }
@@ -65,19 +65,23 @@ impl Executor {
     /// # Errors
     /// The driver is unavailable, or the thread cannot be pinned.
     pub fn planned(planned: &tuning::Executor, driver: Option<Driver>) -> Result<Executor, RuntimeError> {
-        let (candidates, mut reason): (&[Driver], String) = match (&driver, planned.spin_us) {
-            (Some(driver), _) => (std::slice::from_ref(driver), "as configured".into()),
-            (None, 0) => (&[Driver::Uring, Driver::Epoll], "the executor sleeps when idle".into()),
-            (None, _) => (&[Driver::Glommio, Driver::Uring, Driver::Epoll], "the executor polls".into()),
+        let (candidates, preference): (&[Driver], _) = match (&driver, planned.spin_us) {
+            (Some(driver), _) => (std::slice::from_ref(driver), "as configured"),
+            (None, 0) => (&[Driver::Uring, Driver::Epoll], "the executor sleeps when idle"),
+            (None, _) => (&[Driver::Glommio, Driver::Uring, Driver::Epoll], "the executor polls"),
         };
-        let (&last, preferred) = candidates.split_last().expect("there is at least one candidate");
-        for &driver in preferred {
-            match Engine::new(planned, driver) {
-                Ok(engine) => return Ok(Executor { engine, driver, reason }),
-                Err(error) => reason = error.to_string(),
+        let mut failures = Vec::new();
+        for &driver in candidates {
+            match DriverState::new(planned, driver) {
+                Ok(state) if failures.is_empty() => return Ok(Executor { state, driver, reason: preference.into() }),
+                Ok(state) => {
+                    let reasons: Vec<String> = failures.iter().map(RuntimeError::to_string).collect();
+                    return Ok(Executor { state, driver, reason: reasons.join("; ") });
+                }
+                Err(error) => failures.push(error),
             }
         }
-        Ok(Executor { engine: Engine::new(planned, last)?, driver: last, reason })
+        Err(failures.pop().expect("there is at least one candidate"))
     }
 
     /// Returns the executor's driver.
@@ -96,24 +100,26 @@ impl Executor {
     /// # Panics
     /// If a task panics, or this thread is already running an executor.
     pub fn run<T>(self, future: impl Future<Output = T>) -> T {
-        match self.engine {
-            Engine::Glommio { executor, has_many_sockets } => glommio_driver::run(&executor, has_many_sockets, future),
-            Engine::EventLoop(event_loop) => event_loop.run(future),
+        match self.state {
+            DriverState::Glommio { executor, has_many_sockets } => {
+                glommio_driver::run(&executor, has_many_sockets, future)
+            }
+            DriverState::EventLoop(event_loop) => event_loop.run(future),
         }
     }
 }
 
-impl Engine {
-    fn new(planned: &tuning::Executor, driver: Driver) -> Result<Engine, RuntimeError> {
+impl DriverState {
+    fn new(planned: &tuning::Executor, driver: Driver) -> Result<DriverState, RuntimeError> {
         let spin = Duration::from_micros(planned.spin_us.into());
-        let engine = match driver {
+        let state = match driver {
             Driver::Glommio => glommio_driver::builder(planned)
                 .and_then(|builder| glommio_driver::make(builder, !spin.is_zero()))
-                .map(|executor| Engine::Glommio { executor, has_many_sockets: planned.holds(Role::Serve) }),
-            Driver::Uring => pin(&planned.pin).and_then(|()| EventLoop::on_io_uring(spin)).map(Engine::EventLoop),
-            Driver::Epoll => pin(&planned.pin).and_then(|()| EventLoop::on_epoll(spin)).map(Engine::EventLoop),
+                .map(|executor| DriverState::Glommio { executor, has_many_sockets: planned.holds(Role::Serve) }),
+            Driver::Uring => pin(&planned.pin).and_then(|()| EventLoop::on_io_uring(spin)).map(DriverState::EventLoop),
+            Driver::Epoll => pin(&planned.pin).and_then(|()| EventLoop::on_epoll(spin)).map(DriverState::EventLoop),
         };
-        engine.map_err(|cause| RuntimeError { driver, cause })
+        state.map_err(|cause| RuntimeError { driver, cause })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Executors: threads that run tasks and wait for timers, sockets, files and other threads.
 //!
-//! Code that runs on an [`Executor`] uses [`spawn`], [`sleep`], [`socket`] and [`file`], and behaves the same on every
+//! Code that runs on an [`Executor`] uses [`spawn`], [`sleep`], [`socket`] and [`file`], and works with every
 //! [`Driver`]. There are three drivers: glommio, and the built-in event loop on either io_uring or epoll. No other crate
 //! depends on a driver.
 //!
@@ -17,6 +17,7 @@ mod executor;
 pub mod file;
 mod glommio_driver;
 pub mod socket;
+mod source;
 mod sys;
 mod task;
 #[cfg(test)]

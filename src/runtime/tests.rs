@@ -21,7 +21,7 @@ use crate::{Driver, Executor};
 const HANG: Duration = Duration::from_secs(120);
 
 /// Runs `test` on a new thread, and fails if it hangs.
-fn watched(test: impl FnOnce() + Send + 'static) {
+pub(crate) fn watched(test: impl FnOnce() + Send + 'static) {
     let (done, is_done) = mpsc::channel::<()>();
     let thread = thread::spawn(move || {
         let _done = done;

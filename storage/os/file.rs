@@ -18,6 +18,9 @@ use crate::sys::map::WriteMap;
 /// The most buffers that a file keeps for reuse. The log fills one while another is being written.
 const SPARE_BUFFERS_MAX: usize = 2;
 
+/// Longer buffers are not kept, so that the batch after a disk stall does not hold its memory on a quiet server.
+const SPARE_LEN_MAX_BYTES: usize = 4 << 20;
+
 /// An open file.
 pub struct OsFile {
     file: File,
@@ -45,9 +48,9 @@ pub struct AlignedBuffer {
 }
 
 impl OsFile {
-    pub(super) fn new(file: fs::File, path: &Path, strategy: Strategy, space: Rc<SpaceTracker>) -> OsFile {
-        let (file, path) = (File::new(file), path.to_owned());
-        OsFile { file, path, strategy, map: RefCell::default(), spare: RefCell::default(), space }
+    pub(super) fn new(file: fs::File, path: &Path, strategy: Strategy, space: Rc<SpaceTracker>) -> io::Result<OsFile> {
+        let (file, path) = (File::new(file)?, path.to_owned());
+        Ok(OsFile { file, path, strategy, map: RefCell::default(), spare: RefCell::default(), space })
     }
 
     fn is_direct(&self) -> bool {
@@ -64,7 +67,7 @@ impl OsFile {
             *memory = returned;
             written
         } else {
-            self.file.blocking().write_at(&memory[range], offset)
+            self.file.as_std().write_at(&memory[range], offset)
         };
         // A short write means that the disk filled up during the write.
         if written? == len { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
@@ -87,7 +90,7 @@ impl OsFile {
     /// Keeps the memory of a write for a later one.
     fn keep(&self, memory: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
-        if spare.len() < SPARE_BUFFERS_MAX {
+        if spare.len() < SPARE_BUFFERS_MAX && memory.len() <= SPARE_LEN_MAX_BYTES {
             spare.push(memory);
         }
     }
@@ -129,7 +132,7 @@ impl DiskFile for OsFile {
         self.keep(memory);
         match wait {
             _ if write_syncs => Ok(()),
-            Wait::Blocking => self.file.blocking().sync_data(),
+            Wait::Blocking => self.file.as_std().sync_data(),
             Wait::Async => self.sync().await,
         }
     }

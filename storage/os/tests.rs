@@ -181,6 +181,17 @@ fn snapshot_is_written_and_read_with_real_files() {
 }
 
 #[test]
+fn a_buffer_is_reused_unless_it_is_very_large() {
+    on_each_driver(async |dir| {
+        let file = OsDisk::new().open(&dir.join("file"), OpenMode::Fresh, Strategy::Buffered).await.unwrap();
+        for (len, next_len) in [(1 << 20, 1 << 20), (8 << 20, BLOCK)] {
+            file.write(file.buffer(len), BLOCK, 0).await.unwrap();
+            assert_eq!(file.buffer(BLOCK).as_ref().len(), next_len);
+        }
+    });
+}
+
+#[test]
 fn kernel_errors_keep_their_kind() {
     on_each_driver(async |dir| {
         let missing = dir.join("missing");

@@ -10,7 +10,7 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use slab::Slab;
 
-use super::Source;
+use crate::source::Source;
 
 /// The most events that one poll returns. The kernel keeps the others for the next one.
 const EVENTS_MAX: usize = 1024;

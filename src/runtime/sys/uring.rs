@@ -1,7 +1,7 @@
 //! Polls for events, and writes and syncs files, with io_uring.
 //!
 //! Each socket has one multishot poll. Requests are queued here and submitted by the next [`Ring::poll`], with the same
-//! system call that waits. The kernel delivers completions only during that call (`DEFER_TASKRUN`), so it never
+//! system call that waits. The kernel defers its work on completions to that call (`DEFER_TASKRUN`), so it never
 //! interrupts a running task.
 //!
 //! Invariant: the descriptor and the buffer of a request are owned by its [`Operation`], which is removed only after the
@@ -22,7 +22,7 @@ use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 use slab::Slab;
 
-use crate::event_loop::Source;
+use crate::source::Source;
 
 /// The queue lengths. Together they take less than half of the 64 KiB of locked memory that containers often allow.
 const SUBMISSIONS_MAX: u32 = 128;
@@ -64,7 +64,6 @@ fn explain(error: io::Error) -> io::Error {
             "io_uring is blocked by a seccomp filter, a security module or kernel.io_uring_disabled, or the kernel lacks it"
         }
         Some(Errno::NOMEM) => "the limit on locked memory is too low for io_uring",
-        Some(Errno::INVAL) => "it needs Linux 6.1 or later",
         _ => return error,
     };
     io::Error::new(error.kind(), format!("{cause}: {error}"))
@@ -76,7 +75,10 @@ impl Ring {
         let mut builder = IoUring::builder();
         builder.setup_cqsize(COMPLETIONS_MAX).setup_submit_all();
         builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
-        let ring = builder.build(SUBMISSIONS_MAX).map_err(explain)?;
+        let ring = builder.build(SUBMISSIONS_MAX).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidInput => io::Error::other("it needs Linux 6.1 or later"),
+            _ => explain(error),
+        })?;
         // A filter may allow io_uring_setup, but not io_uring_enter.
         ring.submit().map_err(explain)?;
         Ok(Ring { ring, operations: Slab::new(), queued: VecDeque::new() })
@@ -131,26 +133,24 @@ impl Ring {
     }
 
     /// Submits the queued requests, and delivers the completions that have arrived. If `sleeps`, waits for one first.
-    pub fn poll(&mut self, mut sleeps: bool) {
-        // The kernel delivers only a few completions per call. The bound lets tasks run during a flood of events.
-        let mut completed = 0;
-        while completed < COMPLETIONS_MAX && (sleeps || self.has_work()) {
+    pub fn poll(&mut self, sleeps: bool) {
+        // The kernel may deliver only a few completions per call. The bound lets tasks run during a flood of events.
+        let mut completed = self.deliver_completions();
+        while completed < COMPLETIONS_MAX && (self.needs_the_kernel() || (sleeps && completed == 0)) {
             let submissions = self.fill_submission_queue();
-            let waits = sleeps && self.queued.is_empty();
-            let is_entered = self.enter(submissions, waits);
-            while let Some(completion) = self.next_completion() {
-                self.complete(&completion);
-                completed += 1;
-            }
-            if !is_entered {
+            let waits = sleeps && completed == 0 && self.queued.is_empty();
+            let has_succeeded = self.enter(submissions, waits);
+            let delivered = self.deliver_completions();
+            completed += delivered;
+            // The kernel's flag for deferred work can stay set although there is none, until the next event.
+            if !has_succeeded || (delivered == 0 && self.queued.is_empty()) {
                 return;
             }
-            sleeps &= !waits && completed == 0;
         }
     }
 
-    /// Returns whether there are requests to submit or completions to fetch.
-    fn has_work(&mut self) -> bool {
+    /// Returns whether there are requests to submit, or completions that the kernel has not posted yet.
+    fn needs_the_kernel(&mut self) -> bool {
         let submissions = self.ring.submission();
         !self.queued.is_empty() || !submissions.is_empty() || submissions.taskrun() || submissions.cq_overflow()
     }
@@ -171,11 +171,13 @@ impl Ring {
 
     /// Calls `io_uring_enter`. Returns false if it was interrupted, or the kernel was short of memory.
     fn enter(&self, submissions: u32, waits: bool) -> bool {
-        let flags = EnterFlags::GETEVENTS.bits();
+        let mut flags = EnterFlags::GETEVENTS;
+        // Otherwise the kernel reports an idle server's time as iowait. The flag exists since Linux 6.15.
+        flags.set(EnterFlags::NO_IOWAIT, self.ring.params().is_feature_no_iowait());
         // SAFETY:
         // - no argument: the flags ask for none, and none is passed;
         // - the submitted requests are valid, as argued in `fill_submission_queue`.
-        match unsafe { self.ring.submitter().enter::<()>(submissions, waits.into(), flags, None) } {
+        match unsafe { self.ring.submitter().enter::<()>(submissions, waits.into(), flags.bits(), None) } {
             Ok(_) => true,
             Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INTR | Errno::AGAIN | Errno::BUSY)) => {
                 false
@@ -184,8 +186,14 @@ impl Ring {
         }
     }
 
-    fn next_completion(&mut self) -> Option<cqueue::Entry> {
-        self.ring.completion().next()
+    /// Handles the posted completions, and returns their number. Linux 6.1 may post those of file operations at any time.
+    fn deliver_completions(&mut self) -> u32 {
+        let mut count = 0;
+        loop {
+            let Some(completion) = self.ring.completion().next() else { return count };
+            self.complete(&completion);
+            count += 1;
+        }
     }
 
     fn complete(&mut self, completion: &cqueue::Entry) {
@@ -194,15 +202,21 @@ impl Ring {
         }
         let (key, is_last) = (completion.user_data() as usize, !cqueue::more(completion.flags()));
         let result = u32::try_from(completion.result()).map_err(|_| io::Error::from_raw_os_error(-completion.result()));
-        if let Operation::Watch { source, is_cancelled: false } = &self.operations[key] {
-            source.on_event(result.map_or(EventFlags::empty(), EventFlags::from_bits_retain));
-            if is_last {
-                // The kernel ends a multishot poll if the completion queue overflows. A new one reports the current state.
-                self.queued.push_back(poll_request(source).user_data(key as u64));
+        match &self.operations[key] {
+            Operation::Watch { source, is_cancelled: false } => {
+                source.on_event(result.map_or(EventFlags::empty(), EventFlags::from_bits_retain));
+                if is_last {
+                    // The kernel ends a multishot poll if the completion queue overflows, or if it is short of memory. A
+                    // new poll reports the current state.
+                    self.queued.push_back(poll_request(source).user_data(key as u64));
+                }
             }
-        } else if is_last && let Operation::File { buffer, done, .. } = self.operations.remove(key) {
-            // The caller may have been cancelled.
-            drop(done.send((buffer, result.map(|len| len as usize))));
+            _ if !is_last => {}
+            _ => match self.operations.remove(key) {
+                // The caller may have been cancelled.
+                Operation::File { buffer, done, .. } => drop(done.send((buffer, result.map(|len| len as usize)))),
+                Operation::Watch { source, .. } => drop(source),
+            },
         }
     }
 }
@@ -219,5 +233,37 @@ impl Drop for Ring {
                 mem::forget(buffer);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ptr;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use rustix::io_uring::{IORING_OFF_SQ_RING, IoringSqFlags, io_uring_params, io_uring_setup};
+    use rustix::mm::{MapFlags, ProtFlags, mmap};
+
+    use super::*;
+
+    /// Regression test: the kernel queues deferred work first and sets its flag afterwards. If we ran the work in
+    /// between, the flag stayed set, and `poll` spun without returning to the tasks that it had woken.
+    #[test]
+    fn a_poll_returns_although_the_flag_for_deferred_work_is_stale() {
+        crate::tests::watched(|| {
+            let (mut ring, mut params) = (Ring::new().unwrap(), io_uring_params::default());
+            // SAFETY:
+            // - the second ring only reports where the flags are, which is the same in every ring;
+            // - the flags are an aligned `u32` in the first page, which is never unmapped, and are accessed atomically.
+            let flags = unsafe {
+                drop(io_uring_setup(1, &mut params).unwrap());
+                let access = ProtFlags::READ | ProtFlags::WRITE;
+                let page = mmap(ptr::null_mut(), 4096, access, MapFlags::SHARED, &ring.ring, IORING_OFF_SQ_RING);
+                AtomicU32::from_ptr(page.unwrap().byte_add(params.sq_off.flags as usize).cast())
+            };
+            flags.fetch_or(IoringSqFlags::TASKRUN.bits(), Ordering::SeqCst);
+            assert!(ring.needs_the_kernel());
+            ring.poll(false);
+        });
     }
 }

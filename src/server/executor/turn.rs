@@ -225,6 +225,8 @@ impl Roles {
             let now = Now::read();
             self.replica().prefetch_requests(&messages);
             self.with_replica(now, |replica| handle_all(replica, messages.into_iter(), now));
+            // Let a link or a log on this executor start on these writes, even if the next batch is already waiting.
+            future::yield_now().await;
         }
     }
 

@@ -3,9 +3,6 @@
 //! [`wire`] returns one [`Wiring`] per executor. Each executor calls [`Wiring::connect`] on its own thread to get the
 //! mailbox ends for its roles. The roles get the same types whether or not they share an executor (see
 //! `Inlet::is_near`).
-//!
-//! Invariant: all executors connect their mailboxes in the same order. Connecting waits for the other end, so different
-//! orders could deadlock.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -168,7 +165,7 @@ fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wirin
     }
 }
 
-/// Connects the mailboxes of one kind, in order.
+/// Connects the mailboxes of one kind.
 async fn connect<T: Send + Weigh>(all: Vec<MailboxEnds<T>>, relief: &Rc<Notify>) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
     let (mut outlets, mut inlets) = (Vec::new(), Vec::new());
     for ends in all {

@@ -5,6 +5,9 @@
 //! Invariant: a socket is marked as not readable only when a read has just found it empty. Events are processed on the
 //! same thread, so anything that arrives after that read is reported later. The mark may be wrong in the other
 //! direction, which costs one read.
+//!
+//! TCP urgent data is the exception: a read stops at it, and the rest is read when more data arrives. None of our
+//! protocols uses it, and it delays only the connection that sent it.
 
 use std::cell::{Cell, RefCell};
 use std::io;
