@@ -4,11 +4,12 @@ Prints the result of each attempt.
 """
 
 import sys
-import threading
 
 from kazoo import exceptions as errors
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
+
+from kazoo_ordering import delay_sasl_until_first_request
 
 LIMIT = 60.0  # Timeout in seconds, long enough that only a hang reaches it.
 
@@ -17,11 +18,7 @@ def client(user: str | None, password: str = "") -> KazooClient:
     """Returns a connected client. Without a user, the client does not authenticate."""
     options = {"mechanism": "DIGEST-MD5", "username": user, "password": password} if user else None
     zk = KazooClient(hosts=sys.argv[1], timeout=10.0, sasl_options=options)
-    # start() reports a timeout if a rejected login closes the connection before start() checks the state.
-    connected = threading.Event()
-    zk.add_listener(lambda _: connected.set())
-    zk.start_async()
-    assert connected.wait(LIMIT), "no session"
+    zk.start(timeout=LIMIT)
     return zk
 
 
@@ -35,6 +32,7 @@ def attempt(name: str, user: str | None, password: str = "") -> None:
         print(name, type(error).__name__)
 
 
+delay_sasl_until_first_request()
 bob = client("bob", "bobsecret")
 bob.create("/bobs", b"read", acl=[make_acl("sasl", "bob", all=True)])
 bob.stop()

@@ -26,7 +26,9 @@ fn kazoos_security_tests_pass() {
     let Kind::Ringkeeper(server) = under_test() else { return };
     let search = std::env::var("PATH").expect("there is one");
     let mut suite = peers::system_python();
-    suite.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--pyargs"]);
+    // Python finds the plugin in the working directory.
+    suite.current_dir(peers::sources());
+    suite.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "kazoo_ordering", "--pyargs"]);
     suite.args(["kazoo.tests.test_sasl", "kazoo.tests.test_client::TestSSLClient"]);
     suite.env("PATH", format!("{}:{search}", peers::sources().display())).env("RINGKEEPER", server);
     suite.env("ZOOKEEPER_VERSION", "3.9.5").env("ZOOKEEPER_PATH", "/nowhere");
