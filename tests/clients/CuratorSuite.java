@@ -498,11 +498,15 @@ public final class CuratorSuite {
 
     private static void doubleBarrier(String root) throws Exception {
         AtomicInteger inside = new AtomicInteger();
+        CountDownLatch entered = new CountDownLatch(3);
         together(3, (index, client) -> {
             DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(client, root, 3);
             inside.incrementAndGet();
             check(barrier.enter(LIMIT_S, TimeUnit.SECONDS), "entered");
             same(3, inside.get());
+            // Curator's enter() can wait forever if the others leave before it has counted them.
+            entered.countDown();
+            check(entered.await(LIMIT_S, TimeUnit.SECONDS), "all entered");
             check(barrier.leave(LIMIT_S, TimeUnit.SECONDS), "left");
         });
     }

@@ -601,10 +601,19 @@ def test_expired_session_is_told(root):
     session = doomed.client_id
     states = []
     doomed.add_listener(states.append)
+    closed = threading.Event()
+
+    def stay_disconnected(state: str) -> None:
+        # Listeners run on the connection thread. If it reconnected now, it would take the session back.
+        if state == KazooState.SUSPENDED:
+            closed.wait(LIMIT)
+
+    doomed.add_listener(stay_disconnected)
     # Another client closes the session without this client's knowledge.
     thief = client(client_id=session)
     assert thief.client_id == session
     end(thief)
+    closed.set()
     eventually(lambda: KazooState.LOST in states, "the loss")
     eventually(lambda: doomed.connected and doomed.client_id != session, "a new session")
     eventually(lambda: zk.exists(root + "/e") is None, "its ephemeral gone")
