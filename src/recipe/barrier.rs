@@ -6,6 +6,10 @@
 //! A double barrier has one znode per participant. The participant that completes the group creates `ready`. The last
 //! one to leave deletes it together with its own znode, so that the next group does not see it. A `ready` left behind
 //! by a crashed group is ignored.
+//!
+//! kazoo deletes `ready` as soon as it starts to leave, possibly while other participants are still entering. A
+//! participant therefore watches `ready` before it arrives, and deletes a `ready` that it created for the second time.
+//! It detects the second creation by the zxid of the watch event, which ZooKeeper sends only since 3.9.
 
 use client::core::Failure;
 use client::error::ClientError;
@@ -87,16 +91,26 @@ impl DoubleBarrier {
     pub async fn enter(&self, give_up: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let (client, ready) = (&self.client, self.ready());
         let events = client.events();
+        // Returns the zxid of each creation of `ready` that was reported since the last call, or -1 if it is unknown.
+        let creations = || -> Vec<i64> {
+            std::iter::from_fn(|| events.take())
+                .filter(|event| event.change == Change::Created && *event.path == *ready)
+                .map(|event| event.zxid)
+                .collect()
+        };
         client.prepare_lease();
         loop {
+            // Set the watch first, because our arrival may complete the group.
+            client.exists(&ready, true).await?;
             let path = format!("{}/{}", self.path, uuid([client.random(), client.random()]));
             let Some(place) = Ephemerals::announce(client, &path, self.owner.as_bytes()).await? else { continue };
+            // A `ready` that was created before we arrived belongs to an earlier group.
+            let mut is_told = creations().iter().any(|zxid| place.token() < *zxid);
             while client.session() == Some(place.session()) {
                 let happened = client.change_count();
                 // Check the events too, because a participant may have entered, left and deleted `ready` before we read
                 // it.
-                let is_told = std::iter::from_fn(|| events.take())
-                    .any(|event| event.change == Change::Created && *event.path == *ready);
+                is_told |= !creations().is_empty();
                 let opened = client.exists(&ready, true).await?;
                 if is_told || opened.is_some_and(|opened| place.token() < opened.czxid) {
                     return Ok(Some(place));
@@ -112,10 +126,18 @@ impl DoubleBarrier {
                 let here = client.children(&self.path, false).await?.map_or(0, |children| children.len());
                 if here >= self.members as usize {
                     match client.create(&ready, &[], CreateMode::Persistent).await {
+                        Ok((_, ours)) => {
+                            is_told = true;
+                            // A kazoo participant that has already deleted `ready` would mistake this one for a
+                            // participant, and wait for it to leave.
+                            if creations().iter().any(|zxid| (place.token()..ours.czxid).contains(zxid)) {
+                                client.remove(&ready).await?;
+                            }
+                        }
                         Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                             return Err(ClientError::refused(code, &ready));
                         }
-                        _ => {}
+                        Err(_) => {}
                     }
                 } else if !client.wait_for_change_until(happened, give_up).await {
                     place.remove().await;

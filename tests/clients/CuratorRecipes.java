@@ -43,6 +43,7 @@ public final class CuratorRecipes {
     private final CuratorFramework client;
     private final Map<String, AutoCloseable> held = new HashMap<>();
     private final Map<String, ServiceDiscovery<String>> discoveries = new HashMap<>();
+    private DistributedDoubleBarrier doubleBarrier;
 
     private CuratorRecipes(CuratorFramework client) {
         this.client = client;
@@ -86,11 +87,11 @@ public final class CuratorRecipes {
                 return "open";
             case "barrier-wait":
                 return new DistributedBarrier(client, words[0]).waitOnBarrier(SOON, TimeUnit.MILLISECONDS);
-            case "double-pass": {
-                DistributedDoubleBarrier barrier =
-                        new DistributedDoubleBarrier(client, words[0], Integer.parseInt(words[1]));
-                return barrier.enter(LIMIT, TimeUnit.SECONDS) + " " + barrier.leave(LIMIT, TimeUnit.SECONDS);
-            }
+            case "double-enter":
+                doubleBarrier = new DistributedDoubleBarrier(client, words[0], Integer.parseInt(words[1]));
+                return doubleBarrier.enter(LIMIT, TimeUnit.SECONDS);
+            case "double-leave":
+                return doubleBarrier.leave(LIMIT, TimeUnit.SECONDS);
             case "counter-add":
                 if (words[2].equals("int")) {
                     return new DistributedAtomicInteger(client, words[0], new RetryNTimes(10, 10))
@@ -104,6 +105,12 @@ public final class CuratorRecipes {
                 LeaderLatch latch = new LeaderLatch(client, words[0], "curator");
                 latch.start();
                 held.put("latch", latch);
+                // The latch creates its znode in the background, and later requests expect it to exist.
+                long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(LIMIT);
+                while (latch.getOurPath() == null) {
+                    if (System.nanoTime() > deadline) throw new AssertionError("the latch created no znode");
+                    Thread.sleep(10);
+                }
                 return latch.await(SOON, TimeUnit.MILLISECONDS);
             }
             case "latch-leads":

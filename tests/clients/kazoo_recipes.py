@@ -51,12 +51,19 @@ def barrier_wait(path: str) -> str:
     return str(Barrier(ZK, path).wait(SOON))
 
 
-def double_pass(path: str, members: str) -> str:
+def double_enter(path: str, members: str) -> str:
     barrier = DoubleBarrier(ZK, path, int(members))
+    HELD["double"] = barrier
     barrier.enter()
-    entered = time.monotonic()
+    return str(barrier.participating)
+
+
+def double_leave() -> str:
+    barrier = HELD.pop("double")
+    assert isinstance(barrier, DoubleBarrier)
+    began = time.monotonic()
     barrier.leave()
-    return f"{barrier.participating} {time.monotonic() - entered < LIMIT}"
+    return f"{barrier.participating} {time.monotonic() - began < LIMIT}"
 
 
 def counter_add(path: str, number: str, curator: str) -> str:
@@ -123,7 +130,8 @@ REQUESTS: dict[str, Callable[..., str]] = {
         barrier_close,
         barrier_open,
         barrier_wait,
-        double_pass,
+        double_enter,
+        double_leave,
         counter_add,
         queue_put,
         queue_get,

@@ -2,20 +2,28 @@
 //! state.
 
 use std::fs::{self, Permissions};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use support::client::Session;
 use support::command::{Finished, run};
 use support::peers;
 use support::server::{Server, Settings};
+use support::wire::code::NO_NODE;
+use support::wire::opcode::{CREATE2, EXISTS, MULTI};
+use support::wire::{Reader, frame};
 
 use crate::start;
 
 /// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The create flag for an ephemeral znode.
+const EPHEMERAL: i32 = 1;
 
 /// A Curator or kazoo process that executes one request per input line.
 struct Peer {
@@ -116,6 +124,88 @@ impl Drop for Holder {
     }
 }
 
+/// A `ringkeeper barrier pass` command that stays inside the barrier until the test lets it leave.
+struct Participant(Holder);
+
+impl Participant {
+    fn start(server: SocketAddr, words: &str) -> Participant {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+        command.args(["barrier", "pass", "--server", &server.to_string()]).args(words.split(' '));
+        command.args(["--", "sh", "-c", "echo inside; exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        Participant(Holder(command.spawn().expect("it runs")))
+    }
+
+    /// Waits until the participant is inside. Returns false if it exits instead.
+    fn enters(&mut self) -> bool {
+        let output = BufReader::new(self.0.0.stdout.as_mut().expect("it is a pipe"));
+        output.lines().next().is_some_and(|line| line.expect("it is text") == "inside")
+    }
+
+    /// Ends the command's input, and returns the exit code.
+    fn leave(mut self) -> Option<i32> {
+        let (child, deadline) = (&mut self.0.0, Instant::now() + LIMIT);
+        drop(child.stdin.take());
+        loop {
+            if let Some(status) = child.try_wait().expect("it is ours") {
+                return status.code();
+            }
+            assert!(Instant::now() < deadline, "the participant did not leave the barrier");
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+/// Forwards one connection to a server, and pauses before one chosen request.
+struct Relay {
+    address: SocketAddr,
+    paused: Receiver<()>,
+    resume: Sender<()>,
+}
+
+impl Relay {
+    /// Starts a relay that pauses before the first request whose opcode `is_chosen` accepts.
+    fn start(server: &Server, mut is_chosen: impl FnMut(i32) -> bool + Send + 'static) -> Relay {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
+        let (address, target) = (listener.local_addr().expect("it is bound"), server.address());
+        let ((pause, paused), (resume, resumed)) = (channel(), channel());
+        // The threads end when either side closes its connection.
+        thread::spawn(move || -> io::Result<u64> {
+            let (mut client, mut server) = (listener.accept()?.0, TcpStream::connect(target)?);
+            let (mut replies, mut to_client) = (server.try_clone()?, client.try_clone()?);
+            thread::spawn(move || io::copy(&mut replies, &mut to_client));
+            // The first frame is the handshake, which has no opcode.
+            let mut request = read_frame(&mut client)?;
+            loop {
+                server.write_all(&frame(&request))?;
+                request = read_frame(&mut client)?;
+                if is_chosen(Reader::new(&request[4..]).int().expect("the opcode follows the xid")) {
+                    break;
+                }
+            }
+            pause.send(()).map_err(io::Error::other)?;
+            resumed.recv().map_err(io::Error::other)?;
+            server.write_all(&frame(&request))?;
+            io::copy(&mut client, &mut server)
+        });
+        Relay { address, paused, resume }
+    }
+
+    /// Waits for the chosen request, runs `action`, and then forwards the request.
+    fn while_paused(self, action: impl FnOnce()) {
+        self.paused.recv_timeout(LIMIT).expect("the client sends the chosen request");
+        action();
+        self.resume.send(()).expect("the relay is paused");
+    }
+}
+
+fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut message = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut message)?;
+    Ok(message)
+}
+
 #[test]
 fn semaphore_leases_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
@@ -147,16 +237,87 @@ fn barriers_are_shared_with_curator_and_kazoo() {
         stdout_of(&server, "barrier wait /b/one");
     }
     // All three implementations pass a double barrier together, three times on the same znodes.
+    //
+    // No participant leaves until all have entered, because the peers can hang otherwise, even among themselves. Both
+    // can miss the complete group if others have already left. kazoo can also wait forever for a `ready` that Curator
+    // creates after kazoo has deleted it.
     for round in 0..3 {
+        let mut ours = [(); 2].map(|()| Participant::start(server.address(), "/b/two --members 4"));
         thread::scope(|scope| {
-            let ours =
-                [(); 2].map(|()| scope.spawn(|| attempt(&server, "barrier pass /b/two --members 4", Some("exit 0"))));
-            let kazoo = scope.spawn(|| kazoo.ask("double-pass /b/two 4"));
-            assert_eq!(curator.ask("double-pass /b/two 4"), "true true", "round {round}");
+            let kazoo = scope.spawn(|| kazoo.ask("double-enter /b/two 4"));
+            assert_eq!(curator.ask("double-enter /b/two 4"), "true", "round {round}");
+            assert_eq!(kazoo.join().expect("it answers"), "true", "round {round}");
+        });
+        assert!(ours.iter_mut().all(Participant::enters), "round {round}");
+        thread::scope(|scope| {
+            let ours = ours.map(|one| scope.spawn(|| one.leave()));
+            let kazoo = scope.spawn(|| kazoo.ask("double-leave"));
+            assert_eq!(curator.ask("double-leave"), "true", "round {round}");
             assert_eq!(kazoo.join().expect("it answers"), "false true", "round {round}");
             ours.into_iter().for_each(|one| assert_eq!(one.join().expect("it ends"), Some(0), "round {round}"));
         });
     }
+}
+
+/// Regression: a slow participant created `ready` again after kazoo had deleted it. kazoo then waited for `ready` to
+/// leave, while the other participants waited for kazoo.
+#[test]
+fn a_slow_participant_does_not_leave_a_second_ready_behind() {
+    let server = start(Settings::new());
+    let mut peer = barrier_peer(&server);
+    peer.create("/b/0", b"", EPHEMERAL).expect("the peer arrives");
+    let relay = Relay::start(&server, |op| op == CREATE2);
+    let mut ours = Participant::start(relay.address, "/b --members 2");
+    relay.while_paused(|| create_and_delete_ready(&mut peer));
+    assert!(ours.enters());
+    assert_eq!(peer.exists("/b/ready", false).err(), Some(NO_NODE));
+    peer.delete("/b/0", -1).expect("the peer leaves");
+    assert_eq!(ours.leave(), Some(0));
+}
+
+/// Regression: a participant watched `ready` only after it had arrived. If kazoo entered and left in between, the
+/// participant never entered.
+#[test]
+fn a_slow_participant_enters_after_ready_was_deleted() {
+    let server = start(Settings::new());
+    let mut peer = barrier_peer(&server);
+    let mut has_arrived = false;
+    let relay = Relay::start(&server, move |op| {
+        has_arrived |= op == MULTI;
+        has_arrived && op == EXISTS
+    });
+    let mut ours = Participant::start(relay.address, "/b --members 2 --timeout 60");
+    relay.while_paused(|| {
+        peer.create("/b/0", b"", EPHEMERAL).expect("the peer arrives");
+        create_and_delete_ready(&mut peer);
+        peer.delete("/b/0", -1).expect("the peer leaves");
+    });
+    assert!(ours.enters());
+    assert_eq!(ours.leave(), Some(0));
+}
+
+#[test]
+fn the_ready_of_an_earlier_group_admits_no_participant() {
+    let server = start(Settings::new());
+    let mut peer = barrier_peer(&server);
+    let relay = Relay::start(&server, |op| op == MULTI);
+    let mut ours = Participant::start(relay.address, "/b --members 2 --timeout 1");
+    relay.while_paused(|| create_and_delete_ready(&mut peer));
+    assert!(!ours.enters());
+    assert_eq!(ours.leave(), Some(124));
+}
+
+/// Creates the barrier `/b`, and returns a session with which the test performs kazoo's steps.
+fn barrier_peer(server: &Server) -> Session {
+    let mut peer = Session::open(server.address());
+    peer.create("/b", b"", 0).expect("it is new");
+    peer
+}
+
+/// Does what kazoo does when it completes a group and then starts to leave.
+fn create_and_delete_ready(peer: &mut Session) {
+    peer.create("/b/ready", b"", 0).expect("it is new");
+    peer.delete("/b/ready", -1).expect("it exists");
 }
 
 #[test]
