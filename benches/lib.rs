@@ -9,6 +9,7 @@
 
 pub mod echo;
 pub mod experiments;
+pub mod floor;
 pub mod machine;
 pub mod report;
 pub mod server;
