@@ -1,11 +1,12 @@
 //! End-to-end benchmark: runs Ringkeeper and ZooKeeper under the same load, alternating within one run.
 //!
 //! In each round of each experiment, the programs run one after another. The result is a table of medians and,
-//! optionally, an HTML page. Example: `benches/compare saturate latency --rounds 5`.
+//! optionally, an HTML page. `pace` has its own rounds and tables.
+//! Example: `benches/compare saturate latency --rounds 5`.
 //!
-//! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and against Ringkeeper only,
-//! so that this code keeps working. There are no pass or fail thresholds: the results depend on the host, which is
-//! printed with them.
+//! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and without ZooKeeper or
+//! etcd, so that this code keeps working. There are no pass or fail thresholds: the results depend on the host, which
+//! is printed with them.
 //!
 //! When called with `server`, this binary runs the server itself, so a stale binary is never measured. `--server`
 //! selects a different binary.
@@ -30,7 +31,7 @@ use benches::experiments::{
 use benches::report::Report;
 use benches::server::Program;
 use benches::trial::Trial;
-use benches::{Setup, echo};
+use benches::{Setup, echo, floor};
 
 /// Compares Ringkeeper with ZooKeeper, end to end.
 #[derive(Debug, Parser)]
@@ -40,15 +41,15 @@ struct Arguments {
     /// Ensemble sizes; 1 is a standalone server.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3])]
     members: Vec<usize>,
-    /// Rounds of each experiment; the programs take turns.
-    #[arg(long, default_value_t = 5)]
-    rounds: u32,
-    /// Seconds per measurement.
-    #[arg(long, default_value_t = 5.0)]
-    seconds: f64,
-    /// Seconds of warm-up for each newly started server.
-    #[arg(long, default_value_t = 12.0)]
-    warm_up: f64,
+    /// Rounds of each experiment; the programs take turns [default: 5; for pace, 10]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: Option<u32>,
+    /// Seconds per measurement [default: 5; for pace, 0.5]
+    #[arg(long)]
+    seconds: Option<f64>,
+    /// Seconds of warm-up for each newly started server [default: 12; for pace, 30 for a JVM and a tenth for others]
+    #[arg(long)]
+    warm_up: Option<f64>,
     /// Number of sessions at saturation.
     #[arg(long, default_value_t = 64)]
     sessions: usize,
@@ -61,8 +62,9 @@ struct Arguments {
     /// Number of idle sessions, and of watchers on one znode.
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Programs to measure, in this order. etcd takes part in saturate and latency only.
-    #[arg(long, value_delimiter = ',', default_values = ["ringkeeper", "zookeeper", "zookeeper38", "etcd"])]
+    /// Programs to measure, in this order. etcd takes part in saturate and latency only, and pace adds the floor
+    /// [default: ringkeeper,zookeeper,zookeeper38,etcd; for pace, uring,epoll,glommio,zookeeper]
+    #[arg(long, value_delimiter = ',')]
     programs: Vec<ProgramName>,
     /// Ringkeeper binary to measure; by default, the server compiled into this benchmark.
     #[arg(long)]
@@ -76,7 +78,7 @@ struct Arguments {
     /// Write an HTML page with the curves and timelines of the median rounds.
     #[arg(long)]
     html: Option<PathBuf>,
-    /// Write the curves of `growth` as SVG files into this directory.
+    /// Write the curves of `growth` and the chart of `pace` as SVG files into this directory. Use an absolute path.
     #[arg(long)]
     charts: Option<PathBuf>,
     /// Passed by `cargo bench`.
@@ -87,6 +89,12 @@ struct Arguments {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ProgramName {
     Ringkeeper,
+    /// Ringkeeper with ringkeeper.runtime=uring.
+    Uring,
+    /// Ringkeeper with ringkeeper.runtime=epoll.
+    Epoll,
+    /// Ringkeeper with ringkeeper.runtime=glommio.
+    Glommio,
     /// Ringkeeper with syncs that never block a thread.
     Buffered,
     /// Ringkeeper with syncs that always block the thread.
@@ -136,7 +144,7 @@ impl Experiment {
         match self {
             Self::Saturate => saturate::run(trial),
             Self::Latency => latency::run(trial),
-            Self::Pace => pace::run(trial),
+            Self::Pace => unreachable!("pace measures all programs together"),
             Self::Counts => counts::run(trial),
             Self::Idle => idle::run(trial),
             Self::Million => million::run(trial),
@@ -161,6 +169,11 @@ fn main() -> ExitCode {
             Ok(())
         }
         (Some("echo"), Some(address)) => address.parse().map_err(io::Error::other).and_then(echo::run),
+        (Some(floor::COMMAND), Some(address)) => {
+            let members = arguments.next().and_then(|count| count.parse().ok());
+            let members = members.expect("the parent process passes a valid count");
+            address.parse().map_err(io::Error::other).and_then(|address| floor::run(address, Path::new("."), members))
+        }
         _ => measure(&Arguments::parse()),
     };
     match done {
@@ -173,7 +186,7 @@ fn main() -> ExitCode {
 }
 
 fn measure(arguments: &Arguments) -> io::Result<()> {
-    let setup = if arguments.bench { setup(arguments) } else { Setup::small() };
+    let (setup, pace_setup) = (setup(arguments, false), setup(arguments, true));
     allow_descriptors(setup.idle as u64 + 2_000)?;
     let host = Host::read(Some(&setup.base), Duration::ZERO)?;
     println!("{host}");
@@ -181,20 +194,27 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
         let still = probe::stall_time(&setup.base)?;
         println!("\nLongest stall during one second with busy CPUs and a busy disk: {} ms", still.as_millis());
     }
-    let programs = programs(arguments)?;
+    let (programs, pace_programs) = (programs(arguments, false)?, programs(arguments, true)?);
     let mut pages: Vec<Vec<Measurement>> = vec![Vec::new(); programs.len()];
+    let mut pace_results = Vec::new();
     for experiment in Experiment::value_variants() {
         let is_wanted = arguments.experiments.is_empty() || arguments.experiments.contains(experiment);
         for members in arguments.members.iter().filter(|members| is_wanted && experiment.is_for(**members)) {
             let heading = format!("{experiment:?}, {members} member{}", if *members == 1 { "" } else { "s" });
+            if *experiment == Experiment::Pace {
+                let results = pace::run(&pace_programs, *members, &pace_setup)?;
+                println!("\n{heading}\n\n{results}");
+                pace_results.push(results);
+                if let Some(svg) = pace::chart::svg(&pace_results) {
+                    write_chart(arguments, pace::chart::FILE, &svg)?;
+                }
+                continue;
+            }
             let report = compare(*experiment, *members, &programs, &setup)?;
             println!("\n{heading}\n\n{report}");
-            if let Some(directory) = &arguments.charts {
-                fs::create_dir_all(directory)?;
-                for (curve, svg) in report.charts() {
-                    let name = curve.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-                    fs::write(directory.join(format!("{name}.svg")), svg)?;
-                }
+            for (curve, svg) in report.charts() {
+                let name = curve.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+                write_chart(arguments, &format!("{name}.svg"), &svg)?;
             }
             for (page, program) in pages.iter_mut().zip(&programs) {
                 let named = |one: Measurement| Measurement { mix: format!("{heading}: {}", one.mix), ..one };
@@ -214,6 +234,13 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     arguments.html.as_ref().map_or(Ok(()), |path| fs::write(path, page(&named)))
 }
 
+/// Writes a chart into the directory of `--charts`, if that option is given.
+fn write_chart(arguments: &Arguments, file: &str, svg: &str) -> io::Result<()> {
+    let Some(directory) = &arguments.charts else { return Ok(()) };
+    fs::create_dir_all(directory)?;
+    fs::write(directory.join(file), svg)
+}
+
 fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: &Setup) -> io::Result<Report> {
     let mut report = Report::default();
     for round in 1..=setup.rounds {
@@ -230,12 +257,18 @@ fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: 
     Ok(report)
 }
 
-fn setup(arguments: &Arguments) -> Setup {
+fn setup(arguments: &Arguments, is_pace: bool) -> Setup {
+    if !arguments.bench {
+        let small = Setup::small();
+        // `pace` takes many more measurements than the other experiments.
+        return Setup { time: if is_pace { small.time / 10 } else { small.time }, ..small };
+    }
+    let (rounds, seconds, warm_up) = if is_pace { (10, 0.5, 30.0) } else { (5, 5.0, 12.0) };
     Setup {
         base: arguments.directory.clone().unwrap_or_else(env::temp_dir),
-        rounds: arguments.rounds,
-        time: Duration::from_secs_f64(arguments.seconds),
-        warm_up: Duration::from_secs_f64(arguments.warm_up),
+        rounds: arguments.rounds.unwrap_or(rounds),
+        time: Duration::from_secs_f64(arguments.seconds.unwrap_or(seconds)),
+        warm_up: Duration::from_secs_f64(arguments.warm_up.unwrap_or(warm_up)),
         sessions: arguments.sessions,
         outstanding: arguments.outstanding,
         rate: arguments.rate,
@@ -244,25 +277,32 @@ fn setup(arguments: &Arguments) -> Setup {
     }
 }
 
-fn programs(arguments: &Arguments) -> io::Result<Vec<Program>> {
+fn programs(arguments: &Arguments, is_pace: bool) -> io::Result<Vec<Program>> {
+    use ProgramName::{Epoll, Etcd, Glommio, Ringkeeper, Uring, Zookeeper, Zookeeper38};
     let binary = match &arguments.server {
         Some(path) => absolute(path)?,
         None => env::current_exe()?,
     };
-    let ours = Program::Ringkeeper(binary.clone());
-    if !arguments.bench {
-        return Ok(vec![ours]);
-    }
+    let names: &[ProgramName] = match (arguments.bench, is_pace) {
+        (false, false) => &[Ringkeeper],
+        (false, true) => &[Uring, Epoll, Glommio],
+        (true, _) if !arguments.programs.is_empty() => &arguments.programs,
+        (true, false) => &[Ringkeeper, Zookeeper, Zookeeper38, Etcd],
+        (true, true) => &[Uring, Epoll, Glommio, Zookeeper],
+    };
     let program = |name: &ProgramName| match name {
-        ProgramName::Ringkeeper => ours.clone(),
+        Ringkeeper => Program::Ringkeeper(binary.clone()),
+        Uring => Program::Driver(binary.clone(), "uring"),
+        Epoll => Program::Driver(binary.clone(), "epoll"),
+        Glommio => Program::Driver(binary.clone(), "glommio"),
         ProgramName::Buffered => Program::Strategy(binary.clone(), "buffered"),
         ProgramName::Blocking => Program::Strategy(binary.clone(), "blocking"),
-        ProgramName::Zookeeper => Program::ZooKeeper395,
-        ProgramName::Zookeeper38 => Program::ZooKeeper380,
-        ProgramName::Etcd => Program::Etcd,
+        Zookeeper => Program::ZooKeeper395,
+        Zookeeper38 => Program::ZooKeeper380,
+        Etcd => Program::Etcd,
         ProgramName::Echo => Program::Echo,
     };
-    let mut programs: Vec<_> = arguments.programs.iter().map(program).collect();
+    let mut programs: Vec<_> = names.iter().filter(|name| !is_pace || **name != Etcd).map(program).collect();
     if let Some(baseline) = &arguments.baseline {
         programs.push(Program::Baseline(absolute(baseline)?));
     }

@@ -145,7 +145,7 @@ impl Display for Spread {
 }
 
 /// A number that is displayed with three or four significant digits.
-struct Rounded(f64);
+pub(crate) struct Rounded(pub(crate) f64);
 
 impl Display for Rounded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -159,7 +159,7 @@ impl Display for Rounded {
     }
 }
 
-fn with_separators(digits: &str) -> String {
+pub(crate) fn with_separators(digits: &str) -> String {
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {
         if at > 0 && (digits.len() - at).is_multiple_of(3) {

@@ -21,6 +21,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use support::peers;
 use tempfile::TempDir;
 
+use crate::floor;
+
 /// ZooKeeper's heap size. Its documentation starts from this value, and the performance goals were set against it.
 const HEAP: &str = "-Xmx1g";
 /// How long a server may take to start serving or to exit. Only a hang comes close to it.
@@ -42,12 +44,16 @@ pub enum Program {
     Baseline(PathBuf),
     /// Ringkeeper with a different `ringkeeper.log.strategy`.
     Strategy(PathBuf, &'static str),
+    /// Ringkeeper with this `ringkeeper.runtime`.
+    Driver(PathBuf, &'static str),
     /// ZooKeeper 3.9.5, from the jars of `tests/setup`.
     ZooKeeper395,
     /// ZooKeeper 3.8.0, from Debian's jars.
     ZooKeeper380,
     /// A stateless server that sends a fixed reply; see `echo`.
     Echo,
+    /// A server that only forwards, appends, syncs and replies; see `floor`. One process runs all its members.
+    Floor,
     /// Debian's etcd 3.4, which uses a different protocol; see `experiments::etcd`.
     Etcd,
 }
@@ -58,10 +64,11 @@ impl Program {
         match self {
             Self::Ringkeeper(_) => "ringkeeper",
             Self::Baseline(_) => "baseline",
-            Self::Strategy(_, strategy) => strategy,
+            Self::Strategy(_, value) | Self::Driver(_, value) => value,
             Self::ZooKeeper395 => "zookeeper 3.9.5",
             Self::ZooKeeper380 => "zookeeper 3.8.0",
             Self::Echo => "bare echo",
+            Self::Floor => "floor",
             Self::Etcd => "etcd 3.4",
         }
     }
@@ -73,12 +80,15 @@ pub struct Server {
     program: Program,
     directory: TempDir,
     address: SocketAddr,
+    /// The size of the server's ensemble.
+    members: usize,
     child: Option<Child>,
 }
 
 impl Server {
     /// Starts an ensemble of `count` members, or a standalone server if `count` is 1, and waits until every member
-    /// serves. The servers get empty directories under `base`, and `lines` are added to their zoo.cfg.
+    /// serves. The servers get empty directories under `base`, and `lines` are added to their zoo.cfg. The floor
+    /// is returned as a single server, whatever its size.
     ///
     /// # Errors
     /// Fails if a server does not start serving in time. The message includes the end of its log.
@@ -93,6 +103,9 @@ impl Server {
                 lines.push_str(&format!("server.{sid}=127.0.0.1:{}:{}\n", port()?, port()?));
             }
         }
+        if *program == Program::Floor {
+            addresses.truncate(1);
+        }
         let mut members = Vec::new();
         for (sid, address) in (1..).zip(addresses) {
             let directory = TempDir::with_prefix_in("ringkeeper-bench-", base)?;
@@ -100,7 +113,7 @@ impl Server {
             fs::create_dir(&data)?;
             fs::write(data.join("myid"), format!("{sid}\n"))?;
             fs::write(directory.path().join("zoo.cfg"), config(&directory, address, &lines))?;
-            let mut member = Self { program: program.clone(), directory, address, child: None };
+            let mut member = Self { program: program.clone(), directory, address, members: count, child: None };
             member.spawn()?;
             members.push(member);
         }
@@ -164,19 +177,20 @@ impl Server {
 
     fn command(&self) -> io::Result<Command> {
         let config = self.directory.path().join("zoo.cfg");
+        let ringkeeper = |binary: &Path, setting: Option<String>| {
+            let mut command = Command::new(binary);
+            command.arg("server").args(setting).env("RINGKEEPER_LOG", "warn");
+            command
+        };
         let mut command = match &self.program {
-            Program::Ringkeeper(binary) | Program::Baseline(binary) => {
-                let mut command = Command::new(binary);
-                command.arg("server").env("RINGKEEPER_LOG", "warn");
-                command
-            }
-            Program::Strategy(binary, strategy) => {
-                let mut command = Command::new(binary);
-                command
-                    .arg("server")
-                    .arg(format!("-Dringkeeper.log.strategy={strategy}"))
-                    .env("RINGKEEPER_LOG", "warn");
-                command
+            Program::Ringkeeper(binary) | Program::Baseline(binary) => ringkeeper(binary, None),
+            Program::Strategy(binary, name) => ringkeeper(binary, Some(format!("-Dringkeeper.log.strategy={name}"))),
+            Program::Driver(binary, name) => ringkeeper(binary, Some(format!("-Dringkeeper.runtime={name}"))),
+            Program::Floor => {
+                let mut command = Command::new(env::current_exe()?);
+                command.args([floor::COMMAND, &self.address.to_string(), &self.members.to_string()]);
+                command.current_dir(self.directory.path());
+                return Ok(command);
             }
             Program::Echo => {
                 let mut command = Command::new(env::current_exe()?);

@@ -5,15 +5,16 @@
 //! system calls and allocations needs `perf` and root, and counting instructions needs `valgrind`; unavailable rows are
 //! left out. Allocations are counted only if the allocator has a symbol, that is, in unstripped builds.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 use std::{fs, io};
 
 use load::outcome::MixResult;
 use load::plan::Load;
 use load::workload::Pace;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::machine::Machine;
 use crate::server::{Program, Server};
@@ -21,6 +22,8 @@ use crate::trial::Trial;
 
 /// The argument with which this program runs itself under valgrind. An operation and a count follow it.
 pub const STEPS: &str = "steps";
+/// The `perf` event of a system call.
+pub(super) const SYSTEM_CALL: &str = "raw_syscalls:sys_enter";
 /// The tree operations whose instructions are counted.
 const OPERATIONS: [&str; 3] = ["get", "set", "create"];
 /// The steps in the first run. The second run does twice as many, so the difference is the cost of this many steps
@@ -60,9 +63,9 @@ fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option
     // Each load keeps its znodes, because deleting them would be counted too.
     let load = || Load { sessions: 1, pace: Pace::Outstanding(1), keep: true, ..trial.load(servers, mix) };
     let (outcome, switches) = counted(trial, &load(), || switches(server))?;
-    let calls = events(trial, &load(), server, "raw_syscalls:sys_enter")?;
+    let calls = events(trial, &load(), servers, SYSTEM_CALL)?;
     let probe = Probe::set(server);
-    let freed = probe.map_or(Ok(None), |probe| events(trial, &load(), server, &probe.event()))?;
+    let freed = probe.map_or(Ok(None), |probe| events(trial, &load(), servers, &probe.event()))?;
     Ok([Some(switches / answers(&outcome)), calls, freed])
 }
 
@@ -96,33 +99,46 @@ fn switches(server: &Server) -> io::Result<f64> {
     Ok(count)
 }
 
-/// Returns how often `event` occurs in the server per reply, or `None` if `perf` is missing or lacks permission.
-fn events(trial: &Trial<'_>, load: &Load, server: &Server, event: &str) -> io::Result<Option<f64>> {
-    let (phase, perf) = (Cell::new(0), Cell::new(None));
+/// Returns how often `event` occurs in all `servers` per reply, or `None` if `perf` is missing or lacks permission.
+pub(super) fn events(trial: &Trial<'_>, load: &Load, servers: &[Server], event: &str) -> io::Result<Option<f64>> {
+    let (phase, counter) = (Cell::new(0), RefCell::new(None));
     let outcomes = trial.run(load, &|| {
         phase.set(phase.get() + 1);
         if phase.get() == MEASURING {
-            perf.set(watch(server, event, watched(load)).ok());
+            counter.replace(Counter::start(servers, event));
         }
     });
+    let count = counter.take().and_then(Counter::stop);
     let outcome = outcomes?.remove(0);
-    let Some(perf) = perf.into_inner() else { return Ok(None) };
-    let told = perf.wait_with_output()?.stderr;
-    let count = String::from_utf8_lossy(&told).lines().find_map(|line| line.split(',').next()?.parse::<f64>().ok());
-    let per_second = count.map(|count| count / watched(load).as_secs_f64());
-    Ok(per_second.map(|per_second| per_second * outcome.elapsed().as_secs_f64() / answers(&outcome)))
+    Ok(count.map(|count| count / answers(&outcome)))
 }
 
-/// Returns how long `perf` runs. It starts slightly after the load and must end before the load does.
-fn watched(load: &Load) -> Duration {
-    load.time / 2
-}
+/// A `perf` process that counts one event in all threads of some servers.
+struct Counter(Child);
 
-fn watch(server: &Server, event: &str, time: Duration) -> io::Result<Child> {
-    let mut command = Command::new("perf");
-    command.args(["stat", "-x,", "-e", event, "-p", &server.process_id().to_string()]);
-    command.args(["sleep", &time.as_secs_f64().to_string()]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()
+impl Counter {
+    /// Returns once `perf` has confirmed that it is counting, so that no request is missed.
+    fn start(servers: &[Server], event: &str) -> Option<Counter> {
+        let processes: Vec<_> = servers.iter().map(|server| server.process_id().to_string()).collect();
+        let mut command = Command::new("perf");
+        command.args(["stat", "-x,", "--delay=-1", "--control=fd:0,1", "-e", event, "-p", &processes.join(",")]);
+        let mut perf = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().ok()?;
+        let mut reply = String::new();
+        let sent = perf.stdin.as_mut()?.write_all(b"enable\n");
+        if sent.is_ok() && BufReader::new(perf.stdout.as_mut()?).read_line(&mut reply).is_ok() && reply == "ack\n" {
+            return Some(Counter(perf));
+        }
+        // Ignore errors: the process has usually exited already.
+        let _ = perf.kill();
+        let _ = perf.wait();
+        None
+    }
+
+    fn stop(self) -> Option<f64> {
+        kill_process(Pid::from_child(&self.0), Signal::INT).ok()?;
+        let output = self.0.wait_with_output().ok()?.stderr;
+        String::from_utf8_lossy(&output).lines().find_map(|line| line.split(',').next()?.parse().ok())
+    }
 }
 
 /// A `perf` probe on a function of the server. It is removed on drop.

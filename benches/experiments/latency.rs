@@ -1,4 +1,5 @@
 //! Latency: for a single client, for 16 clients that each wait for every reply, and at a moderate request rate.
+//! Also measures the latency of gets during sets.
 //!
 //! One iteration is one request. At a fixed rate, requests follow a Poisson process over 16 sessions and are timed from
 //! their intended send time.
@@ -7,14 +8,17 @@ use std::time::Duration;
 use std::{io, thread};
 
 use load::plan::Load;
-use load::workload::Pace;
+use load::workload::{Operation, Pace};
 
 use super::etcd;
-use crate::server::Program;
+use crate::server::{Program, Server};
 use crate::trial::{ALL, Trial};
 
 /// Sessions that share a load.
 const SESSIONS: usize = 16;
+/// The sessions and the requests per second of the read-heavy mix. Its requests are evenly spaced.
+const MIXED_SESSIONS: usize = 32;
+const MIXED_RATE: f64 = 30_000.0;
 /// The pause in which servers finish the background work that a load has caused: snapshots and new log segments.
 const REST: Duration = Duration::from_secs(10);
 
@@ -41,6 +45,19 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         let load = Load { sessions, pace, warm_up, ..trial.load(&servers, mixes) };
         for outcome in trial.run(&load, &|| {})? {
             trial.add_latencies(&format!("{}, {name}", outcome.mix), &outcome, ALL);
+        }
+    }
+    gets_during_sets(trial, &servers)
+}
+
+fn gets_during_sets(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
+    let (pace, warm_up) = (Pace::Even(MIXED_RATE), trial.setup.warm_up / 10);
+    let load = Load { sessions: MIXED_SESSIONS, pace, warm_up, ..trial.load(servers, "get=9,set=1") };
+    let outcome = trial.run(&load, &|| {})?.remove(0);
+    for (name, operation) in [("get during sets", Operation::Get), ("set during gets", Operation::Set)] {
+        for (label, quantile) in [("p50", 0.5), ("p99", 0.99)] {
+            let latency = Duration::from_nanos(outcome.of(operation).latencies.value_at_quantile(quantile));
+            trial.add(&format!("{name}: {label} ms"), latency.as_secs_f64() * 1e3);
         }
     }
     Ok(())

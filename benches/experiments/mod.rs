@@ -1,4 +1,4 @@
-//! The experiments. Each is a function that takes a `Trial` and starts its own servers.
+//! The experiments. Each is a function that starts its own servers. All but `pace` take a `Trial`.
 
 pub mod counts;
 pub mod etcd;

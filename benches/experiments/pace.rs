@@ -1,85 +1,146 @@
-//! Pace: write latency at different rates, from one at which everything sleeps between writes up to saturation. Also
-//! measures read latency during writes.
+//! Pace: the latency of a set for one client and at fixed rates, next to that of the floor (`crate::floor`), and the
+//! system calls that a set costs.
 //!
-//! One iteration is one request. Requests are evenly spaced over 32 sessions and timed from their intended send time.
-//! Each write latency is reported with its floor: the time that a sync and the round trips take on this host at that
-//! rate, measured immediately afterwards. An ensemble's leader needs one additional round trip.
+//! One iteration is one request. At a fixed rate, requests are evenly spaced over 32 sessions and timed from their
+//! intended send time. All sessions connect to the leader.
+//!
+//! A host's speed drifts within seconds. So unlike the other experiments, this one starts every program once and leaves
+//! it running. A round measures each load for all programs back to back, and ratios are taken within a round. System
+//! calls are counted after the last round, because tracing slows the servers down.
 
-use std::io;
+pub mod chart;
+pub mod results;
+
 use std::time::Duration;
+use std::{io, iter, thread};
 
-use load::outcome::MixResult;
 use load::plan::Load;
-use load::workload::{Operation, Pace};
-use tuning::probe;
+use load::workload::Pace;
 
-use crate::server::Server;
+use super::{counts, failover};
+use crate::Setup;
+use crate::report::Report;
+use crate::server::{Program, Server};
 use crate::trial::Trial;
+use results::{COLUMNS, Column, Results, Row, Sample};
 
-/// The write rates, in sets per second.
-const RATES: [u32; 5] = [100, 500, 2_000, 4_000, 8_000];
 /// Sessions that share a rate.
 const SESSIONS: usize = 32;
-/// Requests per second in the read-heavy mix.
-const MIXED_RATE: f64 = 30_000.0;
-/// The servers are already warm, so each rate settles for the warm-up time divided by this.
-const SETTLE_PART: u32 = 10;
+/// The znodes of each load. They are few, because every short measurement creates its own.
+const NODES: u32 = 100;
+/// Each measurement follows an unrecorded load that lasts for the measurement time divided by this.
+const SETTLE_PART: u32 = 5;
+/// Only a JVM needs the whole warm-up time. Other programs get that time divided by this.
+const NATIVE_WARM_UP_PART: u32 = 10;
+/// The pause in which servers finish the snapshots and log segments that the warm-up has caused.
+const REST: Duration = Duration::from_secs(3);
 
-/// Runs one round for one program.
+/// Runs all rounds for the floor and `programs`.
 ///
 /// # Errors
-/// Returns I/O errors and error codes from the server.
-pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
-    let warm_up = trial.load(&servers, "set;get");
-    trial.run(&Load { time: Duration::from_millis(1), ..warm_up }, &|| {})?;
-    for rate in RATES {
-        let outcome = one(trial, &servers, SESSIONS, Pace::Even(rate.into()), "set")?;
-        add_beside_floor(trial, &format!("{rate} sets/s"), &outcome)?;
+/// Returns I/O errors and error codes from the servers.
+pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Results> {
+    let programs = iter::once(&Program::Floor).chain(programs);
+    let running = programs.map(|program| Running::start(program, members, setup)).collect::<io::Result<Vec<_>>>()?;
+    running.iter().try_for_each(Running::warm_up)?;
+    thread::sleep(REST.min(setup.warm_up));
+    let mut rows: Vec<_> = running.iter().map(|one| Row::new(one.program.clone())).collect();
+    for round in 0..setup.rounds as usize {
+        eprintln!("Pace, {members} members, round {}", round + 1);
+        for (at, column) in COLUMNS.into_iter().enumerate() {
+            for turn in order(round, running.len()) {
+                rows[turn].samples[at].push(running[turn].measure(column, setup.time)?);
+            }
+        }
     }
-    let outcome = one(trial, &servers, 1, Pace::Outstanding(1), "set")?;
-    add_beside_floor(trial, "one client's set", &outcome)?;
-    let outcome = one(trial, &servers, 16, Pace::Outstanding(1), "set")?;
-    add(trial, "16 clients' set", &outcome, Operation::Set);
-    let outcome = one(trial, &servers, SESSIONS, Pace::Even(MIXED_RATE), "get=9,set=1")?;
-    add(trial, "get beside sets", &outcome, Operation::Get);
-    add(trial, "set beside gets", &outcome, Operation::Set);
-    let outcome = one(trial, &servers, trial.setup.sessions, Pace::Outstanding(trial.setup.outstanding), "set")?;
-    trial.add("saturated: sets/s", per_second(&outcome));
-    Ok(())
+    for (row, one) in rows.iter_mut().zip(&running) {
+        row.system_calls = one.system_calls()?;
+    }
+    Ok(Results { members, rows })
 }
 
-fn one(trial: &Trial<'_>, servers: &[Server], sessions: usize, pace: Pace, mix: &str) -> io::Result<MixResult> {
-    let warm_up = trial.setup.warm_up / SETTLE_PART;
-    let load = Load { sessions, pace, warm_up, ..trial.load(servers, mix) };
-    Ok(trial.run(&load, &|| {})?.remove(0))
+/// Returns the order of `count` programs in a round. Every second round runs backwards, and each pair of rounds starts
+/// with another program, so that no program always inherits the background work of the same predecessor.
+fn order(round: usize, count: usize) -> Vec<usize> {
+    let mut order: Vec<_> = (0..count).collect();
+    order.rotate_left(round / 2 % count);
+    if round % 2 == 1 {
+        order.reverse();
+    }
+    order
 }
 
-/// Records p50 and p99 in microseconds, and returns p50.
-fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, operation: Operation) -> f64 {
-    let latencies = &outcome.of(operation).latencies;
-    let [p50, p99] = [0.5, 0.99].map(|quantile| us(Duration::from_nanos(latencies.value_at_quantile(quantile))));
-    trial.add(&format!("{name}: p50 us"), p50);
-    trial.add(&format!("{name}: p99 us"), p99);
-    p50
+/// A program whose servers run for the whole experiment.
+struct Running<'r> {
+    program: &'r Program,
+    setup: &'r Setup,
+    servers: Vec<Server>,
 }
 
-fn add_beside_floor(trial: &mut Trial<'_>, name: &str, outcome: &MixResult) -> io::Result<()> {
-    let rest = outcome.pace.mean_interval();
-    let round_trips = if trial.members > 1 { 2.0 } else { 1.0 };
-    let sync = probe::sync(&trial.setup.base, 1, rest)?;
-    let floor = us(sync.p50) + round_trips * us(probe::round_trip(rest)?.p50);
-    let p50 = add(trial, name, outcome, Operation::Set);
-    trial.add(&format!("{name}: floor us"), floor);
-    trial.add(&format!("{name}: p50 / floor"), p50 / floor);
-    Ok(())
+impl<'r> Running<'r> {
+    fn start(program: &'r Program, members: usize, setup: &'r Setup) -> io::Result<Self> {
+        Ok(Self { program, setup, servers: Server::start_members(program, &setup.base, members, "")? })
+    }
+
+    /// Saturates the servers for half of the time, and then runs every load, so that a JVM compiles all their paths.
+    fn warm_up(&self) -> io::Result<()> {
+        let is_jvm = matches!(self.program, Program::ZooKeeper395 | Program::ZooKeeper380);
+        let half = self.setup.warm_up / if is_jvm { 2 } else { 2 * NATIVE_WARM_UP_PART };
+        let each = half / u32::try_from(COLUMNS.len()).expect("a few");
+        let saturated = (self.setup.sessions, Pace::Outstanding(self.setup.outstanding));
+        eprintln!("warming up {}", self.program.name());
+        for (shape, time) in iter::once((saturated, half)).chain(COLUMNS.map(|column| (shape(column), each))) {
+            self.with_load(shape, time, |trial, load| trial.run(&Load { warm_up: Duration::ZERO, ..load }, &|| {}))?;
+        }
+        Ok(())
+    }
+
+    fn measure(&self, column: Column, time: Duration) -> io::Result<Sample> {
+        let outcome = self.with_load(shape(column), time, |trial, load| trial.run(&load, &|| {}))?.remove(0);
+        let [p50_us, p99_us] = [0.5, 0.99].map(|quantile| outcome.quantile(quantile).as_secs_f64() * 1e6);
+        eprintln!("  {:15} {column}: p50 {p50_us:.0} us, p99 {p99_us:.0} us", self.program.name());
+        Ok(Sample { p50_us, p99_us })
+    }
+
+    /// Returns the system calls of all members for each set of one client, or `None` if they cannot be counted.
+    fn system_calls(&self) -> io::Result<Option<f64>> {
+        self.with_load(shape(Column::OneClient), self.setup.time * 2, |trial, load| {
+            counts::events(trial, &load, &self.servers, counts::SYSTEM_CALL)
+        })
+    }
+
+    /// Calls `run` with a load of sets at the current leader.
+    fn with_load<T>(
+        &self,
+        (sessions, pace): (usize, Pace),
+        time: Duration,
+        run: impl FnOnce(&Trial<'_>, Load) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let has_roles = self.servers.len() > 1 && *self.program != Program::Echo;
+        let leader = if has_roles { failover::find(&self.servers, "leader")? } else { 0 };
+        let (program, setup, members) = (self.program, self.setup, self.servers.len());
+        let trial = Trial { program, members, setup, report: &mut Report::default() };
+        let load = trial.load(&self.servers[leader..=leader], "set");
+        // The znodes are kept, because the floor cannot list them.
+        run(&trial, Load { sessions, pace, time, warm_up: time / SETTLE_PART, nodes: NODES, keep: true, ..load })
+    }
 }
 
-fn us(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e6
+/// Returns the number of sessions and the pace of a column's load.
+fn shape(column: Column) -> (usize, Pace) {
+    match column {
+        Column::OneClient => (1, Pace::Outstanding(1)),
+        Column::Rate(rate) => (SESSIONS, Pace::Even(rate.into())),
+    }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn per_second(outcome: &MixResult) -> f64 {
-    outcome.answered() as f64 / outcome.elapsed().as_secs_f64()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_alternate_in_direction_and_rotate() {
+        let orders: Vec<_> = (0..7).map(|round| order(round, 3)).collect();
+        assert_eq!(orders, [[0, 1, 2], [2, 1, 0], [1, 2, 0], [0, 2, 1], [2, 0, 1], [1, 0, 2], [0, 1, 2]]);
+    }
 }

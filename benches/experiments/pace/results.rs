@@ -1,0 +1,212 @@
+//! The results of `pace`, and their Markdown form for benches/README.md.
+//!
+//! A latency is the median over the rounds. A ratio is the median of the ratios within each round, so it can differ
+//! from the quotient of the two latencies that are printed.
+
+use std::fmt::{self, Display};
+
+use crate::report::{Rounded, Spread, with_separators};
+use crate::server::Program;
+
+/// The loads, in the order of the tables' columns.
+pub const COLUMNS: [Column; 5] =
+    [Column::OneClient, Column::Rate(100), Column::Rate(500), Column::Rate(2_000), Column::Rate(8_000)];
+/// Selects the median latency of a sample.
+pub const P50: Quantile = |sample| sample.p50_us;
+/// Selects the p99 latency of a sample.
+pub const P99: Quantile = |sample| sample.p99_us;
+
+/// Selects one latency of a sample.
+pub type Quantile = fn(&Sample) -> f64;
+
+/// A load of sets.
+#[derive(Clone, Copy, Debug)]
+pub enum Column {
+    /// One client that waits for each reply.
+    OneClient,
+    /// This many sets per second.
+    Rate(u32),
+}
+
+impl Display for Column {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OneClient => f.write_str("one client"),
+            Self::Rate(rate) => write!(f, "{}/s", with_separators(&rate.to_string())),
+        }
+    }
+}
+
+/// The latencies of one program under one load in one round.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    /// The median.
+    pub p50_us: f64,
+    /// The 99th percentile.
+    pub p99_us: f64,
+}
+
+/// The results of one program.
+#[derive(Clone, Debug)]
+pub struct Row {
+    /// The program.
+    pub program: Program,
+    /// For each column, the sample of each round.
+    pub samples: [Vec<Sample>; COLUMNS.len()],
+    /// The system calls of all members for one set, if they could be counted.
+    pub system_calls: Option<f64>,
+}
+
+impl Row {
+    /// Creates a row without samples.
+    pub fn new(program: Program) -> Self {
+        Self { program, samples: Default::default(), system_calls: None }
+    }
+
+    /// Returns a column's median over the rounds, in µs.
+    pub fn latency_us(&self, column: usize, quantile: Quantile) -> f64 {
+        Spread::of(&self.samples[column].iter().map(quantile).collect::<Vec<_>>()).median
+    }
+
+    /// Returns each round's ratio to `base`, in ascending order.
+    fn ratios(&self, base: &Row, column: usize, quantile: Quantile) -> Vec<f64> {
+        let rounds = self.samples[column].iter().zip(&base.samples[column]);
+        let mut ratios: Vec<_> = rounds.map(|(own, base)| quantile(own) / quantile(base)).collect();
+        ratios.sort_by(f64::total_cmp);
+        ratios
+    }
+
+    fn ratio(&self, base: &Row, column: usize, quantile: Quantile) -> f64 {
+        Spread::of(&self.ratios(base, column, quantile)).median
+    }
+
+    /// Formats a latency, followed by its ratio to `base` if that is another program.
+    fn cell(&self, base: Option<&Row>, column: usize, quantile: Quantile) -> String {
+        let latency = Rounded(self.latency_us(column, quantile));
+        match base.filter(|base| base.program != self.program) {
+            Some(base) => format!("{latency} ({:.2})", self.ratio(base, column, quantile)),
+            None => latency.to_string(),
+        }
+    }
+
+    fn label(&self) -> String {
+        match &self.program {
+            Program::Floor => "Floor".to_owned(),
+            Program::Ringkeeper(_) => "Ringkeeper".to_owned(),
+            Program::Driver(_, value) | Program::Strategy(_, value) => format!("Ringkeeper, `{value}`"),
+            other => other.name().replace("zookeeper", "ZooKeeper"),
+        }
+    }
+}
+
+/// The results for one ensemble size.
+#[derive(Clone, Debug)]
+pub struct Results {
+    /// The ensemble size; 1 is a standalone server.
+    pub members: usize,
+    /// One row per program. The first is the floor's.
+    pub rows: Vec<Row>,
+}
+
+impl Results {
+    /// Returns the rows that the README compares: the first of the measured Ringkeeper binary, and ZooKeeper 3.9.5's.
+    pub fn headline(&self) -> Option<(&Row, &Row)> {
+        let is_ours =
+            |row: &&Row| matches!(row.program, Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..));
+        self.rows.iter().find(is_ours).zip(self.zookeeper())
+    }
+
+    fn zookeeper(&self) -> Option<&Row> {
+        self.rows.iter().find(|row| row.program == Program::ZooKeeper395)
+    }
+}
+
+impl Display for Results {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (floor, zookeeper) = (&self.rows[0], self.zookeeper());
+        header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
+        for row in &self.rows {
+            let calls = row.system_calls.map_or("-".to_owned(), |calls| format!("{calls:.1}"));
+            line(f, &row.label(), |column| row.cell(Some(floor), column, P50), Some(&calls))?;
+        }
+        writeln!(f)?;
+        header(f, if zookeeper.is_some() { "p99, µs (multiple of ZooKeeper's)" } else { "p99, µs" }, None)?;
+        for row in &self.rows {
+            line(f, &row.label(), |column| row.cell(zookeeper, column, P99), None)?;
+        }
+        if let Some((ours, zookeeper)) = self.headline() {
+            let [p50, p99] = [P50, P99].map(|quantile| {
+                let ratios: Vec<_> = (0..COLUMNS.len()).map(|column| ours.ratio(zookeeper, column, quantile)).collect();
+                let Spread { min, max, .. } = Spread::of(&ratios);
+                format!("{min:.2} to {max:.2}")
+            });
+            writeln!(f, "\n{}: over these loads, p50 is {p50} of ZooKeeper's, and p99 is {p99}.", ours.label())?;
+        }
+        writeln!(f)?;
+        header(f, "p50 / floor, middle half of the rounds", None)?;
+        self.rows[1..]
+            .iter()
+            .try_for_each(|row| line(f, &row.label(), |column| middle_half(&row.ratios(floor, column, P50)), None))
+    }
+}
+
+/// Formats the range that remains of sorted values without their lowest and highest quarter.
+fn middle_half(sorted: &[f64]) -> String {
+    let quarter = sorted.len() / 4;
+    format!("{:.2} to {:.2}", sorted[quarter], sorted[sorted.len() - 1 - quarter])
+}
+
+fn header(f: &mut fmt::Formatter<'_>, title: &str, last: Option<&str>) -> fmt::Result {
+    line(f, title, |column| COLUMNS[column].to_string(), last)?;
+    writeln!(f, "|---|{}", "---|".repeat(COLUMNS.len() + usize::from(last.is_some())))
+}
+
+fn line(f: &mut fmt::Formatter<'_>, first: &str, cell: impl Fn(usize) -> String, last: Option<&str>) -> fmt::Result {
+    let cells: Vec<_> = (0..COLUMNS.len()).map(cell).chain(last.map(str::to_owned)).collect();
+    writeln!(f, "| {first} | {} |", cells.join(" | "))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    /// Returns three rounds in which the median of the ratios differs from the ratio of the medians.
+    pub(in super::super) fn example() -> Results {
+        let row = |program, p50s: [f64; 3], tail: f64, system_calls| {
+            let rounds = p50s.map(|p50_us| Sample { p50_us, p99_us: p50_us * tail });
+            Row { program, samples: COLUMNS.map(|_| rounds.to_vec()), system_calls }
+        };
+        let mut rows = vec![
+            row(Program::Floor, [100.0, 200.0, 400.0], 2.0, Some(5.0)),
+            row(Program::Driver(PathBuf::new(), "uring"), [110.0, 600.0, 480.0], 2.0, Some(7.04)),
+            row(Program::ZooKeeper395, [220.0, 1_200.0, 960.0], 10.0, None),
+        ];
+        rows[2].samples[4].iter_mut().for_each(|sample| sample.p50_us *= 2.0);
+        Results { members: 3, rows }
+    }
+
+    #[test]
+    fn ratios_are_taken_within_each_round() {
+        let text = example().to_string();
+        for expected in [
+            "| p50, µs (multiple of the floor) | one client | 100/s | 500/s | 2,000/s | 8,000/s | System calls per",
+            "| Floor | 200 | 200 | 200 | 200 | 200 | 5.0 |",
+            "| Ringkeeper, `uring` | 480 (1.20) | 480 (1.20) | 480 (1.20) | 480 (1.20) | 480 (1.20) | 7.0 |",
+            "| ZooKeeper 3.9.5 | 960 (2.40) | 960 (2.40) | 960 (2.40) | 960 (2.40) | 1,920 (4.80) | - |",
+            "| Ringkeeper, `uring` | 960 (0.10) |",
+            "| ZooKeeper 3.9.5 | 9,600 |",
+            "p50 is 0.25 to 0.50 of ZooKeeper's, and p99 is 0.10 to 0.10.",
+            "| Ringkeeper, `uring` | 1.10 to 3.00 |",
+        ] {
+            assert!(text.contains(expected), "{expected} is missing from\n{text}");
+        }
+    }
+
+    #[test]
+    fn the_middle_half_leaves_out_both_outer_quarters() {
+        assert_eq!(middle_half(&[1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0]), "3.00 to 6.00");
+        assert_eq!(middle_half(&[1.0]), "1.00 to 1.00");
+    }
+}
