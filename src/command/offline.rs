@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use cli::command::exit::Exit;
 use config::{Config, LoadError};
 use output::cause::with_cause;
+use runtime::Driver;
 use server::error::RunError;
 use server::log::recovery::restored;
 
@@ -21,13 +22,15 @@ pub(super) fn run<T>(
 ) -> ExitCode {
     defines.warnings().for_each(|warning| tracing::warn!("{warning}"));
     let loaded = config::load(path, &defines.properties());
-    let (plan, config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded.config))) {
+    let (plan, mut config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded.config))) {
         Ok(both) => both,
         Err(LoadError { problems, .. }) => {
             problems.iter().for_each(|problem| tracing::error!("{problem}"));
             return Exit::Configuration.into();
         }
     };
+    // `run_with_files` uses epoll, so what the server's driver needs is irrelevant here.
+    config.local.driver = Some(Driver::Epoll);
     if let Err(exit) = super::server::check_host(&config, &plan) {
         return exit.into();
     }

@@ -20,6 +20,8 @@ pub(super) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirement
     directories.dedup();
     HostRequirements {
         executors: plan.executors.len(),
+        polling_executors: plan.executors.iter().filter(|executor| executor.spin_us > 0).count(),
+        driver: local.driver,
         connections_max: Some(local.max_cnxns).filter(|count| *count > 0),
         directories,
         create_directories: local.storage.create_directories,

@@ -7,7 +7,22 @@ use super::*;
 use crate::shell;
 
 fn needs() -> HostRequirements {
-    HostRequirements { executors: 1, connections_max: None, directories: Vec::new(), create_directories: true }
+    HostRequirements {
+        executors: 1,
+        polling_executors: 0,
+        driver: None,
+        connections_max: None,
+        directories: Vec::new(),
+        create_directories: true,
+    }
+}
+
+fn configured(driver: Driver) -> HostRequirements {
+    HostRequirements { driver: Some(driver), ..needs() }
+}
+
+fn polling() -> HostRequirements {
+    HostRequirements { polling_executors: 1, ..needs() }
 }
 
 /// Returns a host that meets all requirements.
@@ -36,22 +51,60 @@ fn a_sound_host_has_no_findings() {
     assert_eq!(evaluate(&HostFacts { kernel: "odd".to_owned(), ..sound() }, &needs()), []);
 }
 
+/// Returns a host whose kernel rejects the flags of the `uring` driver.
+fn old(kernel: &str) -> HostFacts {
+    HostFacts { kernel: kernel.to_owned(), io_uring_error: Some(Errno::INVAL), ..sound() }
+}
+
 #[test]
-fn an_old_kernel_prevents_the_start() {
-    let found = only(HostFacts { kernel: "5.4.0-150-generic".to_owned(), ..sound() }, &needs());
-    assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, Severity::Stops));
-    assert!(evaluate(&HostFacts { kernel: "5.10.0".to_owned(), ..sound() }, &needs()).is_empty(), "5.10 is after 5.8");
+fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
+    let glommio_ring = |kernel| HostFacts { io_uring_error: None, ..old(kernel) };
+    for (facts, needs, severity, version) in [
+        (glommio_ring("5.4.0-150-generic"), configured(Driver::Glommio), Severity::Stops, "5.8"),
+        (glommio_ring("5.4.0-150-generic"), polling(), Severity::Warns, "5.8"),
+        (old("5.15.0"), configured(Driver::Uring), Severity::Stops, "6.1"),
+        (old("5.15.0"), needs(), Severity::Warns, "6.1"),
+    ] {
+        let found = only(facts, &needs);
+        assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, severity));
+        assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
+    }
+    assert_eq!(evaluate(&glommio_ring("5.10.0"), &configured(Driver::Glommio)), [], "5.10 is after 5.8");
+    assert_eq!(evaluate(&glommio_ring("5.10.0"), &polling()), []);
+}
+
+#[test]
+fn an_old_kernel_with_a_backported_io_uring_has_no_findings() {
+    let facts = HostFacts { kernel: "5.14.0-570.el9.x86_64".to_owned(), ..sound() };
+    assert_eq!(evaluate(&facts, &configured(Driver::Uring)), []);
+}
+
+#[test]
+fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
+    let facts = HostFacts { io_uring_error: Some(Errno::NOSYS), memlock_bytes: Some(0), ..old("3.10.0") };
+    assert_eq!(evaluate(&facts, &HostRequirements { polling_executors: 1, ..configured(Driver::Epoll) }), []);
+    let findings = evaluate(&facts, &polling());
+    assert_eq!(findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Warns; 3]);
 }
 
 #[test]
 fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
-    let found = only(HostFacts { memlock_bytes: Some(64 << 10), ..sound() }, &needs());
-    assert_eq!(found.wrong, "locked memory is limited to 64 KiB, 512 KiB are needed");
-    assert!(found.mend.contains("prlimit"), "{}", found.mend);
-    let many = HostRequirements { executors: 64, ..needs() };
+    let found = only(HostFacts { memlock_bytes: Some(64 << 10), ..sound() }, &configured(Driver::Glommio));
+    assert!(found.wrong.ends_with("locked memory is limited to 64 KiB, glommio needs 512 KiB"), "{found}");
+    assert!(found.severity == Severity::Stops && found.mend.contains("prlimit"), "{found:?}");
+    let many = HostRequirements { executors: 64, ..configured(Driver::Glommio) };
     assert_eq!(evaluate(&sound(), &many), []);
     let found = only(HostFacts { kernel: "5.10.0".to_owned(), ..sound() }, &many);
-    assert_eq!(found.wrong, "locked memory is limited to 8192 KiB, 32768 KiB are needed");
+    assert!(found.wrong.ends_with("locked memory is limited to 8192 KiB, glommio needs 32768 KiB"), "{found}");
+}
+
+#[test]
+fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
+    let facts = HostFacts { memlock_bytes: Some(64 << 10), ..sound() };
+    assert_eq!(evaluate(&facts, &needs()), []);
+    assert_eq!(evaluate(&facts, &HostRequirements { polling_executors: 1, ..configured(Driver::Uring) }), []);
+    let found = only(facts, &polling());
+    assert_eq!((found.subject, found.severity), (FindingSubject::LockedMemory, Severity::Warns));
 }
 
 #[test]
@@ -67,9 +120,16 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
     ];
     for (errno, disabled, seccomp, command) in cases {
         let facts = HostFacts { io_uring_error: Some(errno), io_uring_disabled: disabled, seccomp, ..sound() };
-        let found = only(facts, &needs());
-        assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, Severity::Stops));
-        assert!(found.mend.contains(command), "{errno}: {}", found.mend);
+        for (needs, severity) in [
+            (configured(Driver::Glommio), Severity::Stops),
+            (configured(Driver::Uring), Severity::Stops),
+            (needs(), Severity::Warns),
+        ] {
+            let found = only(facts.clone(), &needs);
+            assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, severity));
+            assert!(found.mend.contains(command), "{errno}: {}", found.mend);
+            assert_eq!(found.mend.contains("ringkeeper.runtime=auto"), severity == Severity::Stops, "{found}");
+        }
     }
 }
 
