@@ -6,10 +6,10 @@
 x-member: &member
   image: ringkeeper
   restart: unless-stopped
-  # Container engines block io_uring by default.
-  security_opt: ["seccomp=seccomp.json"]
+  # Container engines block io_uring by default, so the server uses epoll. To allow io_uring, uncomment the two settings below.
+  # security_opt: ["seccomp=seccomp.json"]
   ulimits:
-    memlock: -1
+    # memlock: -1
     nofile: 65536
   # A graceful shutdown completes in-flight requests and transfers leadership.
   stop_grace_period: 90s

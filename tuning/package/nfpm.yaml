@@ -7,7 +7,7 @@ maintainer: The Ringkeeper developers <ringkeeper@localhost>
 license: Apache-2.0
 description: |
   Coordination server, compatible with ZooKeeper
-  Ringkeeper implements the ZooKeeper protocol on io_uring. It provides service
+  Ringkeeper implements the ZooKeeper protocol. It provides service
   discovery, configuration, locks and leader election for distributed systems.
   It runs standalone, as an ensemble, or in a mixed ensemble with ZooKeeper 3.8
   and 3.9 members.
