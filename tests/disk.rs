@@ -1,5 +1,5 @@
 //! A private disk for one test server: a small in-memory file system that fills up quickly, or a loop-mounted file
-//! system that can be frozen.
+//! system that can be frozen or made to fail.
 //!
 //! `mount` or `mount_file` creates the disk, and `inside` runs a command that can see it. Dropping the disk discards
 //! its contents. `fill` uses up all free space until the returned file is removed. `stall` blocks all writers in the
@@ -23,6 +23,13 @@ use crate::namespace::{Kind, Namespace, first_line};
 /// Ctrl-C in a terminal also reaches it.
 const STALL: &str =
     r#"trap '' INT TERM HUP; fsfreeze --freeze "$1" && echo stands; read -r _; fsfreeze --unfreeze "$1""#;
+
+/// Shrinks the loop device that is mounted at `$1` to nothing. A write between the two steps extends the image again, so
+/// they are repeated until the size is zero.
+const FAIL: &str = r#"set -e
+    device=$(findmnt --noheadings --output SOURCE "$1")
+    image=$(losetup --noheadings --output BACK-FILE "$device")
+    until [ "$(blockdev --getsize64 "$device")" = 0 ]; do truncate --size 0 "$image"; losetup --set-capacity "$device"; done"#;
 
 /// File systems on which a server's data may be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +125,15 @@ impl SmallDisk {
             file.sync_all().expect("space for the written data is reserved");
         }
         path
+    }
+
+    /// Makes every later access to a file-backed disk fail, and discards its contents. Cached pages can still be read
+    /// and overwritten, so the first call to fail is usually a sync.
+    ///
+    /// # Panics
+    /// If the disk is in memory.
+    pub fn fail(&self) {
+        self.run(FAIL);
     }
 
     /// Runs a shell script in the disk's mount namespace, with the mount point as `$1`.

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::{Handshake, Session};
 use crate::disk::Stall;
+use crate::driver::Driver;
 use crate::four_letter;
 use crate::network::{Host, Network};
 use crate::server::{self, Kind, Server, free_address};
@@ -45,6 +46,7 @@ pub struct Settings {
     each: server::Settings,
     observers: usize,
     hosts: Vec<Arc<Host>>,
+    drivers: Vec<Driver>,
     has_admin_port: bool,
 }
 
@@ -87,6 +89,13 @@ impl Settings {
     #[must_use]
     pub fn on(mut self, network: &Network) -> Self {
         self.hosts = network.hosts().to_vec();
+        self
+    }
+
+    /// Runs member `i` on `drivers[i]`. Members after the end of the list use the default.
+    #[must_use]
+    pub fn drivers(mut self, drivers: &[Driver]) -> Self {
+        self.drivers = drivers.to_vec();
         self
     }
 
@@ -169,6 +178,9 @@ impl Ensemble {
             }
             if let Some(host) = settings.hosts.get(index) {
                 own = own.host(host);
+            }
+            if let Some(driver) = settings.drivers.get(index) {
+                own = own.driver(*driver);
             }
             Server::prepare(kind, own)
         });

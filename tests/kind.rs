@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fmt, fs};
 
+use crate::driver::{self, Driver};
 use crate::peers;
 
 /// The heap size of a real ZooKeeper. Test trees are small, and many servers run in parallel.
@@ -73,6 +74,10 @@ impl Kind {
                 let mut command = Command::new(binary);
                 // Use small segments: they are zero-filled before use, and the tests start hundreds of servers.
                 command.args(["server", "-Dringkeeper.log.segmentSizeKb=17408"]).args(properties);
+                let define = format!("-D{}=", driver::SETTING);
+                if !command.get_args().any(|word| word.to_string_lossy().starts_with(&define)) {
+                    command.args(Driver::from_env().map(|driver| format!("{define}{driver}")));
+                }
                 return command;
             }
             Self::ZooKeeper395 => "jars",

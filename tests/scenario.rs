@@ -13,6 +13,7 @@ mod disks;
 mod groups;
 mod links;
 mod members;
+mod outage;
 mod planned;
 mod rolling;
 mod smoke;
@@ -23,6 +24,7 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
+use crate::driver::Driver;
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::{Guarantees, assert_consistent};
 use crate::history::load::Load;
@@ -33,6 +35,8 @@ use crate::server::Kind;
 pub struct Run {
     /// The kind of each member.
     pub kinds: Vec<Kind>,
+    /// The driver of each member. If it is empty, all members use the default.
+    pub drivers: Vec<Driver>,
     /// The number of observers, which are the last members.
     pub observers: usize,
     /// The seed of the load.
@@ -85,6 +89,7 @@ impl Run {
     pub fn new(kinds: &[Kind], seed: u64) -> Self {
         Self {
             kinds: kinds.to_vec(),
+            drivers: Vec::new(),
             observers: 0,
             seed,
             other: kinds[0].clone(),
@@ -97,7 +102,7 @@ impl Run {
     fn start(&self, settings: Settings) -> Ensemble {
         let settings = self.lines.iter().fold(settings, |settings, (key, value)| settings.line(key, value));
         let settings = self.properties.iter().fold(settings, |settings, (key, value)| settings.property(key, value));
-        Ensemble::start(&self.kinds, settings.observers(self.observers))
+        Ensemble::start(&self.kinds, settings.observers(self.observers).drivers(&self.drivers))
     }
 }
 
@@ -105,8 +110,9 @@ impl Run {
 pub type Scenario = (&'static str, fn(&Run));
 
 /// All scenarios, the quick ones first.
-pub const ALL: [Scenario; 13] = [
+pub const ALL: [Scenario; 14] = [
     ("smoke", smoke::run),
+    ("outage", outage::run),
     ("short-absence", absence::short),
     ("long-absence", absence::long),
     ("stopped", absence::stopped),

@@ -21,9 +21,11 @@ use tempfile::TempDir;
 
 use crate::command::without_host_env;
 use crate::disk::{FileSystem, SmallDisk};
+use crate::driver::{self, Driver};
 use crate::four_letter;
 pub use crate::kind::Kind;
 use crate::network::Host;
+use crate::sandbox::Sandbox;
 
 /// The startup timeout. Only a hang reaches it; a cold JVM on a loaded machine needs about 10 s.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -59,6 +61,8 @@ pub struct Settings {
     environment: Vec<(String, String)>,
     disk: DiskKind,
     host: Option<Arc<Host>>,
+    driver: Option<Driver>,
+    sandbox: Option<Sandbox>,
     is_logged: bool,
     lacks_plain_port: bool,
 }
@@ -138,6 +142,18 @@ impl Settings {
         self
     }
 
+    /// Runs Ringkeeper on `driver`. At each start, the server's log must confirm it. ZooKeeper ignores this.
+    #[must_use]
+    pub fn driver(self, driver: Driver) -> Self {
+        Self { driver: Some(driver), ..self.property(driver::SETTING, driver) }
+    }
+
+    /// Runs Ringkeeper in a sandbox.
+    #[must_use]
+    pub fn sandbox(self, sandbox: Sandbox) -> Self {
+        Self { sandbox: Some(sandbox), ..self }
+    }
+
     /// Enables logging for a Java server. Ringkeeper always logs.
     #[must_use]
     pub fn logged(mut self) -> Self {
@@ -155,6 +171,8 @@ pub struct Server {
     address: SocketAddr,
     disk: Option<SmallDisk>,
     child: Option<Child>,
+    /// The length of the log when the process was last spawned, in bytes.
+    log_len_at_spawn: usize,
 }
 
 impl Server {
@@ -183,7 +201,7 @@ impl Server {
             }
         };
         let address = settings.host.as_ref().map_or_else(free_address, |host| host.at(HOST_PORT));
-        Self { kind: kind.clone(), settings, directory, address, disk, child: None }
+        Self { kind: kind.clone(), settings, directory, address, disk, child: None, log_len_at_spawn: 0 }
     }
 
     /// Changes the server's kind from its next start on. The data is kept; the caller must remove it if necessary.
@@ -235,6 +253,7 @@ impl Server {
         }
         let log =
             File::options().create(true).append(true).open(self.log_path()).expect("the test directory is writable");
+        self.log_len_at_spawn = self.log().len();
         let mut command = self.command();
         command
             .current_dir(self.directory.path())
@@ -251,6 +270,9 @@ impl Server {
         let properties = self.settings.properties.iter().map(|(key, value)| format!("-D{key}={value}"));
         let mut command = self.kind.command(properties, self.settings.is_logged);
         command.arg(self.config_path());
+        if let Some(sandbox) = &self.settings.sandbox {
+            command = sandbox.inside(&command, self.directory.path());
+        }
         if let Some(disk) = &self.disk {
             command = disk.inside(&command);
         }
@@ -295,12 +317,37 @@ impl Server {
             // ZooKeeper never answers a command that arrives while its threads are starting, so retry quickly.
             let answer = four_letter::ask_bytes(self.address, b"srvr", PROBE_LIMIT);
             if answer.is_ok_and(|answer| answer.contains("Mode: ") && !answer.contains("Mode: read-only")) {
+                self.check_driver();
                 return Ok(());
             }
             if Instant::now() > deadline {
                 self.kill();
                 return Err(format!("the server did not serve within {START_LIMIT:?}"));
             }
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    fn check_driver(&self) {
+        if let Some(expected) = self.settings.driver.filter(|_| !self.kind.is_java()) {
+            let found = self.drivers();
+            assert!(found.iter().all(|driver| *driver == expected), "expected {expected}, found {found:?}");
+        }
+    }
+
+    /// Returns the drivers that Ringkeeper has logged since its last start. Waits for the first one, because the log is
+    /// written in the background.
+    ///
+    /// # Panics
+    /// On timeout.
+    pub fn drivers(&self) -> Vec<Driver> {
+        let deadline = Instant::now() + START_LIMIT;
+        loop {
+            let drivers = Driver::logged(self.log().get(self.log_len_at_spawn..).unwrap_or_default());
+            if !drivers.is_empty() {
+                return drivers;
+            }
+            assert!(Instant::now() < deadline, "the server did not log its driver\n{}", self.log_tail(60));
             thread::sleep(Duration::from_millis(10));
         }
     }

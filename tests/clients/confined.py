@@ -1,19 +1,23 @@
 """Runs a command like a service or container: under another root directory, as a user, with a system call filter.
 
-Usage: confined.py ROOT USER FILE COMMAND...
+Usage: confined.py [OPTIONS] ROOT USER FILE COMMAND...
 
-FILE is either a systemd unit, whose SystemCallFilter= lines are used, or a container seccomp profile (.json).
+USER is a name or a number. FILE is either a systemd unit, whose SystemCallFilter= lines are used, or a container seccomp
+profile (.json).
 """
 
+import argparse
 import ctypes
 import errno
 import json
 import os
 import pwd
+import resource
 import subprocess
-import sys
 
 ALLOW = 0x7FFF0000
+KILL_PROCESS = 0x80000000
+IO_URING = ["io_uring_enter", "io_uring_register", "io_uring_setup"]
 OPERATORS = {"SCMP_CMP_NE": 1, "SCMP_CMP_EQ": 4, "SCMP_CMP_MASKED_EQ": 7}
 
 
@@ -59,6 +63,18 @@ def profile(text):
     return told["defaultErrnoRet"], told["syscalls"]
 
 
+def with_io_uring(action, default, rules):
+    """Changes what a filter does with the io_uring calls. An errno also becomes the filter's default."""
+    if action == "allow":
+        return default, rules
+    rules = [{**rule, "names": [name for name in rule["names"] if name not in IO_URING]} for rule in rules]
+    if action == "kill":
+        return default, [*rules, {"names": IO_URING, "verdict": KILL_PROCESS}]
+    # Like the engines, report clone3 as missing. After any other error, glibc does not fall back to clone.
+    missing = [] if action == "ENOSYS" else [{"names": ["clone3"], "verdict": refuse(errno.ENOSYS)}]
+    return getattr(errno, action), rules + missing
+
+
 def load(library, default, rules):
     context = library.seccomp_init(refuse(default))
     assert context, "no filter can be made"
@@ -72,13 +88,33 @@ def load(library, default, rules):
             number = library.seccomp_syscall_resolve_name(name.encode())
             # A negative number means that the call does not exist on this architecture.
             if number >= 0:
-                refused = library.seccomp_rule_add_array(context, ALLOW, number, len(arguments), array)
+                verdict = rule.get("verdict", ALLOW)
+                refused = library.seccomp_rule_add_array(context, verdict, number, len(arguments), array)
                 assert refused == 0, f"{name}: {os.strerror(-refused)}"
     return context
 
 
+def parse():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--io-uring", choices=["allow", "EPERM", "ENOSYS", "kill"], default="allow")
+    parser.add_argument("--memlock-kib", type=int, help="the soft and hard limit on locked memory")
+    parser.add_argument("--open-first", action="store_true", help="run a binary in a directory that USER may not enter")
+    for name in ["root", "user", "file"]:
+        parser.add_argument(name)
+    parser.add_argument("command", nargs=argparse.REMAINDER)
+    return parser.parse_args()
+
+
+def become(user):
+    uid, gid = (int(user), int(user)) if user.isdigit() else pwd.getpwnam(user)[2:4]
+    os.setgroups([])
+    os.setgid(gid)
+    os.setuid(uid)
+
+
 def main():
-    root, user, file, *command = sys.argv[1:]
+    options = parse()
+    file, command = options.file, options.command
     library = ctypes.CDLL("libseccomp.so.2")
     library.seccomp_init.restype = ctypes.c_void_p
     library.seccomp_load.argtypes = [ctypes.c_void_p]
@@ -91,15 +127,18 @@ def main():
     ]
     with open(file, encoding="utf-8") as opened:
         text = opened.read()
-    context = load(library, *(profile(text) if file.endswith(".json") else unit(text)))
-    os.chroot(root)
+    default, rules = profile(text) if file.endswith(".json") else unit(text)
+    context = load(library, *with_io_uring(options.io_uring, default, rules))
+    if options.memlock_kib is not None:
+        resource.setrlimit(resource.RLIMIT_MEMLOCK, (options.memlock_kib * 1024,) * 2)
+    os.chroot(options.root)
     os.chdir("/")
-    entry = pwd.getpwnam(user)
-    os.setgroups([])
-    os.setgid(entry.pw_gid)
-    os.setuid(entry.pw_uid)
+    program = os.open(command[0], os.O_RDONLY) if options.open_first else None
+    become(options.user)
     refused = library.seccomp_load(context)
     assert refused == 0, os.strerror(-refused)
+    if program is not None:
+        os.execve(program, command, os.environ)
     os.execvp(command[0], command)
 
 

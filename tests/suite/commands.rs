@@ -67,7 +67,7 @@ fn node(number: usize) -> String {
 }
 
 /// Overwrites the middle of the first segment's contents. Returns the segment's path and the damaged offset.
-fn damage_log(server: &Server) -> (PathBuf, u64) {
+pub fn damage_log(server: &Server) -> (PathBuf, u64) {
     let path = log_files(server, "segment.").remove(0);
     let used = fs::read(&path).expect("readable").iter().rposition(|byte| *byte != 0).expect("something was written");
     let at = used as u64 / 2;

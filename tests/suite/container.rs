@@ -1,7 +1,8 @@
 //! The container's entry point, tested without a container engine.
 //!
 //! Given the variables of ZooKeeper's official image, it writes the same zoo.cfg. The server runs as the configured
-//! user, under the seccomp profile that we ship. The image itself is not built here, because that needs an engine.
+//! user, under the seccomp profile that we ship or under the engines' default one. The image itself is not built here,
+//! because that needs an engine.
 
 use std::fs;
 use std::net::TcpStream;
@@ -199,6 +200,16 @@ impl Drop for Running {
 
 #[test]
 fn a_server_starts_from_the_variables_under_the_seccomp_profile() {
+    start_confined(&[]);
+}
+
+#[test]
+fn a_server_starts_from_the_variables_under_the_engines_defaults() {
+    start_confined(&["--io-uring", "EPERM", "--memlock-kib", "64"]);
+}
+
+/// Starts the entry point with these options of confined.py, and checks the server's health.
+fn start_confined(options: &[&str]) {
     let container = Container::new();
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
     let address = free_address();
@@ -207,7 +218,7 @@ fn a_server_starts_from_the_variables_under_the_seccomp_profile() {
     let entry = container.command(&variables, &["ringkeeper", "server"]);
     let mut confined = Command::new(peers::python().get_program());
     // Start as root, which changes the directories' owner and then switches user. The profile must allow that too.
-    confined.arg(peers::sources().join("confined.py")).args(["/", "root"]);
+    confined.arg(peers::sources().join("confined.py")).args(options).args(["/", "root"]);
     confined.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package/seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
     confined.envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?)))).stdin(Stdio::null());

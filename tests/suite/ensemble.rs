@@ -14,6 +14,8 @@ mod ports;
 use std::env;
 use std::path::{Path, PathBuf};
 
+use support::driver::Driver;
+use support::on_each_driver;
 use support::scenario::{self, Run};
 use support::server::Kind;
 
@@ -42,9 +44,20 @@ fn run_with_observers(members: &str, observers: usize, other: Option<&str>, scen
     if let Some(other) = other {
         run.other = parse(other);
     }
+    run_each(&run, members, scenarios);
+}
+
+/// Runs the scenarios on which durability depends, with one Ringkeeper member for each of `drivers`.
+fn run_on_drivers(drivers: [Driver; 3]) {
+    let kinds = drivers.map(|_| Kind::Ringkeeper(ringkeeper()));
+    let run = Run { drivers: drivers.to_vec(), ..Run::new(&kinds, number("RINGKEEPER_SEED", 1)) };
+    run_each(&run, &format!("{drivers:?}"), "smoke,outage,undecided,slow-disk");
+}
+
+fn run_each(run: &Run, members: &str, scenarios: &str) {
     for name in scenarios.split(',') {
         println!("{name}, {members}, seed {}", run.seed);
-        scenario::named(name).unwrap_or_else(|| panic!("no scenario is called {name}"))(&run);
+        scenario::named(name).unwrap_or_else(|| panic!("no scenario is called {name}"))(run);
     }
 }
 
@@ -64,6 +77,17 @@ fn three_members_survive_crashes_and_restarts() {
 #[test]
 fn three_members_survive_partitions_and_a_stalled_disk() {
     run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "cut-links,slow-disk");
+}
+
+on_each_driver!(three_members_keep_acknowledged_writes);
+
+fn three_members_keep_acknowledged_writes(driver: Driver) {
+    run_on_drivers([driver; 3]);
+}
+
+#[test]
+fn members_on_glommio_uring_and_epoll_form_one_ensemble() {
+    run_on_drivers(Driver::ALL);
 }
 
 #[test]

@@ -16,6 +16,8 @@ use std::thread;
 use std::time::Duration;
 
 use support::client::{Reply, Session};
+use support::driver::Driver;
+use support::on_each_driver;
 use support::random::Random;
 use support::server::Settings;
 use support::wire::{Reader, Writer, opcode};
@@ -227,15 +229,16 @@ fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
     assert!(unexplained.is_empty(), "no writer created these: {unexplained:?}");
 }
 
-#[test]
-fn kills_lose_nothing_that_was_acknowledged() {
+on_each_driver!(kills_lose_nothing_that_was_acknowledged);
+
+fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
     let seed = number("RINGKEEPER_SEED", 1);
     let rounds = number("RINGKEEPER_ROUNDS", 5);
     println!("seed {seed}, {rounds} rounds");
     let mut random = Random::new(seed);
     // Take frequent snapshots, so that recovery reads both snapshots and logs. ZooKeeper needs twice as many writes for
     // one.
-    let mut server = start(Settings::new().line("snapCount", 500));
+    let mut server = start(Settings::new().line("snapCount", 500).driver(driver));
     let mut judge = Session::open(server.address());
     judge.create("/numbers", b"", 0).expect("a fresh server");
     let mut writers: Vec<WriterSession> =

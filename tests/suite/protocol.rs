@@ -1,10 +1,12 @@
 //! Edge cases of the client protocol, sent as raw bytes: handshakes, frames, sessions and limits.
 //!
-//! Every test here also passes against ZooKeeper (`RINGKEEPER_SERVER=zookeeper`).
+//! Every test here runs on each driver, and also passes against ZooKeeper (`RINGKEEPER_SERVER=zookeeper`).
 
 use std::time::{Duration, Instant};
 
 use support::client::{ConnectResponse, Connection, Handshake, Received, Reply, Session, TIMEOUT_MS};
+use support::driver::Driver;
+use support::on_each_driver;
 use support::server::Settings;
 use support::wire::{self, Reader, Writer, code, frame, opcode};
 
@@ -17,13 +19,41 @@ const FRAME_LEN_MAX: usize = 0xf_ffff;
 /// server.
 const SILENCE: Duration = Duration::from_millis(300);
 
+on_each_driver!(
+    the_answer_to_a_handshake_depends_on_the_read_only_byte,
+    session_ids_count_up_and_their_passwords_follow_from_them,
+    timeouts_are_clamped_on_every_attach,
+    a_client_that_has_seen_a_later_zxid_is_refused,
+    unknown_sessions_and_wrong_passwords_are_refused,
+    attaching_again_closes_the_older_connection,
+    requests_pipelined_after_the_handshake_are_answered_in_order,
+    the_longest_frame_is_accepted_and_a_longer_one_closes_the_connection,
+    a_smaller_jute_maxbuffer_is_enforced,
+    impossible_lengths_end_the_connection_and_not_the_session,
+    frames_may_come_byte_by_byte_and_many_at_once,
+    a_partial_frame_does_not_block_other_clients,
+    unknown_opcodes_are_answered_and_end_the_connection,
+    xids_are_echoed_whatever_they_are,
+    a_refused_auth_ends_the_connection_and_not_the_session,
+    close_session_is_answered_before_the_connection_closes,
+    sessions_expire_after_silence_and_not_before,
+    sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it,
+    connections_without_a_handshake_are_closed,
+    too_many_connections_are_closed_at_once,
+    more_outstanding_requests_than_allowed_only_wait,
+    a_client_that_does_not_read_does_not_block_others,
+    enforced_authentication_closes_unauthenticated_connections,
+    the_super_user_passes_every_acl,
+    termination_finishes_what_is_in_flight_and_loses_nothing,
+    a_watch_does_not_fire_for_another_path,
+);
+
 fn connect(server: &support::server::Server, handshake: &Handshake) -> Result<Session, Received> {
     Session::handshake(server.address(), handshake)
 }
 
-#[test]
-fn the_answer_to_a_handshake_depends_on_the_read_only_byte() {
-    let server = start(Settings::new());
+fn the_answer_to_a_handshake_depends_on_the_read_only_byte(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let new = connect(&server, &Handshake::default()).expect("a session").granted;
     assert_eq!((new.protocol_version, new.timeout_ms, new.read_only), (0, TIMEOUT_MS, Some(0)));
     let old = Handshake { read_only: None, protocol_version: 7, ..Handshake::default() };
@@ -32,9 +62,8 @@ fn the_answer_to_a_handshake_depends_on_the_read_only_byte() {
     assert_eq!(connect(&server, &null).expect("a session").granted.read_only, Some(0));
 }
 
-#[test]
-fn session_ids_count_up_and_their_passwords_follow_from_them() {
-    let server = start(Settings::new());
+fn session_ids_count_up_and_their_passwords_follow_from_them(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let first = Session::open(server.address());
     let second = Session::open(server.address());
     assert_eq!(second.id(), first.id() + 1);
@@ -44,10 +73,9 @@ fn session_ids_count_up_and_their_passwords_follow_from_them() {
     }
 }
 
-#[test]
-fn timeouts_are_clamped_on_every_attach() {
+fn timeouts_are_clamped_on_every_attach(driver: Driver) {
     let settings = Settings::new().line("minSessionTimeout", -1).line("maxSessionTimeout", -1).line("tickTime", 1000);
-    let server = start(settings);
+    let server = start(settings.driver(driver));
     for (asked, granted) in [(0, 2000), (-9, 2000), (i32::MIN, 2000), (5555, 5555), (i32::MAX, 20_000)] {
         let session = connect(&server, &Handshake { timeout_ms: asked, ..Handshake::default() }).expect("a session");
         assert_eq!(session.granted.timeout_ms, granted, "asked for {asked}");
@@ -61,9 +89,8 @@ fn timeouts_are_clamped_on_every_attach() {
     }
 }
 
-#[test]
-fn a_client_that_has_seen_a_later_zxid_is_refused() {
-    let server = start(Settings::new());
+fn a_client_that_has_seen_a_later_zxid_is_refused(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let future = Handshake { last_zxid_seen: 0x1_0000, ..Handshake::default() };
     assert_eq!(connect(&server, &future).expect_err("no session"), Received::Closed);
     let session = Session::open(server.address());
@@ -78,9 +105,8 @@ fn a_client_that_has_seen_a_later_zxid_is_refused() {
     assert!(session.exists("/", false).is_ok());
 }
 
-#[test]
-fn unknown_sessions_and_wrong_passwords_are_refused() {
-    let server = start(Settings::new());
+fn unknown_sessions_and_wrong_passwords_are_refused(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let session = Session::open(server.address());
     let (id, password) = (session.id(), session.granted.password.clone());
     let wrong: Vec<u8> = password.iter().map(|byte| byte ^ 0x80).collect();
@@ -103,9 +129,8 @@ fn unknown_sessions_and_wrong_passwords_are_refused() {
     assert_eq!(session.reattach(server.address()).expect("an answer").id(), id);
 }
 
-#[test]
-fn attaching_again_closes_the_older_connection() {
-    let server = start(Settings::new());
+fn attaching_again_closes_the_older_connection(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut first = Session::open(server.address());
     first.create("/e", b"", 1).expect("a fresh server");
     first.exists("/e", true).expect("just created");
@@ -117,9 +142,8 @@ fn attaching_again_closes_the_older_connection() {
     assert!(second.events.is_empty(), "watches belong to the connection that set them");
 }
 
-#[test]
-fn requests_pipelined_after_the_handshake_are_answered_in_order() {
-    let server = start(Settings::new());
+fn requests_pipelined_after_the_handshake_are_answered_in_order(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut connection = Connection::open(server.address());
     let mut bytes = frame(&Handshake::default().encode());
     let auth = Writer::new().int(-4).int(opcode::AUTH).int(0).string("digest").string("bob:pw").done();
@@ -148,9 +172,8 @@ fn requests_pipelined_after_the_handshake_are_answered_in_order() {
     assert_eq!(replies.iter().map(|reply| (reply.xid, reply.err)).collect::<Vec<_>>(), expected);
 }
 
-#[test]
-fn the_longest_frame_is_accepted_and_a_longer_one_closes_the_connection() {
-    let server = start(Settings::new());
+fn the_longest_frame_is_accepted_and_a_longer_one_closes_the_connection(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     // The length of the header, path, value length, ACL and flags. The rest of the frame is left for the value.
     let around = Writer::new().int(0).int(opcode::CREATE).string("/big").int(0).open_acl().int(0).done().len();
@@ -163,18 +186,16 @@ fn the_longest_frame_is_accepted_and_a_longer_one_closes_the_connection() {
     assert!(session.reattach(server.address()).expect("the session lives on").exists("/big", false).is_ok());
 }
 
-#[test]
-fn a_smaller_jute_maxbuffer_is_enforced() {
-    let server = start(Settings::new().property("jute.maxbuffer", 2000));
+fn a_smaller_jute_maxbuffer_is_enforced(driver: Driver) {
+    let server = start(Settings::new().property("jute.maxbuffer", 2000).driver(driver));
     let mut session = Session::open(server.address());
     assert!(session.create("/a", &[0; 1900], 0).is_ok());
     session.send(opcode::SET_DATA, &Writer::new().string("/a").buffer(Some(&[0; 2000])).int(-1).done());
     assert_eq!(session.receive_reply().expect_err("no reply"), Received::Closed);
 }
 
-#[test]
-fn impossible_lengths_end_the_connection_and_not_the_session() {
-    let server = start(Settings::new());
+fn impossible_lengths_end_the_connection_and_not_the_session(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     for length in [-1, i32::MIN, i32::MAX, 0x10_0000] {
         session.connection().send(&length.to_be_bytes());
@@ -189,9 +210,8 @@ fn impossible_lengths_end_the_connection_and_not_the_session() {
     }
 }
 
-#[test]
-fn frames_may_come_byte_by_byte_and_many_at_once() {
-    let server = start(Settings::new());
+fn frames_may_come_byte_by_byte_and_many_at_once(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     let request = frame(&Writer::new().int(77).int(opcode::EXISTS).string("/").byte(0).done());
     for byte in &request {
@@ -207,9 +227,8 @@ fn frames_may_come_byte_by_byte_and_many_at_once() {
     }
 }
 
-#[test]
-fn a_partial_frame_does_not_block_other_clients() {
-    let server = start(Settings::new());
+fn a_partial_frame_does_not_block_other_clients(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut half = Session::open(server.address());
     half.connection().send(&frame(&[0; 100])[..50]);
     let mut handshake = Connection::open(server.address());
@@ -220,9 +239,8 @@ fn a_partial_frame_does_not_block_other_clients() {
     }
 }
 
-#[test]
-fn unknown_opcodes_are_answered_and_end_the_connection() {
-    let server = start(Settings::new());
+fn unknown_opcodes_are_answered_and_end_the_connection(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     for op in [0, -1, 10, 13, 23, 99, 108, i32::MAX, i32::MIN] {
         let body = Writer::new().string("/").int(-1).done();
@@ -233,9 +251,8 @@ fn unknown_opcodes_are_answered_and_end_the_connection() {
     }
 }
 
-#[test]
-fn xids_are_echoed_whatever_they_are() {
-    let server = start(Settings::new());
+fn xids_are_echoed_whatever_they_are(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     for xid in [0, 5, 5, 3, -8, i32::MIN, i32::MAX, -2] {
         let request = Writer::new().int(xid).int(opcode::SYNC).string("/").done();
@@ -250,9 +267,8 @@ fn xids_are_echoed_whatever_they_are() {
     assert_eq!((auth.xid, auth.zxid, auth.err), (45, 0, 0));
 }
 
-#[test]
-fn a_refused_auth_ends_the_connection_and_not_the_session() {
-    let server = start(Settings::new());
+fn a_refused_auth_ends_the_connection_and_not_the_session(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     for (scheme, data) in [("nosuch", Some(&b"x"[..])), ("world", Some(b"anyone")), ("digest", None)] {
         let reply = session.try_call(opcode::AUTH, &Writer::new().int(0).string(scheme).buffer(data).done());
@@ -263,9 +279,8 @@ fn a_refused_auth_ends_the_connection_and_not_the_session() {
     }
 }
 
-#[test]
-fn close_session_is_answered_before_the_connection_closes() {
-    let server = start(Settings::new());
+fn close_session_is_answered_before_the_connection_closes(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut watcher = Session::open(server.address());
     let mut session = Session::open(server.address());
     session.create("/e1", b"", 1).expect("a fresh server");
@@ -294,9 +309,8 @@ fn close_session_is_answered_before_the_connection_closes() {
     assert_eq!(gone.granted.timeout_ms, 0);
 }
 
-#[test]
-fn sessions_expire_after_silence_and_not_before() {
-    let server = start(Settings::new());
+fn sessions_expire_after_silence_and_not_before(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let handshake = Handshake { timeout_ms: 1500, ..Handshake::default() };
     let mut silent = connect(&server, &handshake).expect("a session");
     let mut pinging = connect(&server, &handshake).expect("a session");
@@ -314,9 +328,8 @@ fn sessions_expire_after_silence_and_not_before() {
     assert_eq!(silent.reattach(server.address()).expect("an answer").granted.timeout_ms, 0);
 }
 
-#[test]
-fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it() {
-    let mut server = start(Settings::new());
+fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it(driver: Driver) {
+    let mut server = start(Settings::new().driver(driver));
     let handshake = Handshake { timeout_ms: 2000, ..Handshake::default() };
     let mut lost = connect(&server, &handshake).expect("a session");
     let mut kept = connect(&server, &handshake).expect("a session");
@@ -330,9 +343,8 @@ fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it() {
     assert_eq!(kept.exists("/kept", false).map(|stat| stat.ephemeral_owner), Ok(kept.id()));
 }
 
-#[test]
-fn connections_without_a_handshake_are_closed() {
-    let server = start(Settings::new().line("nio.sessionlessCnxnTimeout", 500));
+fn connections_without_a_handshake_are_closed(driver: Driver) {
+    let server = start(Settings::new().line("nio.sessionlessCnxnTimeout", 500).driver(driver));
     let mut connection = Connection::open(server.address());
     let opened = Instant::now();
     assert!(connection.closes());
@@ -343,10 +355,9 @@ fn connections_without_a_handshake_are_closed() {
     assert_eq!(session.connection().receive(), Received::Silent);
 }
 
-#[test]
-fn too_many_connections_are_closed_at_once() {
+fn too_many_connections_are_closed_at_once(driver: Driver) {
     for settings in [Settings::new().line("maxClientCnxns", 3), Settings::new().line("maxCnxns", 3)] {
-        let server = start(settings);
+        let server = start(settings.driver(driver));
         // The readiness probes may still be closing, so retry until three connections are accepted.
         let mut kept = Vec::new();
         until("three connections are accepted", || {
@@ -364,9 +375,8 @@ fn too_many_connections_are_closed_at_once() {
     }
 }
 
-#[test]
-fn more_outstanding_requests_than_allowed_only_wait() {
-    let server = start(Settings::new().line("globalOutstandingLimit", 10));
+fn more_outstanding_requests_than_allowed_only_wait(driver: Driver) {
+    let server = start(Settings::new().line("globalOutstandingLimit", 10).driver(driver));
     let mut sessions: Vec<Session> = (0..3).map(|_| Session::open(server.address())).collect();
     sessions[0].create("/n", b"", 0).expect("a fresh server");
     let set = Writer::new().string("/n").buffer(Some(b"x")).int(-1).done();
@@ -383,9 +393,8 @@ fn more_outstanding_requests_than_allowed_only_wait() {
     assert_eq!(sessions[0].exists("/n", false).map(|stat| stat.version), Ok(1500));
 }
 
-#[test]
-fn a_client_that_does_not_read_does_not_block_others() {
-    let server = start(Settings::new());
+fn a_client_that_does_not_read_does_not_block_others(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut deaf = Session::open(server.address());
     deaf.create("/big", &vec![1; 900_000], 0).expect("a fresh server");
     let read = Writer::new().string("/big").byte(0).done();
@@ -402,12 +411,11 @@ fn a_client_that_does_not_read_does_not_block_others() {
     }
 }
 
-#[test]
-fn enforced_authentication_closes_unauthenticated_connections() {
+fn enforced_authentication_closes_unauthenticated_connections(driver: Driver) {
     let settings = Settings::new()
         .property("zookeeper.enforce.auth.enabled", true)
         .property("zookeeper.enforce.auth.schemes", "digest");
-    let server = start(settings);
+    let server = start(settings.driver(driver));
     let mut session = Session::open(server.address());
     let reply = session.try_call(opcode::EXISTS, &Writer::new().string("/").byte(0).done()).expect("a header");
     assert_eq!((reply.zxid, reply.err), (0, -124));
@@ -418,10 +426,10 @@ fn enforced_authentication_closes_unauthenticated_connections() {
     assert!(session.exists("/", false).is_ok());
 }
 
-#[test]
-fn the_super_user_passes_every_acl() {
+fn the_super_user_passes_every_acl(driver: Driver) {
     let digest = support::differential::pool::SUPER;
-    let server = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.superDigest", digest));
+    let server =
+        start(Settings::new().property("zookeeper.DigestAuthenticationProvider.superDigest", digest).driver(driver));
     let mut session = Session::open(server.address());
     let nobody = Writer::new().string("/locked").buffer(Some(b"x")).int(1).int(0).string("world").string("anyone");
     assert!(session.call(opcode::CREATE, &nobody.int(0).done()).is_ok());
@@ -436,9 +444,8 @@ fn the_super_user_passes_every_acl() {
     assert_eq!(who, Some(vec![pair("digest", "super"), pair("ip", "127.0.0.1"), pair("super", "")]));
 }
 
-#[test]
-fn termination_finishes_what_is_in_flight_and_loses_nothing() {
-    let mut server = start(Settings::new());
+fn termination_finishes_what_is_in_flight_and_loses_nothing(driver: Driver) {
+    let mut server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     session.create("/n", b"", 0).expect("a fresh server");
     let set = Writer::new().string("/n").buffer(Some(b"x")).int(-1).done();
@@ -462,9 +469,8 @@ fn termination_finishes_what_is_in_flight_and_loses_nothing() {
     );
 }
 
-#[test]
-fn a_watch_does_not_fire_for_another_path() {
-    let server = start(Settings::new());
+fn a_watch_does_not_fire_for_another_path(driver: Driver) {
+    let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     let mut other = Session::open(server.address());
     session.exists("/mine", true).expect_err("not there");

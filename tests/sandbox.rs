@@ -1,0 +1,79 @@
+//! Runs a program with the restrictions of a container: an unprivileged user, a seccomp filter, and a limit on locked
+//! memory. This requires root, but no container engine.
+//!
+//! The filter is the profile that we ship. Without its three io_uring calls, it is the engines' default profile.
+
+use std::path::Path;
+use std::process::{self, Command};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use crate::{command, peers};
+
+/// The lowest limit on locked memory that container engines commonly set.
+const MEMLOCK_KIB: u32 = 64;
+/// The first user id for sandboxes. It is above the ids of real users.
+const UID_FIRST: u32 = 1 << 20;
+/// The number of user ids for each test process.
+const UIDS_PER_PROCESS: u32 = 256;
+/// How long changing a directory's owner may take. Only a hang reaches it.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// What the filter does with the io_uring system calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IoUring {
+    /// They are allowed, as in our profile.
+    Allowed,
+    /// They fail with EPERM, as in Docker and containerd.
+    NotPermitted,
+    /// They fail with ENOSYS, as in Podman and CRI-O.
+    NotImplemented,
+    /// They kill the process, as in a systemd unit without `SystemCallErrorNumber`.
+    Kills,
+}
+
+/// A set of restrictions.
+#[derive(Clone, Copy, Debug)]
+pub struct Sandbox {
+    io_uring: IoUring,
+    memlock_kib: u32,
+    /// Each sandbox has its own user, because the kernel adds up the locked memory of all of a user's rings.
+    uid: u32,
+}
+
+impl Sandbox {
+    /// Creates a sandbox with 64 KiB of locked memory.
+    pub fn new(io_uring: IoUring) -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed) % UIDS_PER_PROCESS;
+        Self { io_uring, memlock_kib: MEMLOCK_KIB, uid: UID_FIRST + process::id() * UIDS_PER_PROCESS + number }
+    }
+
+    /// Changes the soft and the hard limit on locked memory.
+    #[must_use]
+    pub fn memlock_kib(self, memlock_kib: u32) -> Self {
+        Self { memlock_kib, ..self }
+    }
+
+    /// Gives `directory` and its contents to the sandbox's user, and wraps `command` so that it runs in the sandbox.
+    /// The program must be a binary with an absolute path. The command's environment is not copied.
+    ///
+    /// # Panics
+    /// If the caller is not root.
+    pub fn inside(&self, command: &Command, directory: &Path) -> Command {
+        let uid = self.uid.to_string();
+        command::run(Command::new("chown").args(["-R", &uid]).arg(directory), LIMIT).expect_success("chown");
+        let io_uring = match self.io_uring {
+            IoUring::Allowed => "allow",
+            IoUring::NotPermitted => "EPERM",
+            IoUring::NotImplemented => "ENOSYS",
+            IoUring::Kills => "kill",
+        };
+        let mut inside = peers::python();
+        inside.arg(peers::sources().join("confined.py")).args(["--open-first", "--io-uring", io_uring]);
+        inside.args(["--memlock-kib", &self.memlock_kib.to_string(), "/", &uid]);
+        inside.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tuning/package/seccomp.json"));
+        inside.arg(command.get_program()).args(command.get_args());
+        inside
+    }
+}

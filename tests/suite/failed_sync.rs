@@ -1,0 +1,88 @@
+//! A sync of the log fails in a running server. The write must not be acknowledged, and the server must exit with code 1.
+//!
+//! A disk that fails is tested on each driver. On epoll, syncs are ordinary system calls, so strace can also make a
+//! single one fail, which shows that it is not retried.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use support::client::Session;
+use support::disk::FileSystem;
+use support::driver::Driver;
+use support::on_each_driver;
+use support::server::{Kind, Server, Settings};
+use support::wire::{Writer, opcode};
+
+use crate::commands::binary;
+use crate::reaping::until;
+
+/// The strategies that sync in the background and on the executor's own thread.
+const STRATEGIES: [&str; 2] = ["buffered", "blocking"];
+
+/// Starts a server, and returns it with a session that has created `/kept`.
+fn start(settings: Settings, strategy: &str) -> (Server, Session) {
+    println!("strategy {strategy}");
+    let server = Server::start(&Kind::Ringkeeper(binary()), settings.property("ringkeeper.log.strategy", strategy));
+    let mut session = Session::open(server.address());
+    session.create("/kept", b"before", 0).expect("the disk works");
+    (server, session)
+}
+
+/// Sends a write, and checks that the server exits without acknowledging it.
+fn write_and_expect_exit(server: &mut Server, session: &mut Session) {
+    let reply =
+        session.try_call(opcode::SET_DATA, &Writer::new().string("/kept").buffer(Some(b"after")).int(-1).done());
+    assert!(!reply.is_ok_and(|reply| reply.err == 0), "the write was acknowledged\n{}", server.log());
+    let mut status = None;
+    until("the server exits", || {
+        status = server.ended();
+        status.is_some()
+    });
+    let log = server.log();
+    assert_eq!(status.and_then(|status| status.code()), Some(1), "{log}");
+    assert!(log.contains("a failed sync cannot be retried safely"), "{log}");
+}
+
+on_each_driver!(a_disk_that_fails_stops_the_server);
+
+fn a_disk_that_fails_stops_the_server(driver: Driver) {
+    for strategy in STRATEGIES {
+        let (mut server, mut session) =
+            start(Settings::new().driver(driver).file_system(FileSystem::Ext4, 512), strategy);
+        server.disk().expect("it has its own").fail();
+        write_and_expect_exit(&mut server, &mut session);
+    }
+}
+
+#[test]
+fn one_failed_fdatasync_stops_a_server_on_epoll() {
+    for strategy in STRATEGIES {
+        let (mut server, mut session) = start(Settings::new().driver(Driver::Epoll), strategy);
+        let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
+        let segments = fs::read_dir(log_dir).expect("it is readable").map(|entry| entry.expect("listed").path());
+        let first = segments.filter(|path| path.to_string_lossy().contains("/segment.")).min().expect("it has one");
+        let mut strace = Command::new("strace");
+        strace.args([
+            "-f",
+            "-o",
+            "/dev/null",
+            "-e",
+            "trace=fdatasync",
+            "-e",
+            "inject=fdatasync:error=EIO:when=1",
+            "-P",
+        ]);
+        strace.arg(first).args(["-p", &server.process_id().expect("it runs").to_string()]);
+        let mut strace = strace.stderr(Stdio::piped()).spawn().expect("tests/setup installs strace");
+        // Keep the pipe open, because strace also reports each new thread.
+        let mut messages = BufReader::new(strace.stderr.take().expect("it is piped")).lines();
+        let message = messages.next().expect("strace reports the result").expect("it is text");
+        assert!(message.contains("attached"), "{message}");
+
+        write_and_expect_exit(&mut server, &mut session);
+        strace.wait().expect("strace ends with the server");
+        server.restart();
+        assert!(Session::open(server.address()).exists("/kept", false).is_ok());
+    }
+}
