@@ -141,6 +141,23 @@ fn crates_stay_clear_of_heavy_dependencies() {
     none(problems);
 }
 
+/// The lock file also lists the dependencies of tests and benchmarks, and uses the real names of renamed ones.
+#[test]
+fn only_the_runtime_depends_on_a_driver() {
+    let lock = read("Cargo.lock");
+    let packages = lock["package"].as_array().expect("a list");
+    for library in ["glommio", "io-uring", "async-task"] {
+        let uses = |package: &&Value| {
+            let mut listed = package.get("dependencies").and_then(Value::as_array).into_iter().flatten();
+            listed.any(|name| name.as_str().and_then(|name| name.split(' ').next()) == Some(library))
+        };
+        // Only the workspace's own packages have no source.
+        let ours = packages.iter().filter(|package| package.get("source").is_none());
+        let users: Vec<&str> = ours.filter(uses).filter_map(|package| package["name"].as_str()).collect();
+        assert_eq!(users, ["ringkeeper-runtime"], "only src/runtime may depend on {library}");
+    }
+}
+
 #[test]
 fn pure_crates_do_not_use_std() {
     let mut problems = Vec::new();
