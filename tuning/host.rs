@@ -58,6 +58,8 @@ pub enum Severity {
     Stops,
     /// The server starts, but will reach a limit early.
     Warns,
+    /// The server starts, but not with its preferred driver.
+    Slows,
 }
 
 /// What a finding is about.

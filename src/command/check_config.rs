@@ -62,6 +62,7 @@ fn check_startup(config: &Config, plan: &Plan) -> Result<(), Exit> {
         match finding.severity {
             Severity::Stops => errln!("error: {finding}"),
             Severity::Warns => errln!("warning: {finding}"),
+            Severity::Slows => errln!("note: {finding}"),
         }
     }
     if let Some(exit) = preflight::exit_for(&findings) {

@@ -88,6 +88,7 @@ pub(super) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
         match finding.severity {
             Severity::Stops => tracing::error!("{finding}"),
             Severity::Warns => tracing::warn!("{finding}"),
+            Severity::Slows => tracing::info!("{finding}"),
         }
     }
     preflight::exit_for(&findings).map_or(Ok(()), Err)

@@ -70,8 +70,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     };
     let lacks = preflight::unmet_requirements(&config, &plan);
     let stops = preflight::exit_for(&lacks);
-    // Inspecting the directories needs io_uring, so skip it after a fatal host finding. The report below includes that
-    // finding.
+    // After a fatal host finding, the directories may be unusable. The report below includes that finding.
     if let Some(error) = stops.is_none().then(|| preflight::inspect(&config).err()).flatten() {
         errln!("error: {}", with_cause(&error));
         return preflight::exit_for_error(&error).into();

@@ -68,7 +68,7 @@ fn finding(subject: FindingSubject, (wrong, mend): Obstacle, configured: Option<
             mend: format!("set ringkeeper.runtime=auto; or, to keep {driver}: {mend}"),
         },
         None => Finding {
-            severity: Severity::Warns,
+            severity: Severity::Slows,
             subject,
             wrong: format!("{wrong}, so the server falls back to another driver"),
             mend: mend.to_owned(),

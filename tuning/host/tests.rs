@@ -61,9 +61,9 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
     let glommio_ring = |kernel| HostFacts { io_uring_error: None, ..old(kernel) };
     for (facts, needs, severity, version) in [
         (glommio_ring("5.4.0-150-generic"), configured(Driver::Glommio), Severity::Stops, "5.8"),
-        (glommio_ring("5.4.0-150-generic"), polling(), Severity::Warns, "5.8"),
+        (glommio_ring("5.4.0-150-generic"), polling(), Severity::Slows, "5.8"),
         (old("5.15.0"), configured(Driver::Uring), Severity::Stops, "6.1"),
-        (old("5.15.0"), needs(), Severity::Warns, "6.1"),
+        (old("5.15.0"), needs(), Severity::Slows, "6.1"),
     ] {
         let found = only(facts, &needs);
         assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, severity));
@@ -84,7 +84,7 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
     let facts = HostFacts { io_uring_error: Some(Errno::NOSYS), memlock_bytes: Some(0), ..old("3.10.0") };
     assert_eq!(evaluate(&facts, &HostRequirements { polling_executors: 1, ..configured(Driver::Epoll) }), []);
     let findings = evaluate(&facts, &polling());
-    assert_eq!(findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Warns; 3]);
+    assert_eq!(findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Slows; 3]);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
     assert_eq!(evaluate(&facts, &needs()), []);
     assert_eq!(evaluate(&facts, &HostRequirements { polling_executors: 1, ..configured(Driver::Uring) }), []);
     let found = only(facts, &polling());
-    assert_eq!((found.subject, found.severity), (FindingSubject::LockedMemory, Severity::Warns));
+    assert_eq!((found.subject, found.severity), (FindingSubject::LockedMemory, Severity::Slows));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
         for (needs, severity) in [
             (configured(Driver::Glommio), Severity::Stops),
             (configured(Driver::Uring), Severity::Stops),
-            (needs(), Severity::Warns),
+            (needs(), Severity::Slows),
         ] {
             let found = only(facts.clone(), &needs);
             assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, severity));

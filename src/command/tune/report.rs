@@ -81,6 +81,7 @@ impl TuneReport {
             let cost = match severity {
                 Severity::Stops => "the server does not start",
                 Severity::Warns => "the server starts, but reaches this limit early",
+                Severity::Slows => "the server starts, but requests may take slightly longer",
             };
             writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")
         })
