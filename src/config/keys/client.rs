@@ -4,7 +4,7 @@ use super::Scope::{Jvm, Property, PropertyOrBare};
 use super::tls::FOR_CLIENTS;
 use super::{I32_MAX, Key, RELOADED, ValueKind, from_minus_one, int, key, natural, positive, unset};
 
-const NO_NIO: &str = "Ringkeeper serves connections with io_uring instead of Java NIO or Netty";
+const NO_NIO: &str = "Ringkeeper serves connections with its own event loop instead of Java NIO or Netty";
 const NO_NETTY: &str = "Ringkeeper does not use Netty";
 const NO_CACHE: &str = "Ringkeeper has no response cache; it encodes replies directly from the tree";
 const ONE_MANAGER: &str = "Ringkeeper has a single watch table implementation, which needs no background cleanup";
