@@ -9,12 +9,12 @@ use crate::topology::parse_cpu_list;
 /// The layout that the configuration asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Layout {
-    /// `auto`: one executor on fewer than four CPUs, and dedicated cores otherwise.
+    /// `auto`: one executor on fewer than four CPUs, and otherwise one per role, on cores that no other server uses.
     #[default]
     Auto,
     /// `single`: one executor runs every role, on any CPU.
     Single,
-    /// `dedicated`: replica, link and log have a core each, and the other CPUs serve. Needs four CPUs.
+    /// `dedicated`: replica, link and log have a core each, and by default all other CPUs serve. Needs four CPUs.
     Dedicated,
     /// An explicit assignment, such as `replica+log=2/link=3/serve=4-7`. A group with only serve gets one executor per
     /// CPU.

@@ -3,6 +3,7 @@
 //! - [`topology`]: the CPUs available to the process, with their cores, caches and NUMA nodes.
 //! - [`placement`]: a pure function that assigns roles to executors, and executors to CPUs.
 //! - [`layout`]: the configuration syntax for that assignment.
+//! - [`claim`]: keeps the servers of one host from pinning themselves to the same cores.
 //! - [`host`]: checks the requirements for running the server, and suggests fixes.
 //! - [`setup`]: reads the host's settings from /proc and /sys.
 //! - [`knobs`]: finds the settings that are wrong for a plan.
@@ -10,6 +11,7 @@
 //! - [`shell`] and [`systemd`]: quote paths for shell commands and for unit files.
 //! - [`probe`]: measures the host's fsync, round-trip and wake-up latency.
 
+pub mod claim;
 mod driver;
 pub mod host;
 pub mod knobs;
@@ -26,7 +28,7 @@ pub mod topology;
 
 pub use driver::Driver;
 pub use layout::{Group, Layout, LayoutParseError};
-pub use placement::{Executor, Pin, Plan, PlanError, PlanOptions, Role, plan};
+pub use placement::{Executor, Neighbors, Pin, Plan, PlanError, PlanOptions, Role, plan, serving_cores_max};
 pub use sys::ring::{Cooperation, cooperation, set_cooperative};
 pub use topology::{Cpu, Machine};
 

@@ -9,11 +9,13 @@
 //! The measurements behind these rules are in this crate's README.md. A message costs 20 to 45 µs between two sleeping
 //! cores, 4 µs between two polling cores, and nothing within one executor.
 
+mod dedicated;
+
 use std::fmt;
 
 use crate::layout::{Group, Layout, joined};
 pub use crate::role::Role;
-use crate::topology::{Cpu, Machine};
+use crate::topology::Machine;
 
 /// The minimum number of CPUs for dedicated cores: three for replica, link and log, and at least one to serve.
 pub const DEDICATED_CPUS_MIN: usize = 4;
@@ -31,6 +33,33 @@ pub struct PlanOptions {
     pub layout: Layout,
     /// How long every executor polls before it sleeps, in µs. `None` uses the layout's default.
     pub spin_us: Option<u32>,
+    /// The number of executors that serve clients. Each has its own copy of the tree. `None` uses the layout's default.
+    pub serving_cores: Option<usize>,
+    /// What is known about other servers on the host.
+    pub neighbors: Neighbors,
+}
+
+/// What a server knows about the cores of other servers on its host. See [`claim`](crate::claim).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Neighbors {
+    /// Their claims are visible.
+    Visible {
+        /// The physical cores that they have claimed, as in [`Cpu::core`](crate::Cpu::core).
+        claimed_cores: Vec<usize>,
+    },
+    /// Their claims are not visible, as in a container with its own network namespace.
+    Hidden {
+        /// Whether the process is restricted to some of the host's CPUs. If these have too few cores for two servers,
+        /// they are taken to be reserved for this one. A larger set may be a pool that many containers share.
+        has_cpu_set: bool,
+    },
+}
+
+impl Default for Neighbors {
+    /// No other server has claimed a core.
+    fn default() -> Neighbors {
+        Neighbors::Visible { claimed_cores: Vec::new() }
+    }
 }
 
 /// Where an executor's thread may run.
@@ -170,30 +199,62 @@ pub enum PlanError {
         /// The number of CPUs in the group.
         cpus: usize,
     },
+    /// The number of serving cores is 0, or more than the machine has room for.
+    #[error("found {asked}; allowed: {}", serving_cores_allowed(*max, *usable))]
+    ServingCoresOutOfRange {
+        /// The requested number.
+        asked: usize,
+        /// The result of [`serving_cores_max`].
+        max: usize,
+        /// The number of usable CPUs.
+        usable: usize,
+    },
+    /// The layout itself determines the number of serving cores, and a different number was requested.
+    #[error("found {asked}, but layout {layout} has {placed}; remove one of the two settings")]
+    ServingCoresConflict {
+        /// The requested number.
+        asked: usize,
+        /// The requested layout.
+        layout: Layout,
+        /// The number of serving executors in that layout.
+        placed: usize,
+    },
+}
+
+fn serving_cores_allowed(max: usize, usable: usize) -> String {
+    match usable < DEDICATED_CPUS_MIN {
+        true => format!("1, because more need at least {DEDICATED_CPUS_MIN} CPUs, and this process can use {usable}"),
+        false => format!(
+            "at most {max}, because this process can use {usable} CPUs, and the other roles take {}",
+            usable - max
+        ),
+    }
 }
 
 /// Computes the plan for a machine and a configuration.
 ///
 /// # Errors
-/// The layout is not possible on this machine. `auto` and `single` always are.
+/// The layout is not possible on this machine. `auto` and `single` always are, unless the number of serving cores is
+/// set. The result is never an error because of [`PlanOptions::neighbors`].
 pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
     let limit = if machine.limited_by_quota() { "allowed by the control group's quota" } else { "allowed" };
     let counted = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
     let as_configured = format!("as configured; {counted}");
     let layout = &wishes.layout;
+    if *layout == Layout::Dedicated && usable < DEDICATED_CPUS_MIN {
+        return Err(PlanError::TooFewCpus { layout: layout.clone(), needed: DEDICATED_CPUS_MIN, usable });
+    }
+    check_serving_cores(machine, wishes)?;
     let mut plan = match layout {
         // Do not pin: several members may share a host and would pick the same CPU, and a quota does not reserve a CPU.
         Layout::Auto if usable < DEDICATED_CPUS_MIN && (wishes.has_peers || machine.limited_by_quota()) => {
             single(machine, wishes, counted)
         }
         Layout::Auto if usable < DEDICATED_CPUS_MIN => bound(machine, wishes, counted),
-        Layout::Auto => dedicated(machine, wishes, counted),
+        Layout::Auto => dedicated::auto(machine, wishes, &counted),
         Layout::Single => single(machine, wishes, as_configured),
-        Layout::Dedicated if usable < DEDICATED_CPUS_MIN => {
-            return Err(PlanError::TooFewCpus { layout: layout.clone(), needed: DEDICATED_CPUS_MIN, usable });
-        }
-        Layout::Dedicated => dedicated(machine, wishes, as_configured),
+        Layout::Dedicated => dedicated::configured(machine, wishes, &as_configured),
         Layout::Explicit(groups) => explicit(machine, wishes, groups, as_configured)?,
     };
     if let Some(spin_us) = wishes.spin_us {
@@ -204,6 +265,33 @@ pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> 
     Ok(plan)
 }
 
+/// Returns the highest number of serving cores that [`plan`] accepts for this machine and layout.
+pub fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
+    match &options.layout {
+        Layout::Auto | Layout::Dedicated if machine.usable_cpus() >= DEDICATED_CPUS_MIN => {
+            dedicated::serving_cores_max(machine, options)
+        }
+        Layout::Auto | Layout::Dedicated | Layout::Single => 1,
+        Layout::Explicit(groups) => {
+            groups.iter().filter(|group| group.roles.contains(&Role::Serve)).map(|group| group.cpus.len()).sum()
+        }
+    }
+}
+
+fn check_serving_cores(machine: &Machine, options: &PlanOptions) -> Result<(), PlanError> {
+    let Some(asked) = options.serving_cores else { return Ok(()) };
+    let max = serving_cores_max(machine, options);
+    match &options.layout {
+        layout @ (Layout::Single | Layout::Explicit(_)) if asked != max => {
+            Err(PlanError::ServingCoresConflict { asked, layout: layout.clone(), placed: max })
+        }
+        _ if !(1..=max).contains(&asked) => {
+            Err(PlanError::ServingCoresOutOfRange { asked, max, usable: machine.usable_cpus() })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Returns the roles that the server needs.
 fn roles(wishes: &PlanOptions) -> Vec<Role> {
     Role::ALL.into_iter().filter(|&role| role != Role::Link || wishes.has_peers).collect()
@@ -212,56 +300,21 @@ fn roles(wishes: &PlanOptions) -> Vec<Role> {
 /// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
 /// is idle, because polling would take a core from clients on the same host.
 fn single(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
-    let pin = match wishes.spin_us {
+    Plan { executors: vec![Executor { roles: roles(wishes), pin: floating(machine, wishes), spin_us: 0 }], reason }
+}
+
+/// Returns the placement of an executor that may run on any CPU. It is bound to all of them if it has to poll.
+fn floating(machine: &Machine, wishes: &PlanOptions) -> Pin {
+    match wishes.spin_us {
         None | Some(0) => Pin::Anywhere,
         Some(_) => Pin::Among(machine.cpus().iter().map(|cpu| cpu.id).collect()),
-    };
-    Plan { executors: vec![Executor { roles: roles(wishes), pin, spin_us: 0 }], reason }
+    }
 }
 
 /// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
 /// local client, on the remaining CPUs.
 fn bound(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
-    Plan { executors: vec![pinned(roles(wishes), by_preference(machine)[0].id, 0)], reason }
-}
-
-/// Plans dedicated cores for replica, link and log. They share a cache if one spans enough cores, since they exchange
-/// the most messages.
-fn dedicated(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
-    let cores = by_preference(machine);
-    let roles: Vec<Role> = roles(wishes).into_iter().filter(|&role| role != Role::Serve).collect();
-    let own: Vec<Cpu> = cores.iter().take(roles.len()).copied().collect();
-    let others = machine.cpus().iter().filter(|cpu| !own.iter().any(|taken| taken.id == cpu.id));
-    // Keep the sibling hyperthreads of polling cores idle, or they would take half of the core. With few cores there is
-    // no choice.
-    let away: Vec<Cpu> =
-        others.clone().filter(|cpu| !own.iter().any(|taken| taken.core == cpu.core)).copied().collect();
-    let serve = if away.is_empty() { others.copied().collect() } else { away };
-    let serve_count_max = machine.usable_cpus() - own.len();
-    let mut executors: Vec<Executor> =
-        roles.iter().zip(&own).map(|(&role, cpu)| pinned(vec![role], cpu.id, DEDICATED_SPIN_US)).collect();
-    executors.extend(serve.iter().take(serve_count_max).map(|cpu| pinned(vec![Role::Serve], cpu.id, 0)));
-    Plan { executors, reason }
-}
-
-/// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
-/// cache groups come first. CPU 0 is last in its group, because interrupts and kernel threads favour it.
-fn by_preference(machine: &Machine) -> Vec<Cpu> {
-    let first_threads = |cache: usize| -> usize {
-        machine.cpus().iter().filter(|cpu| cpu.cache == cache && is_first_thread(machine, cpu)).count()
-    };
-    let mut cpus = machine.cpus().to_vec();
-    cpus.sort_by_key(|cpu| {
-        let second_thread = !is_first_thread(machine, cpu);
-        let cores_beside = usize::MAX - first_threads(cpu.cache);
-        (second_thread, cores_beside, cpu.node, cpu.cache, cpu.id == 0, cpu.id)
-    });
-    cpus
-}
-
-/// Whether `cpu` is the lowest-numbered allowed CPU of its core.
-fn is_first_thread(machine: &Machine, cpu: &Cpu) -> bool {
-    machine.cpus().iter().find(|other| other.core == cpu.core).is_some_and(|first| first.id == cpu.id)
+    Plan { executors: vec![pinned(roles(wishes), dedicated::by_preference(machine)[0].id, 0)], reason }
 }
 
 fn pinned(roles: Vec<Role>, cpu: usize, spin_us: u32) -> Executor {
@@ -321,7 +374,9 @@ impl fmt::Display for Plan {
 
 fn place(run: &[Executor]) -> String {
     match &run[0].pin {
-        Pin::Anywhere => "any CPU".to_owned(),
+        Pin::Anywhere if run.len() == 1 => "any CPU".to_owned(),
+        Pin::Anywhere => format!("{} executors on any CPU", run.len()),
+        Pin::Among(cpus) if run.len() > 1 => format!("{} executors on any of CPUs {}", run.len(), joined(cpus, ",")),
         Pin::Among(cpus) => format!("any of CPUs {}", joined(cpus, ",")),
         Pin::To(cpu) if run.len() == 1 => format!("CPU {cpu}"),
         Pin::To(_) => format!("CPUs {}", joined(&run.iter().filter_map(Executor::own_cpu).collect::<Vec<_>>(), ",")),

@@ -137,8 +137,9 @@ impl CpuFiles {
     }
 }
 
+/// Returns the CPUs of the main thread, so that the result is the same on an executor's pinned thread.
 fn allowed_cpus() -> Vec<usize> {
-    match rustix::thread::sched_getaffinity(None) {
+    match rustix::thread::sched_getaffinity(Some(rustix::process::getpid())) {
         Ok(set) => (0..rustix::thread::CpuSet::MAX_CPU).filter(|&cpu| set.is_set(cpu)).collect(),
         Err(_) => Vec::new(),
     }

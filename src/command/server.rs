@@ -1,4 +1,5 @@
-//! `server`: loads the configuration, plans the layout, checks the host, and runs the server in the foreground.
+//! `server`: loads the configuration, plans the layout and claims its cores, checks the host, and runs the server in the
+//! foreground.
 //!
 //! Invariant: no executor starts until the configuration is valid and the host has passed its checks.
 
@@ -16,8 +17,9 @@ use output::cause::with_cause;
 use output::logging;
 use server::process::reload::Reloader;
 use server::start::{self, Ended};
+use tuning::claim::{self, Claims};
 use tuning::host::Severity;
-use tuning::{Machine, Plan, PlanOptions};
+use tuning::{Machine, Plan, PlanError, PlanOptions};
 
 use super::defines::Defines;
 use super::preflight;
@@ -43,8 +45,9 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| tracing::warn!("{warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
-    let planned = loaded.and_then(|loaded| Ok((plan(&loaded)?, loaded)));
-    let (plan, loaded) = match planned {
+    let planned = loaded.and_then(|loaded| Ok((plan_with(&loaded, claim::plan_and_claim)?, loaded)));
+    // The claims are held until the server has stopped.
+    let ((plan, claims), loaded) = match planned {
         Ok(planned) => planned,
         Err(LoadError { problems, warnings }) => {
             warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -53,6 +56,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         }
     };
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    warn_of_contested_cpus(&claims);
     if let Err(exit) = check_host(&loaded.config, &plan) {
         return exit.into();
     }
@@ -68,17 +72,48 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     serve(loaded.config, loaded.effective, &plan, reloader)
 }
 
-/// Plans the executor layout for this machine. An impossible layout is reported like any other invalid setting.
+/// Plans the executor layout for this machine, as if no other server ran on it. Nothing is claimed. An impossible layout
+/// is reported like any other invalid setting.
 pub(super) fn plan(loaded: &LoadedConfig) -> Result<Plan, LoadError> {
-    let local = &loaded.config.local;
-    let has_peers = loaded.config.membership.is_some();
-    let wishes = PlanOptions { has_peers, layout: local.layout.clone(), spin_us: local.spin_us };
-    tuning::plan(&Machine::read(), &wishes).map_err(|error| {
-        let setting = loaded.effective.iter().find(|setting| setting.key == "ringkeeper.layout");
-        let setting = setting.expect("the layout is an effective setting with a default");
+    plan_with(loaded, tuning::plan)
+}
+
+/// Calls `planner` with this machine and the configured options.
+fn plan_with<T>(
+    loaded: &LoadedConfig,
+    planner: impl FnOnce(&Machine, &PlanOptions) -> Result<T, PlanError>,
+) -> Result<T, LoadError> {
+    let (local, machine) = (&loaded.config.local, Machine::read());
+    let options = PlanOptions {
+        has_peers: loaded.config.membership.is_some(),
+        layout: local.layout.clone(),
+        spin_us: local.spin_us,
+        serving_cores: local.serving_cores,
+        neighbors: claim::neighbors(&machine),
+    };
+    planner(&machine, &options).map_err(|error| {
+        let key = match error {
+            PlanError::ServingCoresOutOfRange { .. } | PlanError::ServingCoresConflict { .. } => {
+                "ringkeeper.servingCores"
+            }
+            _ => "ringkeeper.layout",
+        };
+        let setting = loaded.effective.iter().find(|setting| setting.key == key);
+        let setting = setting.expect("a setting that causes an error is set or has a default");
         let problem = ConfigDiagnostic::new(&setting.origin, &setting.key, error.to_string());
         LoadError { problems: vec![problem], warnings: loaded.warnings.clone() }
     })
+}
+
+fn warn_of_contested_cpus(claims: &Claims) {
+    let cpus: Vec<String> = claims.contested_cpus().iter().map(usize::to_string).collect();
+    if !cpus.is_empty() {
+        tracing::warn!(
+            "ringkeeper.layout pins this server to CPUs that another server has claimed ({}), which slows down both; \
+             assign other CPUs, or use auto",
+            cpus.join(",")
+        );
+    }
 }
 
 /// Logs the requirements that the host does not meet. Returns the exit code if any of them prevents a start.
@@ -191,5 +226,12 @@ mod tests {
         let define = config::Define::parse("-Dringkeeper.layout=replica+link+log+serve=1023".trim_start_matches("-D"));
         let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
         assert!(error.to_string().starts_with("-Dringkeeper.layout: CPU 1023 does not exist"), "{error}");
+    }
+
+    #[test]
+    fn too_many_serving_cores_are_an_invalid_setting() {
+        let define = config::Define::parse("ringkeeper.servingCores=1024");
+        let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
+        assert!(error.to_string().starts_with("-Dringkeeper.servingCores: found 1024; allowed: "), "{error}");
     }
 }

@@ -84,6 +84,9 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
             auth: auth::build(settings, logins.as_ref()),
             storage: storage(settings),
             layout: settings.text("ringkeeper.layout").parse().expect("checked as a layout when it was merged"),
+            serving_cores: settings
+                .int_if_set("ringkeeper.servingCores")
+                .map(|count| usize::try_from(count).expect("bounded by its key")),
             spin_us: settings.int_if_set("ringkeeper.spin").map(|us| u32::try_from(us).expect("bounded by its key")),
             driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
         },

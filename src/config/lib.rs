@@ -162,6 +162,9 @@ pub struct LocalSettings {
     pub storage: Storage,
     /// `ringkeeper.layout`: which roles share an executor. Default `auto`.
     pub layout: tuning::Layout,
+    /// `ringkeeper.servingCores`: the number of executors that serve clients, from 1 to 1024. With `None`, the layout
+    /// decides. `auto` has one, because each keeps its own copy of the tree and applies every write.
+    pub serving_cores: Option<usize>,
     /// `ringkeeper.spin`: how long an idle executor polls before it sleeps, in µs; at most 1,000,000. With `None`
     /// (`auto`), the CPU placement plan decides.
     pub spin_us: Option<u32>,

@@ -149,8 +149,15 @@ fn cpus_on_several_nodes_are_named() {
     let cpus = (0..8).map(|id| Cpu { id, core: id, cache: id / 4, node: id / 4 }).collect();
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[0, 3, 6])]);
     let setup = Setup { isolated: Some((1..8).collect()), interrupts, ..sound() };
-    let (knob, _) = fault_on(&Machine::new(cpus, None), &setup);
-    assert_eq!(knob.found, "the server's CPUs are on nodes 0, 1");
+    let machine = Machine::new(cpus, None);
+    let numa = |serving_cores| {
+        let options = PlanOptions { has_peers: true, serving_cores, ..PlanOptions::default() };
+        let knobs = evaluate(&setup, &machine, &plan(&machine, &options).unwrap(), ACCEPT_QUEUE);
+        let wrong = knobs.into_iter().filter(|knob| matches!(knob.verdict, KnobStatus::Wrong(_)));
+        wrong.map(|knob| knob.found).collect::<Vec<_>>()
+    };
+    assert_eq!(numa(Some(5)), ["the server's CPUs are on nodes 0, 1"]);
+    assert!(numa(None).is_empty(), "the default layout fits on one node");
 }
 
 #[test]

@@ -1,13 +1,30 @@
 //! Plans for machines of 1 to 130 CPUs.
 
 use super::*;
+use crate::topology::Cpu;
 
 fn auto(machine: &Machine) -> Plan {
     plan(machine, &PlanOptions { has_peers: true, ..PlanOptions::default() }).unwrap()
 }
 
 fn wish(layout: &str) -> PlanOptions {
-    PlanOptions { has_peers: true, layout: layout.parse().unwrap(), spin_us: None }
+    PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() }
+}
+
+fn dedicated(machine: &Machine) -> Plan {
+    plan(machine, &wish("dedicated")).unwrap()
+}
+
+fn serving(count: usize, layout: &str) -> PlanOptions {
+    PlanOptions { serving_cores: Some(count), ..wish(layout) }
+}
+
+fn claimed(cores: &[usize], options: PlanOptions) -> PlanOptions {
+    PlanOptions { neighbors: Neighbors::Visible { claimed_cores: cores.to_vec() }, ..options }
+}
+
+fn is_unpinned_and_sleeps(plan: &Plan) -> bool {
+    plan.executors.iter().all(|executor| executor.pin == Pin::Anywhere && executor.spin_us == 0)
 }
 
 /// Returns a machine with `cores` cores of two threads each. As in Linux, CPUs n and n + cores are siblings.
@@ -52,9 +69,9 @@ fn a_member_on_two_or_three_cpus_is_one_executor_that_is_bound_to_none() {
 }
 
 #[test]
-fn from_four_cpus_on_replica_link_and_log_have_their_own_and_the_rest_serve() {
+fn with_dedicated_replica_link_and_log_have_their_own_cpus_and_the_rest_serve() {
     for count in [4, 8, 16, 64] {
-        let plan = auto(&Machine::uniform(count));
+        let plan = dedicated(&Machine::uniform(count));
         assert_eq!(plan.executors.len(), count);
         for (index, role) in [Role::Replica, Role::Link, Role::Log].into_iter().enumerate() {
             assert_eq!(plan.executors[index].roles, [role]);
@@ -71,10 +88,10 @@ fn cpu_0_serves() {
 
 #[test]
 fn a_member_on_8_cpus_of_4_cores_leaves_the_threads_beside_polling_ones_idle() {
-    let plan = auto(&with_hyperthreads(4));
+    let plan = dedicated(&with_hyperthreads(4));
     assert_eq!(
         plan.to_string(),
-        "5 executors (8 CPUs allowed)\n  \
+        "5 executors (as configured; 8 CPUs allowed)\n  \
          replica: CPU 1, polls 100 µs before it sleeps\n  \
          link: CPU 2, polls 100 µs before it sleeps\n  \
          log: CPU 3, polls 100 µs before it sleeps\n  \
@@ -84,14 +101,14 @@ fn a_member_on_8_cpus_of_4_cores_leaves_the_threads_beside_polling_ones_idle() {
 
 #[test]
 fn a_member_on_16_cpus_of_8_cores_has_ten_that_serve() {
-    let plan = auto(&with_hyperthreads(8));
+    let plan = dedicated(&with_hyperthreads(8));
     assert_eq!(pins(&plan), [1, 2, 3, 0, 4, 5, 6, 7, 8, 12, 13, 14, 15]);
 }
 
 #[test]
 fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_core_left_serves() {
     let machine = with_nodes(2, 32, 4);
-    let plan = auto(&machine);
+    let plan = dedicated(&machine);
     assert_eq!(pins(&plan)[..3], [1, 2, 3], "one cache of node 0, without CPU 0");
     let idle: Vec<usize> = (0..64).filter(|cpu| !pins(&plan).contains(cpu)).collect();
     assert_eq!(idle, [33, 34, 35], "the sibling threads of the polling CPUs");
@@ -124,7 +141,7 @@ fn dedicated_roles_share_a_cache_when_one_is_wide_enough() {
 fn a_quota_counts_as_the_machines_size() {
     let cpus = Machine::uniform(64).cpus().to_vec();
     assert!(auto(&Machine::new(cpus.clone(), Some(2))).is_single());
-    assert_eq!(auto(&Machine::new(cpus, Some(6))).executors.len(), 6);
+    assert_eq!(dedicated(&Machine::new(cpus, Some(6))).executors.len(), 6);
 }
 
 #[test]
@@ -160,7 +177,7 @@ fn executors_that_share_a_cpu_do_not_poll() {
 #[test]
 fn without_peers_nothing_is_kept_for_the_link() {
     let alone = |layout: &str| PlanOptions { has_peers: false, ..wish(layout) };
-    let dedicated = plan(&Machine::uniform(4), &alone("auto")).unwrap();
+    let dedicated = plan(&Machine::uniform(4), &alone("dedicated")).unwrap();
     let roles: Vec<_> = dedicated.executors.iter().map(|executor| executor.roles.as_slice()).collect();
     assert_eq!(roles, [[Role::Replica], [Role::Log], [Role::Serve], [Role::Serve]]);
     let single = plan(&Machine::uniform(1), &alone("auto")).unwrap();
@@ -190,8 +207,121 @@ fn impossible_layouts_are_rejected() {
 fn every_size_of_machine_gets_a_plan() {
     for count in 1..=130 {
         for machine in [Machine::uniform(count), with_hyperthreads(count)] {
-            auto(&machine);
+            assert_eq!(auto(&machine).holders(Role::Serve).count(), 1);
             plan(&machine, &wish("single")).unwrap();
+        }
+    }
+}
+
+#[test]
+fn from_four_cpus_on_the_default_is_one_core_per_role() {
+    for count in [8, 16, 64] {
+        assert_eq!(
+            auto(&Machine::uniform(count)).to_string(),
+            format!(
+                "4 executors ({count} CPUs allowed)\n  \
+                 replica: CPU 1, polls 100 µs before it sleeps\n  \
+                 link: CPU 2, polls 100 µs before it sleeps\n  \
+                 log: CPU 3, polls 100 µs before it sleeps\n  \
+                 serve: CPU 4, sleeps when idle"
+            )
+        );
+    }
+    assert_eq!(pins(&plan(&Machine::uniform(4), &PlanOptions::default()).unwrap()), [1, 2, 3], "standalone");
+    assert_eq!(pins(&auto(&with_nodes(2, 32, 4))), [1, 2, 3, 0], "one cache");
+}
+
+#[test]
+fn serving_cores_take_whole_cores_first_and_siblings_of_polling_cpus_last() {
+    for layout in ["auto", "dedicated"] {
+        let serve = |count| pins(&plan(&with_hyperthreads(5), &serving(count, layout)).unwrap()).split_off(3);
+        assert_eq!(serve(2), [0, 4]);
+        assert_eq!(serve(4), [0, 4, 5, 9]);
+        assert_eq!(serve(7), [0, 4, 5, 6, 7, 8, 9]);
+    }
+}
+
+#[test]
+fn serving_cores_are_limited_by_the_usable_cpus() {
+    let error = |machine: &Machine, count| plan(machine, &serving(count, "auto")).unwrap_err().to_string();
+    let eight = "found 6; allowed: at most 5, because this process can use 8 CPUs, and the other roles take 3";
+    assert_eq!(error(&Machine::uniform(8), 6), eight);
+    assert_eq!(error(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(8)), 6), eight);
+    let small = "found 2; allowed: 1, because more need at least 4 CPUs, and this process can use 3";
+    assert_eq!(error(&Machine::uniform(3), 2), small);
+    assert!(plan(&Machine::uniform(8), &serving(0, "auto")).is_err());
+    assert!(plan(&Machine::uniform(1), &serving(1, "auto")).unwrap().is_single());
+}
+
+#[test]
+fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
+    let machine = Machine::uniform(8);
+    for (layout, placed) in [("single", 1), ("replica+link+log+serve=1/serve=2,3", 3)] {
+        assert_eq!(plan(&machine, &serving(placed, layout)), plan(&machine, &wish(layout)));
+        let conflict = PlanError::ServingCoresConflict { asked: 2, layout: layout.parse().unwrap(), placed };
+        assert_eq!(plan(&machine, &serving(2, layout)), Err(conflict));
+    }
+}
+
+#[test]
+fn claimed_cores_are_avoided() {
+    let plan = plan(&with_hyperthreads(8), &claimed(&[1, 2, 3, 4], wish("auto"))).unwrap();
+    assert_eq!(pins(&plan), [5, 6, 7, 0]);
+    assert_eq!(plan.reason, "16 CPUs allowed; other servers have claimed 1,2,3,4,9,10,11,12");
+}
+
+#[test]
+fn with_too_few_unclaimed_cores_the_executors_are_unpinned_and_sleep() {
+    let plan = plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], serving(2, "auto"))).unwrap();
+    assert_eq!(
+        plan.to_string(),
+        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 of them unclaimed, and this one needs 5)\n  \
+         replica: any CPU, sleeps when idle\n  \
+         link: any CPU, sleeps when idle\n  \
+         log: any CPU, sleeps when idle\n  \
+         serve: 2 executors on any CPU, sleeps when idle"
+    );
+}
+
+#[test]
+fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
+    let pinned = |options| pins(&plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], options)).unwrap());
+    assert_eq!(pinned(serving(1, "dedicated")), [5, 6, 7, 0]);
+    assert_eq!(pinned(wish("dedicated")), [1, 2, 3, 0, 4, 5, 6, 7]);
+}
+
+#[test]
+fn under_a_quota_the_default_is_unpinned() {
+    let plan = auto(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(6)));
+    assert!(is_unpinned_and_sleeps(&plan) && plan.executors.len() == 4, "{plan}");
+    assert!(plan.reason.ends_with("not pinned, because a quota reserves no CPU"), "{plan}");
+}
+
+#[test]
+fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_second_server() {
+    let hidden = |machine: &Machine, has_cpu_set, layout| {
+        plan(machine, &PlanOptions { neighbors: Neighbors::Hidden { has_cpu_set }, ..wish(layout) }).unwrap()
+    };
+    assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(4), false, "auto")));
+    assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(8), true, "auto")));
+    assert_eq!(pins(&hidden(&Machine::uniform(7), true, "auto")), [1, 2, 3, 4]);
+    assert_eq!(pins(&hidden(&with_hyperthreads(4), true, "auto")), [1, 2, 3, 0]);
+    assert_eq!(pins(&hidden(&Machine::uniform(4), false, "dedicated")), [1, 2, 3, 0]);
+}
+
+#[test]
+fn every_allowed_number_of_serving_cores_is_planned_whatever_is_claimed() {
+    let machines = (1..=12).flat_map(|count| [Machine::uniform(count), with_hyperthreads(count)]);
+    for (machine, has_peers) in machines.flat_map(|machine| [(machine.clone(), false), (machine, true)]) {
+        let options = PlanOptions { has_peers, ..PlanOptions::default() };
+        for count in 1..=serving_cores_max(&machine, &options) {
+            for taken in (0..=12).map(|last| (0..last).collect::<Vec<_>>()) {
+                let options = claimed(&taken, PlanOptions { serving_cores: Some(count), ..options.clone() });
+                let plan = plan(&machine, &options).unwrap();
+                assert_eq!(plan.holders(Role::Serve).count(), count, "{plan}");
+                let is_free = |&cpu: &usize| !taken.contains(&machine.cpu(cpu).unwrap().core);
+                assert!(plan.is_single() || pins(&plan).iter().all(is_free), "{plan}");
+            }
         }
     }
 }

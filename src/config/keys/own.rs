@@ -15,6 +15,10 @@ const STRATEGIES: &[&str] = &["auto", "buffered", "blocking", "direct", "direct-
 pub(super) const KEYS: &[Key] = &[
     key("ringkeeper.layout", Own, ValueKind::Layout, "auto")
         .about("Which of the serve, replica, log and link roles share a thread, and on which CPUs they run."),
+    unset("ringkeeper.servingCores", Own, int(1, 1024, "")).about(
+        "The number of threads that serve clients, each with its own copy of the data; if not set, 1, or as many as \
+         `ringkeeper.layout` assigns.",
+    ),
     key("ringkeeper.spin", Own, ValueKind::IntOrAuto { max: 1_000_000, unit: "µs" }, "auto")
         .about("How long an idle thread polls for work before it sleeps; with `auto` it depends on the layout."),
     key("ringkeeper.runtime", Own, ValueKind::Word(DRIVERS, false), "auto").about(

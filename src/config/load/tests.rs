@@ -436,6 +436,14 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
 }
 
 #[test]
+fn the_number_of_serving_cores_is_optional_and_at_least_one() {
+    assert_eq!(config("", &[]).local.serving_cores, None);
+    assert_eq!(config("ringkeeper.servingCores=3", &[]).local.serving_cores, Some(3));
+    let found = with("ringkeeper.servingCores=0").load(&[]).map(|_| ()).unwrap_err();
+    assert!(found[0].contains("allowed: a whole number from 1 to 1024"), "{found:?}");
+}
+
+#[test]
 fn the_runtime_setting_selects_a_driver() {
     assert_eq!(config("", &[]).local.driver, None);
     for driver in tuning::Driver::ALL {

@@ -50,7 +50,7 @@ fn starts_and_stops(layout: &str) {
         login: None,
         accepted_max: ACCEPTED_MAX,
     };
-    let wishes = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), spin_us: None };
+    let wishes = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() };
     let plan = tuning::plan(&Machine::read(), &wishes).unwrap();
     let serve_cores = plan.holders(Role::Serve).count();
     let stop = Stop::default();

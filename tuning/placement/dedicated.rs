@@ -1,0 +1,112 @@
+//! The plans for four or more CPUs, in which replica, link, log and serve each have their own executor.
+//!
+//! [`auto`] pins the executors only where it can tell that no other server uses the same cores. Two executors that poll
+//! on one core take each other's time, which is worse than sleeping on any core. [`configured`] always pins them.
+//!
+//! Invariant: the number of executors depends on the machine and the settings, but not on other servers. A server
+//! therefore needs the same memory whenever it starts.
+
+use super::{DEDICATED_SPIN_US, Executor, Neighbors, Plan, PlanOptions, Role, floating, pinned, roles};
+use crate::layout::joined;
+use crate::topology::{Cpu, Machine};
+
+/// Plans the `auto` layout, which has one serving executor by default.
+pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> Plan {
+    let serve_count = options.serving_cores.unwrap_or(1);
+    let needed = own_roles(options).len() + serve_count;
+    let free = unclaimed(machine, options);
+    let obstacle = match options.neighbors {
+        _ if machine.limited_by_quota() => "a quota reserves no CPU".to_owned(),
+        Neighbors::Hidden { has_cpu_set } if !has_cpu_set || core_count(machine) >= 2 * needed => {
+            "servers in other containers may use the same CPUs".to_owned()
+        }
+        _ if free.len() < needed => {
+            format!("other servers leave {} of them unclaimed, and this one needs {needed}", free.len())
+        }
+        _ => return place(machine, free, options, serve_count, counted),
+    };
+    let roles = own_roles(options).into_iter().chain(std::iter::repeat_n(Role::Serve, serve_count));
+    let executor = |role| Executor { roles: vec![role], pin: floating(machine, options), spin_us: 0 };
+    Plan { executors: roles.map(executor).collect(), reason: format!("{counted}; not pinned, because {obstacle}") }
+}
+
+/// Plans the `dedicated` layout, in which all remaining CPUs serve by default. It avoids claimed cores if it can.
+pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str) -> Plan {
+    let own_count = own_roles(options).len();
+    let serve_count = options.serving_cores.unwrap_or_else(|| {
+        let cpus = by_preference(machine);
+        let (own, others) = cpus.split_at(own_count);
+        // With few cores, the siblings of polling CPUs are the only choice.
+        let away = others.iter().filter(|cpu| !is_sibling(cpu, own)).count();
+        (if away == 0 { others.len() } else { away }).min(serving_cores_max(machine, options))
+    });
+    let free = unclaimed(machine, options);
+    let cpus = if free.len() < own_count + serve_count { machine.cpus().to_vec() } else { free };
+    place(machine, cpus, options, serve_count, reason)
+}
+
+/// Returns the number of usable CPUs that replica, link and log leave.
+pub(super) fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
+    machine.usable_cpus() - own_roles(options).len()
+}
+
+/// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
+/// cache groups come first. CPU 0 is last in its group, because interrupts and kernel threads favour it.
+pub(super) fn by_preference(machine: &Machine) -> Vec<Cpu> {
+    let first_threads: Vec<&Cpu> = machine.cpus().iter().filter(|cpu| is_first_thread(machine, cpu)).collect();
+    let mut cpus = machine.cpus().to_vec();
+    cpus.sort_by_cached_key(|cpu| {
+        let second_thread = !is_first_thread(machine, cpu);
+        let cores_beside = usize::MAX - first_threads.iter().filter(|first| first.cache == cpu.cache).count();
+        (second_thread, cores_beside, cpu.node, cpu.cache, cpu.id == 0, cpu.id)
+    });
+    cpus
+}
+
+/// Pins the executors to some of `cpus`, of which there must be enough. Replica, link and log share a cache if one spans
+/// enough cores, since they exchange the most messages.
+fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: usize, reason: &str) -> Plan {
+    let avoided: Vec<usize> = machine.cpus().iter().filter(|cpu| !cpus.contains(cpu)).map(|cpu| cpu.id).collect();
+    let roles = own_roles(options);
+    let mut own = by_preference(&Machine::new(cpus, None));
+    let mut serve = own.split_off(roles.len());
+    // The sibling hyperthreads of polling CPUs come last, because they would take half of the core. Before that, stay
+    // on the replica's NUMA node.
+    serve.sort_by_key(|cpu| (is_sibling(cpu, &own), cpu.node != own[0].node));
+    serve.truncate(serve_count);
+    serve.sort_by_key(|cpu| cpu.id);
+    let own = roles.iter().zip(&own).map(|(&role, cpu)| pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
+    let executors = own.chain(serve.iter().map(|cpu| pinned(vec![Role::Serve], cpu.id, 0))).collect();
+    let reason = match avoided[..] {
+        [] => reason.to_owned(),
+        _ => format!("{reason}; other servers have claimed {}", joined(&avoided, ",")),
+    };
+    Plan { executors, reason }
+}
+
+/// Returns the roles that get one executor each.
+fn own_roles(options: &PlanOptions) -> Vec<Role> {
+    roles(options).into_iter().filter(|&role| role != Role::Serve).collect()
+}
+
+/// Returns the CPUs whose cores no other server is known to have claimed.
+fn unclaimed(machine: &Machine, options: &PlanOptions) -> Vec<Cpu> {
+    let claimed = match &options.neighbors {
+        Neighbors::Visible { claimed_cores } => claimed_cores.as_slice(),
+        Neighbors::Hidden { .. } => &[],
+    };
+    machine.cpus().iter().filter(|cpu| !claimed.contains(&cpu.core)).copied().collect()
+}
+
+fn core_count(machine: &Machine) -> usize {
+    machine.cpus().iter().filter(|cpu| is_first_thread(machine, cpu)).count()
+}
+
+fn is_sibling(cpu: &Cpu, others: &[Cpu]) -> bool {
+    others.iter().any(|other| other.core == cpu.core)
+}
+
+/// Whether `cpu` is the lowest-numbered allowed CPU of its core.
+fn is_first_thread(machine: &Machine, cpu: &Cpu) -> bool {
+    machine.cpus().iter().find(|other| other.core == cpu.core).is_some_and(|first| first.id == cpu.id)
+}
