@@ -26,6 +26,7 @@ pub mod limits;
 pub mod queue;
 pub mod read;
 pub mod reply;
+pub mod saturation;
 pub mod settings;
 #[cfg(test)]
 mod tests;

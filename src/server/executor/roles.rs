@@ -33,6 +33,7 @@ use crate::serve::Frontend;
 use crate::serve::connection::incoming::IncomingConnection;
 use crate::serve::connection::tasks::{self, Connections};
 use crate::serve::connection::tls::ClientTlsAcceptor;
+use crate::serve::saturation;
 use crate::serve::settings::ServeSettings;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
@@ -134,6 +135,7 @@ impl ExecutorState {
         runtime::spawn(tasks::time_out_status_queries(Rc::clone(roles))).detach();
         runtime::spawn(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
         runtime::spawn(tasks::apply_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
+        runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles))).detach();
         let tls = self.common.config.local.tls.clone().zip(self.common.certificates.clone());
         let greeter = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
         let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.common.shared), number, pool, greeter);
