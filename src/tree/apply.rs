@@ -174,7 +174,8 @@ impl Tree {
         hashes: Option<NodeHashes>,
         effects: &mut Effects,
     ) -> OpResult<'t> {
-        let Some(parent) = self.find_parent(&txn.path) else {
+        let changed = self.changed_node(hashes);
+        let Some(parent) = changed.map(|parent| parent.id).or_else(|| self.find_parent(&txn.path)) else {
             return no_node(());
         };
         let (data, shared) = (txn.data.as_deref(), txn.data.as_ref());
@@ -185,10 +186,10 @@ impl Tree {
             // deleted and recreated during the snapshot, the parent may have been copied before this create, so update
             // it too. ZooKeeper does that only for type 1.
             self.replace_acl(existing, &txn.acl);
-            self.advance_parent(header, parent, txn.parent_cversion);
+            self.advance_parent(header, parent, txn.parent_cversion, None);
             return OpResult::Error(Code::NodeExists.to_i32());
         }
-        self.advance_parent(header, parent, txn.parent_cversion);
+        self.advance_parent(header, parent, txn.parent_cversion, changed.map(|parent| parent.digest));
         let acl = self.acls.intern(&txn.acl);
         let id = self.attach(parent, NewNode { path: &txn.path, hashes, data, shared, acl, stat });
         // As in ZooKeeper, read the stat before a quota stats node receives its first count.
@@ -211,12 +212,13 @@ impl Tree {
         self.find(path::split(node_path).0)
     }
 
-    /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion.
-    fn advance_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32) {
+    /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion. `digest` is the
+    /// parent's resulting digest, if known.
+    fn advance_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32, digest: Option<u64>) {
         let current = self.slab[parent].cversion();
         let cversion = if recorded_cversion == -1 { current.wrapping_add(1) } else { recorded_cversion };
         if cversion > current {
-            self.change(parent, |tree| {
+            self.change_to(parent, digest, |tree| {
                 let inner = tree.slab[parent].extra_mut();
                 inner.cversion = cversion;
                 inner.pzxid = header.zxid;
@@ -272,8 +274,9 @@ impl Tree {
         hashes: Option<NodeHashes>,
         effects: &mut Effects,
     ) -> Result<Stat, ()> {
-        let path_hash = hashes.map_or_else(|| self.hash_of(&txn.path), |hashes| hashes.path_hash);
-        let id = self.find_hashed(&txn.path, path_hash).ok_or(())?;
+        let path_hash = || hashes.map_or_else(|| self.hash_of(&txn.path), |hashes| hashes.path_hash);
+        let known = self.changed_node(hashes).map(|node| node.id);
+        let id = known.or_else(|| self.find_hashed(&txn.path, path_hash())).ok_or(())?;
         let (data, shared) = (txn.data.as_deref(), txn.data.as_ref());
         let before = self.slab[id].data_len() as i64;
         self.change_to(id, hashes.map(|hashes| hashes.digest), |tree| {

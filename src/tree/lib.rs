@@ -83,6 +83,7 @@ pub mod digest;
 pub mod effects;
 pub mod node_hashes;
 pub mod node_ref;
+mod prefetch;
 pub mod quota;
 pub mod reaper;
 pub mod tree;

@@ -1,16 +1,16 @@
-//! Precomputed node hashes, and prefetching of nodes.
+//! Precomputed node hashes, which save `apply` from computing them and from looking nodes up again.
 //!
 //! A new node's hashes depend only on the node, so any thread can compute them in advance. Get a `NodeHasher` from
 //! `Tree::hasher`, call `node` or `txn`, and pass the `NodeHashes` to the tree along with the node. `Prep::hashes`
-//! returns the hashes computed while preparing a create or setData. `Tree::prefetch` needs only paths.
+//! returns the hashes computed while preparing a create or setData, along with the id of the node that it changes.
 //!
 //! Invariant: the tree attaches every node with a `NodeHashes`, computing it on the spot if necessary, so there is one
 //! code path.
 
 use crate::stat::StatPersisted;
-use crate::tree::{Tree, TreeOptions, short_hash};
+use crate::tree::{Tree, TreeOptions};
 use crate::txn::{Txn, TxnOp};
-use crate::znode::ROOT;
+use crate::znode::NodeId;
 use crate::{digest, hash};
 
 /// Computes [`NodeHashes`] for one tree.
@@ -28,6 +28,20 @@ pub struct NodeHashes {
     /// Like `digest`, 0 if digests are disabled or exclude the node.
     pub(crate) content_crc: u32,
     pub(crate) digest: u64,
+    /// The existing node that the transaction changes, if prep found it in the tree.
+    pub(crate) changed: Option<ChangedNode>,
+}
+
+/// The node of a setData, or the parent of a create.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChangedNode {
+    /// Its id in the tree that the transaction was prepared against. Clones of that tree have the same ids, because
+    /// they apply the same transactions in the same order.
+    pub(crate) id: NodeId,
+    /// Its hash in the index.
+    pub(crate) hash: u32,
+    /// Its digest after the transaction.
+    pub(crate) digest: u64,
 }
 
 impl NodeHasher {
@@ -35,10 +49,10 @@ impl NodeHasher {
     pub fn node(self, node_path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> NodeHashes {
         let path_hash = hash::bytes(self.seed, node_path.as_bytes());
         if !self.options.digest || digest::is_excluded(node_path) {
-            return NodeHashes { path_hash, content_crc: 0, digest: 0 };
+            return NodeHashes { path_hash, content_crc: 0, digest: 0, changed: None };
         }
         let content_crc = digest::content_crc(node_path, data);
-        NodeHashes { path_hash, content_crc, digest: digest::node(content_crc, stat) }
+        NodeHashes { path_hash, content_crc, digest: digest::node(content_crc, stat), changed: None }
     }
 
     /// Hashes the node that `txn` creates. Returns `None` for other transactions, including multis.
@@ -53,48 +67,36 @@ impl NodeHasher {
     }
 }
 
-/// The number of nodes prefetched at once: as many as fit in the L1 cache along with the rest of their requests' data.
-const PREFETCH_BATCH_LEN: usize = 32;
-
 impl Tree {
-    /// Loads the nodes at `paths` into the CPU cache for the requests that follow.
-    ///
-    /// A single lookup has several dependent cache misses. This function runs each lookup stage for a whole batch, so
-    /// that the misses overlap. Invalid paths are harmless.
-    pub fn prefetch<'p>(&self, mut paths: impl Iterator<Item = &'p [u8]>) {
-        let mut read = 0;
-        let mut row: [&[u8]; PREFETCH_BATCH_LEN] = [&[]; PREFETCH_BATCH_LEN];
-        loop {
-            let count = row.iter_mut().zip(&mut paths).map(|(place, path)| *place = path).count();
-            if count < 2 {
-                break;
-            }
-            let row = &row[..count];
-            read ^= row.iter().fold(0, |read, path| read ^ path.first().copied().unwrap_or_default());
-            let mut hashes = [0; PREFETCH_BATCH_LEN];
-            for (place, path) in hashes.iter_mut().zip(row) {
-                *place = short_hash(hash::bytes(self.seed, path));
-                read ^= self.index.peek(*place) as u8;
-            }
-            let mut ids = [ROOT; PREFETCH_BATCH_LEN];
-            for (place, &hash) in ids.iter_mut().zip(&hashes[..count]) {
-                *place = self.index.guess(hash).unwrap_or(ROOT);
-                read ^= self.slab[*place].peek();
-            }
-            read ^= ids[..count].iter().fold(0, |read, &id| read ^ self.slab[id].peek_block());
-        }
-        core::hint::black_box(read);
-    }
-
     /// Returns a hasher for this tree.
     pub fn hasher(&self) -> NodeHasher {
         NodeHasher { seed: self.seed, options: self.options }
     }
 
-    /// Loads the index slots of the `upcoming` nodes into the CPU cache. In a batch the cache misses overlap, whereas
-    /// inserting each node would wait for its own miss.
-    pub fn warm_up(&self, upcoming: impl Iterator<Item = NodeHashes>) {
-        let read = upcoming.fold(0, |read, hashes| read ^ self.index.peek(short_hash(hashes.path_hash)));
-        core::hint::black_box(read);
+    /// Returns the node that prep found for a transaction, unless this tree has another node under its id.
+    pub(crate) fn changed_node(&self, hashes: Option<NodeHashes>) -> Option<ChangedNode> {
+        hashes?.changed.filter(|changed| self.slab.get(changed.id).is_some_and(|node| node.hash == changed.hash))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::effects::Effects;
+    use crate::fixture::{Server, create, set};
+
+    #[test]
+    fn an_id_is_used_only_if_it_belongs_to_the_same_node() {
+        let (mut server, mut other) = (Server::new(), Server::new());
+        for (path, other_path) in [("/a", "/b"), ("/b", "/a")] {
+            server.ok(&create(path));
+            other.ok(&create(other_path));
+        }
+        for request in [set("/a", "x", -1), create("/a/child")] {
+            let (txn, hashes) = (server.prepare(&request), server.prep.hashes());
+            assert_eq!(server.tree.changed_node(hashes).map(|node| node.id), server.tree.find("/a"));
+            other.tree.apply_hashed(&txn, hashes, &mut Effects::new());
+        }
+        assert_eq!(other.text("/a"), "x");
+        assert_eq!((other.stat("/a").num_children, other.stat("/b").num_children), (1, 0));
     }
 }

@@ -1,27 +1,38 @@
 //! The state that nodes will have once all prepared transactions are applied (ZooKeeper's outstandingChanges).
 //!
-//! Prep reads with `state` and writes with `put`. `expire` drops entries that have been applied. A failed multi undoes
-//! its writes using the journal.
+//! Prep reads with `state` and writes with `put`. Changes are queued in zxid order, and a hash table finds the latest
+//! change of each node. `expire` drops the applied ones from the front, and `roll_back` cancels those of a failed multi
+//! at the back.
 //!
-//! Invariant: an entry exists from the first transaction that touches its node until the last one is applied. During
-//! that time it takes precedence over the tree.
+//! Invariant: a node is in the table from the first transaction that touches it until the last one is applied. During
+//! that time its latest change takes precedence over the tree.
 //!
-//! Only the final state of each node is kept. Buffers are reused, so a busy server does not allocate here.
+//! A change waits for a sync of the log, which is long enough to leave the CPU cache. Changes and their paths are
+//! therefore stored consecutively, so that the CPU can read ahead. A busy server does not allocate here.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
-use alloc::vec::Vec;
+use core::ops::Range;
 
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use ids::Zxid;
 
 use crate::acl::AclList;
 use crate::stat::StatPersisted;
 use crate::tree::Tree;
+use crate::znode::NodeId;
+
+/// The capacities above which an empty overlay releases its buffers: a few times what the default
+/// `globalOutstandingLimit` needs.
+const KEPT_CHANGES_MAX: usize = 8192;
+const KEPT_PATHS_MAX_BYTES: usize = 1 << 20;
 
 /// A node's state after all prepared transactions.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeState {
+    /// The node's id, or `None` if its create had not been applied when the overlay first saw it.
+    pub(crate) id: Option<NodeId>,
     pub(crate) stat: StatPersisted,
     /// The suffix of the next sequential child. It equals the stat's cversion, except that cversion saturates while
     /// this wraps to `i32::MIN` until everything is applied, as in ZooKeeper. Pipelined sequential creates therefore
@@ -30,6 +41,8 @@ pub(crate) struct NodeState {
     pub(crate) child_count: u32,
     pub(crate) data_len: usize,
     pub(crate) content_crc: u32,
+    /// The node's digest, if a prepared transaction has computed it.
+    pub(crate) digest: Option<u64>,
     pub(crate) acl: PendingAcl,
 }
 
@@ -51,58 +64,53 @@ impl NodeState {
     }
 }
 
+/// The number of changes recorded before this one.
+type ChangeNumber = usize;
+
+/// The state in which one transaction leaves one node.
 #[derive(Debug)]
-struct Entry {
-    path: String,
-    hash: u64,
-    /// The last transaction that touched the node, or `Zxid::ZERO` in a free slot.
+struct Change {
     zxid: Zxid,
+    hash: u64,
+    /// The position of the node's path in the [`PathQueue`].
+    path: Range<usize>,
+    /// The node's previous change, which `roll_back` restores.
+    replaces: Option<ChangeNumber>,
     /// `None` if the node will be deleted.
     state: Option<NodeState>,
-}
-
-/// An entry's state before a multi changed it.
-#[derive(Debug)]
-struct Undo {
-    slot: u32,
-    /// `None` if the entry did not exist.
-    before: Option<(Zxid, Option<NodeState>)>,
 }
 
 /// The prepared but unapplied state of nodes, by path.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    entries: Vec<Entry>,
-    free: Vec<u32>,
-    by_hash: HashTable<u32>,
-    /// The zxid and slot of each change, oldest first. An entry may appear several times, and expires only with its
-    /// last change.
-    touches: VecDeque<(Zxid, u32)>,
-    /// The total number of changes ever recorded.
-    touched: u64,
-    journal: Option<Vec<Undo>>,
-    /// The number of entries with a non-zero owner. If it is 0, the search for pending ephemerals is skipped.
+    queue: ChangeQueue,
+    /// The latest change of each node, by the hash of its path.
+    latest: HashTable<ChangeNumber>,
+    /// The number of queued changes with a non-zero owner. If it is 0, the search for pending ephemerals is skipped.
     owned: usize,
 }
 
 impl Overlay {
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_hash.is_empty()
+        self.latest.is_empty()
     }
 
     /// Returns the future state of the node at `path`, or `None` if it will not exist. `hash` is the tree's hash of the
     /// path.
     pub(crate) fn state(&self, tree: &Tree, path: &str, hash: u64) -> Option<NodeState> {
-        if let Some(slot) = self.find(path, hash) {
-            return self.entries[slot as usize].state.clone();
+        if let Some(change) = self.find(path, hash) {
+            return change.state.clone();
         }
-        let node = &tree.slab[tree.find_hashed(path, hash)?];
+        let id = tree.find_hashed(path, hash)?;
+        let node = &tree.slab[id];
         Some(NodeState {
+            id: Some(id),
             stat: node.stat(),
             next_child: node.cversion(),
             child_count: node.child_count(),
             data_len: node.data_len(),
             content_crc: node.content_crc,
+            digest: None,
             acl: PendingAcl::Table(node.acl),
         })
     }
@@ -110,125 +118,205 @@ impl Overlay {
     /// Returns whether the node at `path` will exist.
     pub(crate) fn exists(&self, tree: &Tree, path: &str, hash: u64) -> bool {
         match self.find(path, hash) {
-            Some(slot) => self.entries[slot as usize].state.is_some(),
+            Some(change) => change.state.is_some(),
             None => tree.find_hashed(path, hash).is_some(),
         }
     }
 
-    fn find(&self, path: &str, hash: u64) -> Option<u32> {
-        if self.by_hash.is_empty() {
-            return None;
-        }
-        let is_it = |&slot: &u32| {
-            let entry = &self.entries[slot as usize];
-            entry.hash == hash && entry.path == path
-        };
-        self.by_hash.find(hash, is_it).copied()
+    fn find(&self, path: &str, hash: u64) -> Option<&Change> {
+        let number = self.latest.find(hash, |&number| self.queue.is_for(number, path, hash))?;
+        Some(self.queue.get(*number))
     }
 
     /// Records that the node has `state` as of `zxid`.
     pub(crate) fn put(&mut self, path: &str, hash: u64, zxid: Zxid, state: Option<NodeState>) {
-        let found = self.find(path, hash);
-        let slot = found.unwrap_or_else(|| self.add(path, hash));
+        let queue = &mut self.queue;
+        assert!(queue.changes.back().is_none_or(|last| last.zxid <= zxid), "transactions are prepared in order");
         self.owned += usize::from(is_owned(state.as_ref()));
-        let entry = &mut self.entries[slot as usize];
-        assert!(entry.zxid <= zxid, "transactions are prepared in order");
-        let (old_zxid, old) = (entry.zxid, core::mem::replace(&mut entry.state, state));
-        entry.zxid = zxid;
-        self.owned -= usize::from(is_owned(old.as_ref()));
-        if old_zxid != zxid {
-            self.touches.push_back((zxid, slot));
-            self.touched += 1;
+        match self.latest.entry(hash, |&number| queue.is_for(number, path, hash), |&number| queue.get(number).hash) {
+            // A transaction has one change per node, even if several of its operations touch the node.
+            Entry::Occupied(latest) if queue.get(*latest.get()).zxid == zxid => {
+                let old = core::mem::replace(&mut queue.get_mut(*latest.get()).state, state);
+                self.owned -= usize::from(is_owned(old.as_ref()));
+            }
+            Entry::Occupied(latest) => {
+                let latest = latest.into_mut();
+                *latest = queue.push(path, hash, zxid, Some(*latest), state);
+            }
+            Entry::Vacant(latest) => _ = latest.insert(queue.push(path, hash, zxid, None, state)),
         }
-        if let Some(journal) = &mut self.journal {
-            journal.push(Undo { slot, before: found.map(|_| (old_zxid, old)) });
-        }
-    }
-
-    fn add(&mut self, path: &str, hash: u64) -> u32 {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.entries.push(Entry { path: String::new(), hash: 0, zxid: Zxid::ZERO, state: None });
-            u32::try_from(self.entries.len() - 1).expect("the number of writes in flight is far below u32::MAX")
-        });
-        let entry = &mut self.entries[slot as usize];
-        entry.path.push_str(path);
-        entry.hash = hash;
-        let entries = &self.entries;
-        self.by_hash.insert_unique(hash, slot, |&other| entries[other as usize].hash);
-        slot
-    }
-
-    fn drop_entry(&mut self, slot: u32) {
-        let entry = &mut self.entries[slot as usize];
-        self.owned -= usize::from(is_owned(entry.state.as_ref()));
-        self.by_hash.find_entry(entry.hash, |&other| other == slot).expect("live entries are in the table").remove();
-        entry.path.clear();
-        if entry.path.capacity() > KEPT_PATH_BYTES {
-            entry.path = String::new();
-        }
-        entry.zxid = Zxid::ZERO;
-        entry.state = None;
-        self.free.push(slot);
     }
 
     /// Drops the changes up to `zxid`, which the tree has applied. Returns their number.
     pub(crate) fn expire(&mut self, zxid: Zxid) -> u64 {
-        let before = self.touches.len();
-        while let Some(&(touched, slot)) = self.touches.front()
-            && touched <= zxid
-        {
-            self.touches.pop_front();
-            // Keep the entry if it was changed again. A slot reused for another path also has a later zxid.
-            if self.entries[slot as usize].zxid == touched {
-                self.drop_entry(slot);
+        let mut count = 0;
+        for (number, change) in self.queue.iter().take_while(|(_, change)| change.zxid <= zxid) {
+            // A change that was replaced or cancelled is not in the table.
+            if let Ok(latest) = self.latest.find_entry(change.hash, |&latest| latest == number) {
+                latest.remove();
             }
+            self.owned -= usize::from(is_owned(change.state.as_ref()));
+            count += 1;
         }
-        (before - self.touches.len()) as u64
+        self.queue.drop_oldest(count);
+        count as u64
     }
 
     /// Returns the total number of changes ever recorded.
     pub(crate) fn touched(&self) -> u64 {
-        self.touched
+        self.queue.numbers().end as u64
     }
 
-    /// Starts journaling the changes of a multi.
-    pub(crate) fn begin(&mut self) {
-        assert!(self.journal.is_none(), "multis cannot be nested");
-        self.journal = Some(Vec::new());
-    }
-
-    /// Discards the journal after a successful multi.
-    pub(crate) fn commit(&mut self) {
-        assert!(self.journal.take().is_some(), "commit follows begin");
-    }
-
-    /// Undoes all changes since [`Overlay::begin`], after a failed multi.
-    pub(crate) fn roll_back(&mut self) {
-        for undo in self.journal.take().expect("roll_back follows begin").into_iter().rev() {
-            match undo.before {
-                None => self.drop_entry(undo.slot),
-                Some((zxid, state)) => {
-                    self.owned += usize::from(is_owned(state.as_ref()));
-                    let entry = &mut self.entries[undo.slot as usize];
-                    self.owned -= usize::from(is_owned(entry.state.as_ref()));
-                    (entry.zxid, entry.state) = (zxid, state);
-                }
+    /// Cancels the changes of the failed multi `zxid`, which is the last transaction. They stay queued until they
+    /// expire, so that every change is counted once as recorded and once as dropped.
+    pub(crate) fn roll_back(&mut self, zxid: Zxid) {
+        for (number, change) in self.queue.iter().rev().take_while(|(_, change)| change.zxid == zxid) {
+            let latest = self.latest.find_entry(change.hash, |&latest| latest == number);
+            let latest = latest.expect("the last transaction's changes are the latest of their nodes");
+            match change.replaces {
+                Some(previous) => *latest.into_mut() = previous,
+                None => _ = latest.remove(),
             }
         }
     }
 
-    /// Returns the paths in the overlay that `session` will own.
+    /// Returns the paths in the overlay that `session` will own, in arbitrary order.
     pub(crate) fn owned_by(&self, session: i64) -> impl Iterator<Item = &str> {
-        let entries = if self.owned == 0 { &[][..] } else { &self.entries[..] };
+        let latest = (self.owned > 0).then(|| self.latest.iter()).into_iter().flatten();
         let is_own =
-            move |entry: &&Entry| entry.state.as_ref().is_some_and(|state| state.stat.ephemeral_owner == session);
-        entries.iter().filter(is_own).map(|entry| entry.path.as_str())
+            move |change: &&Change| change.state.as_ref().is_some_and(|state| state.stat.ephemeral_owner == session);
+        latest.map(|&number| self.queue.get(number)).filter(is_own).map(|change| self.queue.paths.get(&change.path))
     }
 }
 
-/// Path buffers larger than this are not reused.
-const KEPT_PATH_BYTES: usize = 256;
-
 fn is_owned(state: Option<&NodeState>) -> bool {
     state.is_some_and(|state| state.stat.ephemeral_owner != 0)
+}
+
+/// The changes that have not expired, oldest first.
+#[derive(Debug, Default)]
+struct ChangeQueue {
+    changes: VecDeque<Change>,
+    /// The number of the oldest change.
+    first: ChangeNumber,
+    paths: PathQueue,
+}
+
+impl ChangeQueue {
+    fn numbers(&self) -> Range<ChangeNumber> {
+        self.first..self.first + self.changes.len()
+    }
+
+    fn iter(&self) -> impl DoubleEndedIterator<Item = (ChangeNumber, &Change)> {
+        self.numbers().zip(&self.changes)
+    }
+
+    fn get(&self, number: ChangeNumber) -> &Change {
+        &self.changes[number - self.first]
+    }
+
+    fn get_mut(&mut self, number: ChangeNumber) -> &mut Change {
+        &mut self.changes[number - self.first]
+    }
+
+    /// Returns whether a change is for the node at `path`.
+    fn is_for(&self, number: ChangeNumber, path: &str, hash: u64) -> bool {
+        let change = self.get(number);
+        change.hash == hash && self.paths.get(&change.path) == path
+    }
+
+    fn push(
+        &mut self,
+        path: &str,
+        hash: u64,
+        zxid: Zxid,
+        replaces: Option<ChangeNumber>,
+        state: Option<NodeState>,
+    ) -> ChangeNumber {
+        let number = self.numbers().end;
+        self.changes.push_back(Change { zxid, hash, path: self.paths.push(path), replaces, state });
+        number
+    }
+
+    fn drop_oldest(&mut self, count: usize) {
+        self.changes.drain(..count);
+        self.first += count;
+        match self.changes.front() {
+            Some(oldest) => self.paths.drop_before(oldest.path.start),
+            None => {
+                self.changes.shrink_to(KEPT_CHANGES_MAX);
+                self.paths.clear();
+            }
+        }
+    }
+}
+
+/// Paths stored back to back, oldest first. A path keeps its position when older ones are dropped.
+#[derive(Debug, Default)]
+struct PathQueue {
+    text: String,
+    /// The position of the first byte of `text`.
+    start: usize,
+}
+
+impl PathQueue {
+    fn push(&mut self, path: &str) -> Range<usize> {
+        let start = self.start + self.text.len();
+        self.text.push_str(path);
+        start..start + path.len()
+    }
+
+    fn get(&self, position: &Range<usize>) -> &str {
+        &self.text[position.start - self.start..position.end - self.start]
+    }
+
+    /// Drops the paths before `position` once they fill half of the text, so that fewer bytes are moved than dropped.
+    fn drop_before(&mut self, position: usize) {
+        let unused_len = position - self.start;
+        if unused_len > self.text.len() / 2 {
+            self.text.drain(..unused_len);
+            self.start = position;
+        }
+    }
+
+    fn clear(&mut self) {
+        self.text.clear();
+        self.text.shrink_to(KEPT_PATHS_MAX_BYTES);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+    use std::format;
+
+    use super::*;
+    use crate::fixture::{Server, create, set};
+    use crate::request::Request;
+
+    #[test]
+    fn a_multi_counts_each_node_once_even_if_it_fails() {
+        let mut server = Server::new();
+        let ops = Vec::from([create("/a"), set("/a", "x", -1), create("/b"), create("/b")]);
+        let txn = server.prepare(&Request::Multi(ops));
+        assert_eq!(server.prep.touched(), 3, "the root, /a and /b");
+        assert_eq!(server.prep.applied(txn.zxid), 3);
+    }
+
+    #[test]
+    fn memory_is_bounded_under_steady_load_and_released_after_a_burst() {
+        let mut overlay = Overlay::default();
+        let put = |overlay: &mut Overlay, zxid: u64| {
+            overlay.put(&format!("/{zxid:099}"), crate::hash::number(zxid), Zxid::from_u64(zxid), None);
+        };
+        for zxid in 10..1000 {
+            put(&mut overlay, zxid);
+            overlay.expire(Zxid::from_u64(zxid - 10));
+            assert!(overlay.queue.paths.text.len() <= 2 * 10 * 100, "at most twice the ten pending paths");
+        }
+        (1000..20_000).for_each(|zxid| put(&mut overlay, zxid));
+        overlay.expire(Zxid::from_u64(20_000));
+        assert!(overlay.is_empty() && overlay.queue.changes.capacity() <= KEPT_CHANGES_MAX);
+        assert!(overlay.queue.paths.text.capacity() <= KEPT_PATHS_MAX_BYTES);
+    }
 }

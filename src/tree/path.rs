@@ -78,8 +78,8 @@ pub fn split(path: &str) -> (&str, &str) {
 /// # Errors
 /// [`InvalidPath`] if the path has no '/' or contains NUL.
 pub fn parent_of_unchecked(path: &str) -> Result<&str, InvalidPath> {
-    match path.rfind('/') {
-        Some(_) if path.bytes().any(|byte| byte == 0) => Err(InvalidPath),
+    match path.bytes().rposition(|byte| byte == b'/') {
+        Some(_) if path.as_bytes().contains(&0) => Err(InvalidPath),
         Some(0) => Ok(ROOT),
         Some(slash) => Ok(&path[..slash]),
         None => Err(InvalidPath),

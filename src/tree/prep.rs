@@ -185,13 +185,12 @@ impl Prep {
     /// gives no per-operation results.
     fn multi(&mut self, tree: &Tree, cx: &PrepContext<'_>, requests: &[Request<'_>]) -> Result<TxnOp, Code> {
         let digest_before = self.digest;
-        self.overlay.begin();
         let mut ops = Vec::with_capacity(requests.len());
         for request in requests {
             match self.multi_op(tree, cx, request) {
                 Ok(op) => ops.push(op),
                 Err(code) => {
-                    self.overlay.roll_back();
+                    self.overlay.roll_back(cx.zxid);
                     self.digest = digest_before;
                     if code == Code::MarshallingError || !requests.iter().all(is_multi_op) {
                         return Err(Code::MarshallingError);
@@ -202,7 +201,6 @@ impl Prep {
                 }
             }
         }
-        self.overlay.commit();
         Ok(TxnOp::Multi(ops))
     }
 
@@ -246,22 +244,24 @@ impl Prep {
         TxnOp::CloseSession { paths: cx.settings.close_session_txn.then_some(paths) }
     }
 
-    /// Updates the pending digest for a node changing from `old` to `new`, and returns the node's new digest. `old` is
-    /// `None` for a create, and `new` for a delete.
-    pub(crate) fn update_digest(
-        &mut self,
-        tree: &Tree,
-        path: &str,
-        old: Option<&NodeState>,
-        new: Option<&NodeState>,
-    ) -> u64 {
-        if !tree.options().digest || digest::is_excluded(path) {
-            return 0;
-        }
-        let of = |state: Option<&NodeState>| state.map_or(0, |state| digest::node(state.content_crc, &state.stat));
-        let new = of(new);
-        self.digest = self.digest.wrapping_sub(of(old)).wrapping_add(new);
-        new
+    /// Records that `node` changes to the state `after`. Returns its new digest.
+    pub(crate) fn record_change(&mut self, tree: &Tree, zxid: Zxid, node: &PreparedNode<'_>, after: NodeState) -> u64 {
+        self.subtract_digest(tree, node);
+        self.record_state(tree, zxid, node.path, node.hash, after)
+    }
+
+    /// Puts a node's new state into the overlay, and adds its digest to the pending one. Returns the node's digest.
+    pub(crate) fn record_state(&mut self, tree: &Tree, zxid: Zxid, path: &str, hash: u64, state: NodeState) -> u64 {
+        let digest = digest_of(tree, path, &state);
+        self.digest = self.digest.wrapping_add(digest);
+        self.overlay.put(path, hash, zxid, Some(NodeState { digest: Some(digest), ..state }));
+        digest
+    }
+
+    /// Subtracts a node that is changed or deleted from the pending digest.
+    pub(crate) fn subtract_digest(&mut self, tree: &Tree, node: &PreparedNode<'_>) {
+        let digest = node.state.digest.unwrap_or_else(|| digest_of(tree, node.path, &node.state));
+        self.digest = self.digest.wrapping_sub(digest);
     }
 
     /// Looks up a node's state after all prepared transactions.
@@ -270,6 +270,11 @@ impl Prep {
         let state = self.overlay.state(tree, path, hash)?;
         Some(PreparedNode { path, hash, state })
     }
+}
+
+fn digest_of(tree: &Tree, path: &str, state: &NodeState) -> u64 {
+    let has_digest = tree.options().digest && !digest::is_excluded(path);
+    if has_digest { digest::node(state.content_crc, &state.stat) } else { 0 }
 }
 
 /// Returns whether `request` is allowed in a multi. A create must also have valid flags.

@@ -117,12 +117,11 @@ impl Prep {
             after.stat.cversion = txn.parent_cversion;
             after.stat.pzxid = cx.zxid.to_wire();
         }
-        self.update_digest(tree, parent.path, Some(&parent.state), Some(&after));
-        self.overlay.put(parent.path, parent.hash, cx.zxid, Some(after));
+        let changed = parent.changed(self.record_change(tree, cx.zxid, &parent, after));
         let state = new_state(tree, cx, txn);
-        let digest = self.update_digest(tree, &txn.path, None, Some(&state));
-        self.hashes = Some(NodeHashes { path_hash: hash, content_crc: state.content_crc, digest });
-        self.overlay.put(&txn.path, hash, cx.zxid, Some(state));
+        let content_crc = state.content_crc;
+        let digest = self.record_state(tree, cx.zxid, &txn.path, hash, state);
+        self.hashes = Some(NodeHashes { path_hash: hash, content_crc, digest, changed });
     }
 }
 
@@ -130,11 +129,13 @@ fn new_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> NodeState {
     let has_digest = tree.options().digest && !digest::is_excluded(&txn.path);
     let data = txn.data.as_deref();
     NodeState {
+        id: None,
         stat: txn.stat(tree.options().owners, cx.session, cx.zxid.to_wire(), cx.time),
         next_child: 0,
         child_count: 0,
         data_len: data.map_or(0, <[u8]>::len),
         content_crc: if has_digest { digest::content_crc(&txn.path, data) } else { 0 },
+        digest: None,
         acl: pending_acl(tree, &txn.acl),
     }
 }

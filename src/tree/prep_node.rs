@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::acl::{AclEntry, perms};
 use crate::code::Code;
 use crate::digest;
-use crate::node_hashes::NodeHashes;
+use crate::node_hashes::{ChangedNode, NodeHashes};
 use crate::overlay::{NodeState, PendingAcl};
 use crate::owner::Owner;
 use crate::path;
 use crate::prep::{Prep, PrepContext, is_special};
-use crate::tree::{CONFIG, CONFIG_VERSION, Tree};
+use crate::tree::{CONFIG, CONFIG_VERSION, Tree, short_hash};
 use crate::txn::{SetDataTxn, TxnOp, data_for_txn};
 
 /// A node's path, and its state just before the request being prepared.
@@ -21,6 +21,13 @@ pub(crate) struct PreparedNode<'p> {
     /// The tree's hash of the path.
     pub(crate) hash: u64,
     pub(crate) state: NodeState,
+}
+
+impl PreparedNode<'_> {
+    /// Describes the node for the transaction that gives it the digest `digest`. Returns `None` if its id is unknown.
+    pub(crate) fn changed(&self, digest: u64) -> Option<ChangedNode> {
+        Some(ChangedNode { id: self.state.id?, hash: short_hash(self.hash), digest })
+    }
 }
 
 impl Prep {
@@ -71,9 +78,8 @@ impl Prep {
         let mut after = parent.state.clone();
         after.child_count = after.child_count.checked_sub(1).expect("the node is a child of its parent");
         after.stat.pzxid = after.stat.pzxid.max(cx.zxid.to_wire());
-        self.update_digest(tree, parent.path, Some(&parent.state), Some(&after));
-        self.overlay.put(parent.path, parent.hash, cx.zxid, Some(after));
-        self.update_digest(tree, node.path, Some(&node.state), None);
+        self.record_change(tree, cx.zxid, &parent, after);
+        self.subtract_digest(tree, &node);
         self.overlay.put(node.path, node.hash, cx.zxid, None);
     }
 
@@ -102,9 +108,9 @@ impl Prep {
         if tree.options().digest && !digest::is_excluded(path) {
             after.content_crc = digest::content_crc(path, data);
         }
-        let digest = self.update_digest(tree, path, Some(&node.state), Some(&after));
-        self.hashes = Some(NodeHashes { path_hash: node.hash, content_crc: after.content_crc, digest });
-        self.overlay.put(path, node.hash, cx.zxid, Some(after));
+        let content_crc = after.content_crc;
+        let digest = self.record_change(tree, cx.zxid, &node, after);
+        self.hashes = Some(NodeHashes { path_hash: node.hash, content_crc, digest, changed: node.changed(digest) });
         let data = data.map(|data| data_for_txn(cx.frame, data));
         Ok(TxnOp::SetData(SetDataTxn { path: path.into(), data, version }))
     }
@@ -119,7 +125,7 @@ impl Prep {
         after.stat.mzxid = cx.zxid.to_wire();
         after.stat.mtime = cx.time;
         after.data_len = text.len();
-        self.overlay.put(CONFIG, node.hash, cx.zxid, Some(after));
+        self.record_change(tree, cx.zxid, &node, after);
         let data = Some(Bytes::copy_from_slice(text.as_bytes()));
         Ok(TxnOp::Reconfig(SetDataTxn { path: CONFIG.into(), data, version: CONFIG_VERSION }))
     }
@@ -141,8 +147,7 @@ impl Prep {
         let mut after = node.state.clone();
         after.stat.aversion = version;
         after.acl = PendingAcl::List(acl.clone());
-        self.update_digest(tree, path, Some(&node.state), Some(&after));
-        self.overlay.put(path, node.hash, cx.zxid, Some(after));
+        self.record_change(tree, cx.zxid, &node, after);
         Ok(TxnOp::SetAcl { path: path.into(), acl, version })
     }
 

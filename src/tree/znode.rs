@@ -161,9 +161,9 @@ impl Node {
         self.block.len() as u8 ^ self.meta as u8
     }
 
-    /// Prefetches the node's heap block by reading both ends.
-    pub(crate) fn peek_block(&self) -> u8 {
-        self.block.first().copied().unwrap_or_default() ^ self.block.last().copied().unwrap_or_default()
+    /// Returns the node's heap block, for prefetching.
+    pub(crate) fn block(&self) -> &[u8] {
+        &self.block
     }
 
     pub(crate) fn is_free(&self) -> bool {
