@@ -121,7 +121,9 @@ pub struct Replica {
     serve: Vec<Outlet<ToServe>>,
     shared: Arc<Shared>,
     /// Transactions that are prepared but not yet announced, in zxid order.
-    outstanding: VecDeque<Arc<Committed>>,
+    outstanding: VecDeque<Committed>,
+    /// The transactions announced in this turn that have not been posted yet. They are posted as one message.
+    gathered: RefCell<Vec<Committed>>,
     prepared: Zxid,
     durable: Zxid,
     syncs: SyncHistory,
@@ -205,6 +207,7 @@ impl Replica {
             serve,
             shared,
             outstanding: VecDeque::new(),
+            gathered: RefCell::default(),
             prepared: last,
             durable: last,
             syncs: SyncHistory::default(),
@@ -325,7 +328,9 @@ impl Replica {
         self.post_to_core(survey.core, ToServe::Facts(survey, Box::new(RoleStatus::Replica(facts))));
     }
 
+    /// Posts a message to one frontend, after all transactions announced so far.
     fn post_to_core(&self, core: u16, message: ToServe) {
+        self.post_gathered();
         self.serve[usize::from(core)].post(message);
     }
 

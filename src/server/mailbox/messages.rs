@@ -26,7 +26,7 @@ use zab::message::LinkId;
 use zab::outbox::Epochs;
 use zab::sync::LogLookup;
 
-use super::Weigh;
+use super::{BATCH_LEN_MAX, BATCH_MAX_BYTES, Weigh};
 use crate::serve::four_letter::command::FourLetterCommand;
 use crate::serve::four_letter::status::{RoleStatus, StatusQueryId};
 
@@ -59,7 +59,7 @@ pub struct ReplyTo {
 }
 
 /// A committed transaction, to be applied by every frontend.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Committed {
     /// The transaction.
     pub txn: Txn,
@@ -69,6 +69,13 @@ pub struct Committed {
     pub asked: Option<ReplyTo>,
     /// When it passed each stage.
     pub stages: StageTimes,
+}
+
+impl Committed {
+    /// Creates the entry for a transaction that was prepared here, or received from the leader, at `prepared`.
+    pub fn new(txn: Txn, hashes: Option<NodeHashes>, asked: Option<ReplyTo>, prepared: Instant) -> Committed {
+        Committed { txn, hashes, asked, stages: StageTimes::new(prepared) }
+    }
 }
 
 /// The times at which a transaction passed each stage of the write path.
@@ -175,8 +182,8 @@ pub enum ToReplica {
 /// From the replica to a frontend.
 #[derive(Debug)]
 pub enum ToServe {
-    /// Apply this transaction, notify watchers, and reply if the request came from this frontend.
-    Committed(Arc<Committed>),
+    /// Apply these transactions, notify watchers, and reply to the requests that came from this frontend.
+    Committed(Arc<[Committed]>),
     /// Reply with an error, in request order.
     Refused {
         /// The connection.
@@ -458,9 +465,13 @@ impl Weigh for ToReplica {
 }
 
 impl Weigh for ToServe {
-    /// Transactions are not counted, because they are shared and the replica already bounds them.
+    /// Each transaction weighs one message's share of a batch, so that the mailbox's bounds limit the frontend's work.
+    /// Their real size is not counted, because they are shared and the replica already bounds them.
     fn weight_bytes(&self) -> usize {
-        0
+        match self {
+            ToServe::Committed(batch) => batch.len() * (BATCH_MAX_BYTES / BATCH_LEN_MAX),
+            _ => 0,
+        }
     }
 }
 

@@ -23,6 +23,21 @@ use crate::task::clock::Now;
 /// The number of transactions announced before yielding to other tasks.
 const ANNOUNCE_TURN_MAX: usize = 128;
 
+/// The capacity to which the empty queue of outstanding transactions shrinks, for example after catching up. It is a
+/// few times the default `globalOutstandingLimit`.
+const OUTSTANDING_KEPT_MAX: usize = 4096;
+
+/// What determines the latencies of a transaction. The transactions that one turn prepared usually agree in all of it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct CommitTiming {
+    prepared: Instant,
+    sync: CompletedSync,
+    /// The transaction's time, in ms since 1970.
+    made_at: i64,
+    /// Whether a client of this server waits for it.
+    is_asked: bool,
+}
+
 impl Replica {
     /// Handles a message from the log role.
     pub fn on_log(&mut self, report: FromLog, now: Now) {
@@ -62,13 +77,26 @@ impl Replica {
         self.update_backpressure();
         self.prefetch_due();
         let mut count = 0;
+        // Consecutive transactions with the same timing, which are recorded together.
+        let mut run: Option<(CommitTiming, u64)> = None;
         while count < ANNOUNCE_TURN_MAX
             && self.outstanding.front().is_some_and(|first| first.txn.zxid <= self.committed)
         {
-            self.announce_first(now);
+            let timing = self.announce_first(now);
+            if let Some((timing, len)) = run.take_if(|(previous, _)| *previous != timing) {
+                self.time_commits(timing, len, now);
+            }
+            run.get_or_insert((timing, 0)).1 += 1;
             // Answer syncs before announcing the next transaction, which may be a later request of the same client.
             self.complete_due_syncs();
             count += 1;
+        }
+        if let Some((timing, len)) = run {
+            self.time_commits(timing, len, now);
+        }
+        self.post_gathered();
+        if self.outstanding.is_empty() {
+            self.outstanding.shrink_to(OUTSTANDING_KEPT_MAX);
         }
         if self.member.is_some() {
             let whose = if self.leads() { Counter::Commits } else { Counter::LearnerCommits };
@@ -83,10 +111,10 @@ impl Replica {
     /// turn.
     fn prefetch_due(&self) {
         let due = self.outstanding.iter().take(ANNOUNCE_TURN_MAX).take_while(|next| next.txn.zxid <= self.committed);
-        self.tree.borrow().prefetch(due.filter_map(|next| next.txn.op.path()).map(str::as_bytes));
+        self.tree.borrow().prefetch_txns(due.map(|next| (&next.txn, &next.hashes)));
     }
 
-    fn announce_first(&mut self, now: Now) {
+    fn announce_first(&mut self, now: Now) -> CommitTiming {
         let mut committed = self.outstanding.pop_front().expect("the caller checked that there is one");
         self.match_forwarded_request(&mut committed);
         let txn = &committed.txn;
@@ -94,15 +122,9 @@ impl Replica {
         self.announced = txn.zxid;
         // A quorum may have committed it before our own disk has it.
         let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync { at: now.instant, took: Duration::ZERO });
-        let stages = StageTimes { synced: sync.at, committed: now.instant, ..committed.stages };
-        let on_disk = sync.at.saturating_duration_since(stages.prepared);
-        self.metrics.time(Latency::StageSync, on_disk);
-        self.metrics.time(Latency::StageQuorum, now.instant.saturating_duration_since(sync.at));
-        Arc::get_mut(&mut committed).expect("the transaction is not shared yet").stages = stages;
-        let txn = &committed.txn;
-        let waited_ms = on_disk.saturating_sub(sync.took).as_millis() as u64;
-        self.metrics.time(Latency::LogWait, Duration::from_millis(waited_ms));
-        self.time_commit(&committed, now);
+        committed.stages = StageTimes { synced: sync.at, committed: now.instant, ..committed.stages };
+        let (prepared, is_asked) = (committed.stages.prepared, committed.asked.is_some());
+        let timing = CommitTiming { prepared, sync, made_at: txn.time, is_asked };
         if let TxnOp::CloseSession { .. } = txn.op {
             self.forget_session(txn.session, now);
         }
@@ -111,46 +133,56 @@ impl Replica {
             self.effects.clear();
             self.metrics.count(Counter::ChangesRemoved, self.prep.applied(txn.zxid));
         }
-        let (last, others) = self.serve.split_last().expect("there is at least one serving core");
-        for core in others {
-            core.post(ToServe::Committed(Arc::clone(&committed)));
-        }
-        last.post(ToServe::Committed(committed));
+        self.gathered.get_mut().push(committed);
+        timing
     }
 
-    /// Records the latencies of a committed transaction. Transactions received while catching up are not measured.
-    fn time_commit(&mut self, committed: &Committed, now: Now) {
-        if !self.is_serving() {
+    /// Posts the gathered transactions to every frontend.
+    pub(super) fn post_gathered(&self) {
+        let gathered = &mut *self.gathered.borrow_mut();
+        if !gathered.is_empty() {
+            let batch: Arc<[Committed]> = gathered.drain(..).collect();
+            self.serve.iter().for_each(|core| core.post(ToServe::Committed(Arc::clone(&batch))));
+        }
+    }
+
+    /// Records the latencies of `count` committed transactions.
+    fn time_commits(&mut self, timing: CommitTiming, count: u64, now: Now) {
+        let CommitTiming { prepared, sync, made_at, is_asked } = timing;
+        let (is_serving, leads) = (self.is_serving(), self.leads());
+        let on_disk = sync.at.saturating_duration_since(prepared);
+        self.metrics.time_many(Latency::StageSync, on_disk, count);
+        self.metrics.time_many(Latency::StageQuorum, now.instant.saturating_duration_since(sync.at), count);
+        // The other latencies are reported in whole milliseconds.
+        let mut time = |latency, ms| self.metrics.time_many(latency, Duration::from_millis(ms), count);
+        time(Latency::LogWait, on_disk.saturating_sub(sync.took).as_millis() as u64);
+        // They do not cover transactions that are received while catching up.
+        if !is_serving {
             return;
         }
-        // Round to whole milliseconds, as reported, so that equal latencies can be counted together.
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
-        let (here_ms, made_ms) = (ms_since(committed.stages.prepared), (now.wall.to_i64() - committed.txn.time).max(0));
-        let made_ms = made_ms.unsigned_abs();
-        let mut time = |latency, ms| self.metrics.time(latency, Duration::from_millis(ms));
+        let (here_ms, made_ms) = (ms_since(prepared), (now.wall.to_i64() - made_at).max(0).unsigned_abs());
         time(Latency::Propagation, made_ms);
-        if committed.asked.is_some() {
+        if is_asked {
             time(Latency::WriteCommit, here_ms);
         }
         if self.member.is_none() {
             return;
         }
-        time(Latency::AckCreation, made_ms.saturating_sub(ms_since(committed.stages.synced)));
-        match self.leads() {
-            true => self.metrics.time(Latency::QuorumAck, Duration::from_millis(here_ms)),
-            false => {
-                self.metrics.time(Latency::ProposalArrival, Duration::from_millis(made_ms.saturating_sub(here_ms)))
-            }
+        time(Latency::AckCreation, made_ms.saturating_sub(ms_since(sync.at)));
+        match leads {
+            true => time(Latency::QuorumAck, here_ms),
+            false => time(Latency::ProposalArrival, made_ms.saturating_sub(here_ms)),
         }
     }
 
     /// On a learner, matches a committed transaction with the local request that was forwarded for it.
-    fn match_forwarded_request(&mut self, committed: &mut Arc<Committed>) {
+    fn match_forwarded_request(&mut self, committed: &mut Committed) {
         let (session, cxid) = (committed.txn.session, committed.txn.cxid);
         let Some(member) = self.member.as_mut() else { return };
         match member.clients.take_forwarded(session, cxid) {
             Ok(None) => {}
-            Ok(asked) => Arc::get_mut(committed).expect("the transaction is not shared yet").asked = asked,
+            Ok(asked) => committed.asked = asked,
             Err(asked) => {
                 tracing::error!(%session, "the leader skipped a forwarded request; closing the client's connection");
                 self.post_to_core(asked.origin.core, ToServe::Kicked(asked.origin.conn));

@@ -4,14 +4,13 @@
 //! A leader proposes it to the ensemble. Once it is committed, the path continues in `announce.rs`.
 
 use super::{Replica, RequestSource};
-use crate::mailbox::messages::{Committed, ReplyTo, StageTimes, ToReplica, ToServe, Write};
+use crate::mailbox::messages::{Committed, ReplyTo, ToReplica, ToServe, Write};
 use crate::metrics::{Counter, Latency};
 use crate::task::clock::Now;
 use ids::Zxid;
 use proto::error::DecodeError;
 use proto::opcode::OpCode;
 use proto::record as wire;
-use std::sync::Arc;
 use std::time::Instant;
 use tree::code::Code;
 use tree::prep::PrepContext;
@@ -130,22 +129,12 @@ impl Replica {
         self.prepared = zxid;
         if self.member.is_some() {
             let entry = self.log.encode(&mut txn);
-            self.outstanding.push_back(Arc::new(Committed {
-                txn,
-                hashes,
-                asked: order.asked,
-                stages: StageTimes::new(now.instant),
-            }));
+            self.outstanding.push_back(Committed::new(txn, hashes, order.asked, now.instant));
             return self.propose(zxid, entry, now);
         }
         let entry_len = self.log.append(&mut txn) as u64;
         self.logged_bytes += entry_len;
         self.count_towards_snapshot(1, entry_len);
-        self.outstanding.push_back(Arc::new(Committed {
-            txn,
-            hashes,
-            asked: order.asked,
-            stages: StageTimes::new(now.instant),
-        }));
+        self.outstanding.push_back(Committed::new(txn, hashes, order.asked, now.instant));
     }
 }

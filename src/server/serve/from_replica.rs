@@ -22,13 +22,15 @@ impl Frontend {
         let (mut applied, mut commits) = (None, 0);
         let (began, before) = (Instant::now(), self.waiting.get());
         for message in messages {
-            if let ToServe::Committed(committed) = &message {
+            if let ToServe::Committed(batch) = &message {
                 if applied.is_none() {
                     self.flush_dirty(usize::MAX);
                 }
-                self.apply(committed, now);
-                applied = Some(committed.txn.zxid);
-                commits += 1;
+                for committed in batch.iter() {
+                    self.apply(committed, now);
+                    applied = Some(committed.txn.zxid);
+                    commits += 1;
+                }
             } else {
                 self.take_one(message, now);
             }
@@ -67,11 +69,11 @@ impl Frontend {
 
     /// Prefetches the nodes that are about to change; see [`Tree::prefetch`](tree::tree::Tree::prefetch).
     pub fn prefetch_committed(&self, messages: &[ToServe]) {
-        let paths = messages.iter().filter_map(|message| match message {
-            ToServe::Committed(committed) => committed.txn.op.path(),
-            _ => None,
+        let committed = messages.iter().flat_map(|message| match message {
+            ToServe::Committed(batch) => &batch[..],
+            _ => &[],
         });
-        self.tree.borrow().prefetch(paths.map(str::as_bytes));
+        self.tree.borrow().prefetch_txns(committed.map(|next| (&next.txn, &next.hashes)));
     }
 
     fn take_one(&mut self, message: ToServe, now: Now) {

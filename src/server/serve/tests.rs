@@ -21,7 +21,7 @@ use tree::txn::{CreateTxn, Txn, TxnOp};
 
 use super::connection::client_link::ClientLink;
 use super::*;
-use crate::mailbox::messages::{Committed, StageTimes, ToServe};
+use crate::mailbox::messages::{Committed, ToServe};
 use crate::mailbox::{Inlet, near};
 
 /// A fake client connection that accepts and records everything sent to it.
@@ -197,12 +197,7 @@ impl Core {
         self.committed += 1;
         let zxid = Zxid::from_wire(self.committed as i64);
         let txn = Txn { session, cxid: Xid::new(1), zxid, time: 0, op, digest: None };
-        self.deliver(ToServe::Committed(Arc::new(Committed {
-            txn,
-            hashes: None,
-            asked,
-            stages: StageTimes::new(Instant::now()),
-        })));
+        self.deliver(ToServe::Committed(Arc::new([Committed::new(txn, None, asked, Instant::now())])));
     }
 
     fn commit_create(&mut self, client: &Client, asked: ReplyTo, path: &str) {

@@ -48,7 +48,7 @@ pub struct ServerView<'a, 'w> {
 
 /// The message most recently delivered to the core, reduced to what the monitor needs.
 enum LastMessage {
-    Committed(Arc<Committed>),
+    Committed(Arc<[Committed]>),
     ModeChanged,
     Replaced,
     Other,
@@ -72,9 +72,10 @@ impl ServeMonitor {
         mut view: ServerView<'a, '_>,
     ) -> impl Iterator<Item = ToServe> {
         let mut last = LastMessage::Other;
+        let mut messages = std::iter::from_fn(|| inlet.pop()).flat_map(one_transaction_each);
         std::iter::from_fn(move || {
             self.report_effect(&last, &mut view);
-            let message = inlet.pop()?;
+            let message = messages.next()?;
             last = self.classify(&message, view.connections);
             Some(message)
         })
@@ -82,11 +83,11 @@ impl ServeMonitor {
 
     fn classify(&mut self, message: &ToServe, connections: &Connections) -> LastMessage {
         match message {
-            ToServe::Committed(committed) => {
-                if let Some(ReplyTo { origin, ticket }) = committed.asked {
+            ToServe::Committed(single) => {
+                if let Some(ReplyTo { origin, ticket }) = single[0].asked {
                     self.asked.remove(&key(origin.conn, ticket));
                 }
-                return LastMessage::Committed(Arc::clone(committed));
+                return LastMessage::Committed(Arc::clone(single));
             }
             ToServe::Refused { conn, ticket, .. }
             | ToServe::Dropped { conn, ticket }
@@ -112,8 +113,8 @@ impl ServeMonitor {
     fn report_effect(&mut self, last: &LastMessage, view: &mut ServerView<'_, '_>) {
         let (zxid, tree) = (view.tree.borrow().last_zxid().to_u64(), view.tree.borrow().digest());
         match last {
-            LastMessage::Committed(committed) => {
-                let txn = &committed.txn;
+            LastMessage::Committed(single) => {
+                let txn = &single[0].txn;
                 let foreseen = txn.digest.unwrap_or(tree);
                 assert!(
                     foreseen == tree,
@@ -134,6 +135,14 @@ impl ServeMonitor {
             LastMessage::Replaced => view.context.report(Report::StateLoaded { zxid, tree }),
             LastMessage::Other => {}
         }
+    }
+}
+
+/// Splits a batch of transactions into one message each, so that the digest can be inspected after every transaction.
+fn one_transaction_each(message: ToServe) -> Vec<ToServe> {
+    match message {
+        ToServe::Committed(batch) => batch.iter().map(|one| ToServe::Committed(Arc::new([one.clone()]))).collect(),
+        message => vec![message],
     }
 }
 

@@ -48,7 +48,7 @@ use super::Replica;
 use crate::executor::shared::LogRoom;
 use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Committed, FromLog, Mode, StageTimes, ToLog, ToServe};
+use crate::mailbox::messages::{Committed, FromLog, Mode, ToLog, ToServe};
 use crate::process::signals::{Stop, StopReason};
 use crate::task::clock::Now;
 use clients::Clients;
@@ -333,12 +333,7 @@ impl Replica {
 
     /// Queues a transaction from the leader until it commits.
     fn push_outstanding(&mut self, txn: tree::txn::Txn, now: Now) {
-        self.outstanding.push_back(Arc::new(Committed {
-            txn,
-            hashes: None,
-            asked: None,
-            stages: StageTimes::new(now.instant),
-        }));
+        self.outstanding.push_back(Committed::new(txn, None, None, now.instant));
     }
 
     /// Handles the parts of a message from the log that concern only members.

@@ -19,7 +19,8 @@ use super::*;
 use crate::executor::shared::Shared;
 use crate::link::messages::{FromLink, MemberPort};
 use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, ToReplica, Write};
-use crate::mailbox::{Inlet, near};
+use crate::mailbox::{BATCH_MAX_BYTES, Inlet, Weigh, near};
+use crate::metrics::{Metrics, families};
 use crate::replica::ReplicaParts;
 use crate::replica::log_port::LogPort;
 
@@ -141,20 +142,13 @@ impl Harness {
 
     /// Sends a create request with the open ACL and the given flags.
     fn create(&mut self, session: SessionId, path: &str, flags: i32) -> Vec<ToServe> {
-        let body = create(path, flags);
-        self.ask(|asked| {
-            let (cxid, identities) = (Xid::new(1), Arc::from([]));
-            ToReplica::Write(Write {
-                asked,
-                session,
-                cxid,
-                op: OpCode::Create,
-                body: body.into(),
-                identities,
-                received: Instant::now(),
-            })
-        })
+        self.ask(|asked| create_message(asked, session, path, flags))
     }
+}
+
+fn create_message(asked: ReplyTo, session: SessionId, path: &str, flags: i32) -> ToReplica {
+    let (cxid, body, identities) = (Xid::new(1), create(path, flags).into(), Arc::from([]));
+    ToReplica::Write(Write { asked, session, cxid, op: OpCode::Create, body, identities, received: Instant::now() })
 }
 
 fn create(path: &str, flags: i32) -> Vec<u8> {
@@ -172,8 +166,8 @@ fn create(path: &str, flags: i32) -> Vec<u8> {
 
 /// Returns the operations of the committed transactions, in order.
 fn ops(told: &[ToServe]) -> Vec<&TxnOp> {
-    let committed = told.iter().map(|message| match message {
-        ToServe::Committed(committed) => &committed.txn.op,
+    let committed = told.iter().flat_map(|message| match message {
+        ToServe::Committed(batch) => batch.iter().map(|committed| &committed.txn.op),
         other => panic!("{other:?}"),
     });
     committed.collect()
@@ -215,7 +209,44 @@ fn the_first_ephemeral_upgrades_a_local_session() {
     assert!(matches!(ops(&told)[..], [TxnOp::Create(_)]), "once is enough: {told:?}");
     let told = bench.pass(2000);
     let paths = |op: &TxnOp| matches!(op, TxnOp::CloseSession { paths: Some(paths) } if paths.len() == 2);
-    assert!(told.iter().any(|told| matches!(told, ToServe::Committed(end) if paths(&end.txn.op))), "{told:?}");
+    assert!(told.iter().any(|told| matches!(told, ToServe::Committed(end) if paths(&end[0].txn.op))), "{told:?}");
+}
+
+#[test]
+fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
+    let mut bench = leader(LocalSessions::Always);
+    let (session, now) = (bench.open(), bench.now());
+    let asked = |ticket| ReplyTo { origin: ORIGIN, ticket };
+    let (cxid, body, identities) = (Xid::new(1), Bytes::new(), Arc::from([]));
+    bench.replica.handle(create_message(asked(10), session, "/a", 0), now);
+    bench.replica.handle(create_message(asked(11), session, "/b", 0), now);
+    bench.replica.handle(ToReplica::Sync { asked: asked(12), session, cxid, body, identities }, now);
+    // A later turn has another timing, so the latencies are recorded in two runs.
+    let later = Now { instant: now.instant + Duration::from_millis(1), ..now };
+    bench.replica.handle(create_message(asked(13), session, "/c", 0), later);
+    let told = bench.pass(10);
+    let [ToServe::Committed(before), ToServe::Synced { ticket: 12, .. }, ToServe::Committed(after)] = &told[..] else {
+        panic!("{told:?}")
+    };
+    assert_eq!((before.len(), after.len()), (2, 1));
+    let (mut metrics, mut text) = (Metrics::new(), String::new());
+    metrics.merge(&bench.replica.metrics);
+    families::write_mntr(&metrics, &mut text);
+    assert!(text.contains("zk_cnt_stage_sync_us\t3\n"), "each transaction is timed once:\n{text}");
+}
+
+#[test]
+fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() {
+    let mut bench = leader(LocalSessions::Always);
+    let (session, now) = (bench.open(), bench.now());
+    for ticket in 0..5000 {
+        bench.replica.handle(create_message(ReplyTo { origin: ORIGIN, ticket }, session, "/a", 0), now);
+    }
+    let told = bench.pass(10);
+    assert_eq!(ops(&told).len(), 5000);
+    let heaviest = told.iter().map(Weigh::weight_bytes).max();
+    assert_eq!(heaviest, Some(BATCH_MAX_BYTES), "a full message fills one batch of the mailbox");
+    assert!(bench.replica.outstanding.capacity() < 5000);
 }
 
 #[test]
