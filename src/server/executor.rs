@@ -176,7 +176,9 @@ impl ExecutorState {
     fn wait_rule(&self, is_alone: bool) -> WaitRule {
         match self.common.config.local.storage.strategy {
             LogStrategy::Blocking => WaitRule::Always(Wait::Blocking),
-            LogStrategy::Auto if is_alone => WaitRule::Always(Wait::Blocking),
+            LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if is_alone => {
+                WaitRule::Always(Wait::Blocking)
+            }
             LogStrategy::Auto if !self.common.has_peers => WaitRule::ByMoment(RecentLoad::default()),
             _ => WaitRule::Always(Wait::Async),
         }

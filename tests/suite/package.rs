@@ -235,7 +235,15 @@ fn shell_scripts_pass_shellcheck() {
         "rpm/preun",
     ];
     let package = package.into_iter().chain(["rpm/postun"]).map(|name| here.join("tuning/package").join(name));
-    let others = ["tests/setup", "tests/run", "tests/quick", ".ci/run", "tests/clients/tls_matrix.sh"]
-        .map(|name| here.join(name));
+    let others = [
+        "tests/setup",
+        "tests/run",
+        "tests/quick",
+        "tests/large-host",
+        "tests/large-host-guest",
+        ".ci/run",
+        "tests/clients/tls_matrix.sh",
+    ]
+    .map(|name| here.join(name));
     run(Command::new("shellcheck").args(package).args(others), LIMIT).expect_success("shellcheck");
 }

@@ -67,7 +67,11 @@ proptest! {
 fn an_earlier_timer_replaces_the_one_that_the_loop_slept_for() {
     on_each_driver(async || {
         let _late = spawn(sleep(FOREVER));
-        crate::file::unblock(|| Ok(std::thread::sleep(Duration::from_millis(5)))).await.unwrap();
+        let pause = || {
+            std::thread::sleep(Duration::from_millis(5));
+            Ok(())
+        };
+        crate::file::unblock(pause).await.unwrap();
         sleep(Duration::from_millis(1)).await;
     });
 }

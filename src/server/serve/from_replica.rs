@@ -3,6 +3,7 @@
 //! Invariant: messages are handled in the order in which they were sent. A message for a closed connection is dropped.
 //! Its slot may have been reused, but then with a different generation.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use ids::Zxid;
@@ -102,7 +103,7 @@ impl Frontend {
                 self.set_mode(mode);
             }
             ToServe::Replace(tree) => {
-                self.tree.borrow_mut().clone_from(&tree);
+                *self.tree.borrow_mut() = Arc::unwrap_or_clone(tree);
                 self.on_tree_replaced();
             }
             ToServe::Replaced => self.on_tree_replaced(),
