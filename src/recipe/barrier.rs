@@ -9,7 +9,8 @@
 //!
 //! kazoo deletes `ready` as soon as it starts to leave, possibly while other participants are still entering. A
 //! participant therefore watches `ready` before it arrives, and deletes a `ready` that it created for the second time.
-//! It detects the second creation by the zxid of the watch event, which ZooKeeper sends only since 3.9.
+//! Both guards need the zxid of the watch event, which ZooKeeper sends only since 3.9. They do not cover a lost
+//! connection, or an earlier group that is still leaving the same path.
 
 use client::core::Failure;
 use client::error::ClientError;
@@ -83,7 +84,7 @@ impl DoubleBarrier {
         format!("{}/{READY}", self.path)
     }
 
-    /// Waits until all participants have arrived. If the deadline `deadline` passes first, withdraws and returns `None`.
+    /// Waits until all participants have arrived. If `give_up` passes first, withdraws and returns `None`.
     /// A participant that arrives while the others are inside is admitted too.
     ///
     /// # Errors
@@ -105,14 +106,14 @@ impl DoubleBarrier {
             let path = format!("{}/{}", self.path, uuid([client.random(), client.random()]));
             let Some(place) = Ephemerals::announce(client, &path, self.owner.as_bytes()).await? else { continue };
             // A `ready` that was created before we arrived belongs to an earlier group.
-            let mut is_told = creations().iter().any(|zxid| place.token() < *zxid);
+            let mut saw_ready = creations().iter().any(|zxid| place.token() < *zxid);
             while client.session() == Some(place.session()) {
                 let happened = client.change_count();
                 // Check the events too, because a participant may have entered, left and deleted `ready` before we read
                 // it.
-                is_told |= !creations().is_empty();
+                saw_ready |= !creations().is_empty();
                 let opened = client.exists(&ready, true).await?;
-                if is_told || opened.is_some_and(|opened| place.token() < opened.czxid) {
+                if saw_ready || opened.is_some_and(|opened| place.token() < opened.czxid) {
                     return Ok(Some(place));
                 }
                 if let Some(opened) = opened {
@@ -127,7 +128,7 @@ impl DoubleBarrier {
                 if here >= self.members as usize {
                     match client.create(&ready, &[], CreateMode::Persistent).await {
                         Ok((_, ours)) => {
-                            is_told = true;
+                            saw_ready = true;
                             // A kazoo participant that has already deleted `ready` would mistake this one for a
                             // participant, and wait for it to leave.
                             if creations().iter().any(|zxid| (place.token()..ours.czxid).contains(zxid)) {

@@ -35,7 +35,7 @@ pub const BATCH_MAX_BYTES: usize = 256 * 1024;
 
 /// Reports a message's heap size, which counts towards the mailbox's byte limits.
 pub trait Weigh {
-    /// Returns the payload size in bytes, or 0 if it is negligible.
+    /// Returns the payload size in bytes, or 0 if it is negligible. A message that causes much work may report more.
     fn weight_bytes(&self) -> usize;
 }
 

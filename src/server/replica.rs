@@ -123,6 +123,7 @@ pub struct Replica {
     /// Transactions that are prepared but not yet announced, in zxid order.
     outstanding: VecDeque<Committed>,
     /// The transactions announced in this turn that have not been posted yet. They are posted as one message.
+    /// It is empty outside `announce`. Code that `announce` calls must use `post_to_core`, or it would overtake them.
     gathered: RefCell<Vec<Committed>>,
     prepared: Zxid,
     durable: Zxid,

@@ -94,7 +94,8 @@ impl Tree {
         self.apply_hashed(txn, None, effects)
     }
 
-    /// Like [`Tree::apply`], but uses the node's precomputed `hashes` if given.
+    /// Like [`Tree::apply`], but uses the node's precomputed `hashes` if given. They contain a node id, so they must
+    /// come from preparing the transaction on this tree or on a clone of it.
     pub fn apply_hashed<'t>(
         &mut self,
         txn: &'t Txn,

@@ -23,7 +23,7 @@ use crate::stat::StatPersisted;
 use crate::tree::Tree;
 use crate::znode::NodeId;
 
-/// The capacities above which an empty overlay releases its buffers: a few times what the default
+/// The capacities above which an empty overlay shrinks its queue and its paths: a few times what the default
 /// `globalOutstandingLimit` needs.
 const KEPT_CHANGES_MAX: usize = 8192;
 const KEPT_PATHS_MAX_BYTES: usize = 1 << 20;

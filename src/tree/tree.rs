@@ -340,6 +340,7 @@ impl Tree {
         self.before_change(id);
         self.digest_subtract(id);
         change(self);
+        debug_assert!(digest.is_none_or(|digest| digest == self.digest_of(id)), "prep predicted another digest");
         self.digest = self.digest.wrapping_add(digest.unwrap_or_else(|| self.digest_of(id)));
     }
 

@@ -65,8 +65,8 @@ fn configured(sandbox: Sandbox, runtime: &str) -> Server {
 #[track_caller]
 fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
     assert!(server.drivers().iter().all(|found| *found == driver), "{}", server.log());
-    let expected = format!("driver={driver} reason=\"{reason}");
-    assert!(server.log().contains(&expected), "{expected} in\n{}", server.log());
+    let (log, chosen) = (server.log(), format!("driver={driver} reason="));
+    assert!(log.lines().any(|line| line.contains(&chosen) && line.contains(reason)), "{chosen}{reason} in\n{log}");
 }
 
 fn assert_survives_a_kill(server: &mut Server) {

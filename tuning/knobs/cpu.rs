@@ -46,8 +46,8 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let found = format!("the server's CPUs are on nodes {}", joined(&nodes, ", "));
     let why = "a request that is served on one node and ordered on the other crosses between them twice";
     let mend = format!(
-        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if throughput matters \
-             more than latency, because the other nodes' CPUs then serve no clients"
+        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more \
+             serving cores than one node has"
     );
     Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend))
 }

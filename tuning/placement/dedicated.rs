@@ -15,13 +15,17 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> P
     let serve_count = options.serving_cores.unwrap_or(1);
     let needed = own_roles(options).len() + serve_count;
     let free = unclaimed(machine, options);
+    // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
+    let is_first = free.len() == machine.cpus().len();
+    let available = if is_first { free.len() } else { core_count(&Machine::new(free.clone(), None)) };
+    let has_room_for_two = machine.cpus().len() >= 2 * (own_roles(options).len() + 1);
     let obstacle = match options.neighbors {
         _ if machine.limited_by_quota() => "a quota reserves no CPU".to_owned(),
-        Neighbors::Hidden { has_cpu_set } if !has_cpu_set || core_count(machine) >= 2 * needed => {
+        Neighbors::Hidden { has_cpu_set } if !has_cpu_set || has_room_for_two => {
             "servers in other containers may use the same CPUs".to_owned()
         }
-        _ if free.len() < needed => {
-            format!("other servers leave {} of them unclaimed, and this one needs {needed}", free.len())
+        _ if available < needed => {
+            format!("other servers leave {available} cores unclaimed, and this one needs {needed}")
         }
         _ => return place(machine, free, options, serve_count, counted),
     };

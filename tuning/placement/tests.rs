@@ -275,7 +275,7 @@ fn with_too_few_unclaimed_cores_the_executors_are_unpinned_and_sleep() {
     let plan = plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], serving(2, "auto"))).unwrap();
     assert_eq!(
         plan.to_string(),
-        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 of them unclaimed, and this one needs 5)\n  \
+        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 cores unclaimed, and this one needs 5)\n  \
          replica: any CPU, sleeps when idle\n  \
          link: any CPU, sleeps when idle\n  \
          log: any CPU, sleeps when idle\n  \
@@ -305,8 +305,15 @@ fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_sec
     assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(4), false, "auto")));
     assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(8), true, "auto")));
     assert_eq!(pins(&hidden(&Machine::uniform(7), true, "auto")), [1, 2, 3, 4]);
-    assert_eq!(pins(&hidden(&with_hyperthreads(4), true, "auto")), [1, 2, 3, 0]);
+    assert!(is_unpinned_and_sleeps(&hidden(&with_hyperthreads(7), true, "auto")), "a pool that pods share");
     assert_eq!(pins(&hidden(&Machine::uniform(4), false, "dedicated")), [1, 2, 3, 0]);
+}
+
+#[test]
+fn a_second_server_needs_whole_cores_not_their_hyperthreads() {
+    let second = |cores| plan(&with_hyperthreads(cores), &claimed(&[0, 1, 2, 3], wish("auto"))).unwrap();
+    assert!(is_unpinned_and_sleeps(&second(6)));
+    assert_eq!(pins(&second(8)), [4, 5, 6, 7]);
 }
 
 #[test]

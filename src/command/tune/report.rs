@@ -89,9 +89,10 @@ fn format_percentiles(times: &Percentiles) -> String {
 }
 
 impl TuneReport {
-    /// Returns the number of problems found.
+    /// Returns the number of problems found. A kernel that is only too old for the preferred driver is not one.
     pub fn problem_count(&self) -> usize {
-        self.lacks.len() + self.faults().count()
+        let is_problem = |lack: &&Finding| (lack.subject, lack.severity) != (FindingSubject::Kernel, Severity::Slows);
+        self.lacks.iter().filter(is_problem).count() + self.faults().count()
     }
 
     fn faults(&self) -> impl Iterator<Item = (&Knob, &KnobProblem)> {
@@ -161,7 +162,10 @@ impl fmt::Display for TuneReport {
         }
         writeln!(f, "\npassed")?;
         let enough = |subject: &FindingSubject| self.lacks.iter().all(|lack| lack.subject != *subject);
-        let enough: Vec<&str> = FindingSubject::ALL.into_iter().filter(enough).map(FindingSubject::name).collect();
+        // These matter only for some drivers, so the lack of a finding does not mean that they were checked.
+        let optional = [FindingSubject::Kernel, FindingSubject::LockedMemory, FindingSubject::IoUring];
+        let required = FindingSubject::ALL.into_iter().filter(|subject| !optional.contains(subject));
+        let enough: Vec<&str> = required.filter(enough).map(FindingSubject::name).collect();
         writeln!(f, "  startup requirements: {}", enough.join(", "))?;
         self.write_knobs(f, &KnobStatus::Right)
     }
@@ -198,6 +202,18 @@ mod tests {
             let counts = format!("cores: {serving_cores} (ringkeeper.servingCores)\n  copies of the data: {trees}\n");
             assert!(text.contains(&counts) && text.contains("adds a copy: about 100 bytes per znode"), "{text}");
         }
+    }
+
+    /// `tune` exits with code 1 if there is a problem, and these kernels passed before the `uring` driver existed.
+    #[test]
+    fn a_kernel_that_only_lacks_the_preferred_driver_is_not_a_problem() {
+        let count = |subject, severity| {
+            let lacks = vec![Finding { severity, subject, wrong: String::new(), mend: String::new() }];
+            TuneReport { lacks, ..report(Vec::new()) }.problem_count()
+        };
+        assert_eq!(count(FindingSubject::Kernel, Severity::Slows), 0);
+        assert_eq!(count(FindingSubject::Kernel, Severity::Stops), 1);
+        assert_eq!(count(FindingSubject::IoUring, Severity::Slows), 1);
     }
 
     #[test]

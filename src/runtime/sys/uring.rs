@@ -238,6 +238,7 @@ impl Drop for Ring {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::BorrowedFd;
     use std::ptr;
     use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -254,11 +255,13 @@ mod tests {
             let (mut ring, mut params) = (Ring::new().unwrap(), io_uring_params::default());
             // SAFETY:
             // - the second ring only reports where the flags are, which is the same in every ring;
+            // - `fd` is open, because `ring` outlives it;
             // - the flags are an aligned `u32` in the first page, which is never unmapped, and are accessed atomically.
             let flags = unsafe {
                 drop(io_uring_setup(1, &mut params).unwrap());
                 let access = ProtFlags::READ | ProtFlags::WRITE;
-                let page = mmap(ptr::null_mut(), 4096, access, MapFlags::SHARED, &ring.ring, IORING_OFF_SQ_RING);
+                let fd = BorrowedFd::borrow_raw(ring.ring.as_raw_fd());
+                let page = mmap(ptr::null_mut(), 4096, access, MapFlags::SHARED, fd, IORING_OFF_SQ_RING);
                 AtomicU32::from_ptr(page.unwrap().byte_add(params.sq_off.flags as usize).cast())
             };
             flags.fetch_or(IoringSqFlags::TASKRUN.bits(), Ordering::SeqCst);

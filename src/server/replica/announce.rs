@@ -27,15 +27,15 @@ const ANNOUNCE_TURN_MAX: usize = 128;
 /// few times the default `globalOutstandingLimit`.
 const OUTSTANDING_KEPT_MAX: usize = 4096;
 
-/// What determines the latencies of a transaction. The transactions that one turn prepared usually agree in all of it.
+/// The inputs to a transaction's latency metrics. Transactions that were prepared in one turn usually share them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct CommitTiming {
     prepared: Instant,
     sync: CompletedSync,
     /// The transaction's time, in ms since 1970.
-    made_at: i64,
+    txn_time_ms: i64,
     /// Whether a client of this server waits for it.
-    is_asked: bool,
+    has_local_client: bool,
 }
 
 impl Replica {
@@ -123,8 +123,8 @@ impl Replica {
         // A quorum may have committed it before our own disk has it.
         let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync { at: now.instant, took: Duration::ZERO });
         committed.stages = StageTimes { synced: sync.at, committed: now.instant, ..committed.stages };
-        let (prepared, is_asked) = (committed.stages.prepared, committed.asked.is_some());
-        let timing = CommitTiming { prepared, sync, made_at: txn.time, is_asked };
+        let (prepared, has_local_client) = (committed.stages.prepared, committed.asked.is_some());
+        let timing = CommitTiming { prepared, sync, txn_time_ms: txn.time, has_local_client };
         if let TxnOp::CloseSession { .. } = txn.op {
             self.forget_session(txn.session, now);
         }
@@ -148,7 +148,7 @@ impl Replica {
 
     /// Records the latencies of `count` committed transactions.
     fn time_commits(&mut self, timing: CommitTiming, count: u64, now: Now) {
-        let CommitTiming { prepared, sync, made_at, is_asked } = timing;
+        let CommitTiming { prepared, sync, txn_time_ms, has_local_client } = timing;
         let (is_serving, leads) = (self.is_serving(), self.leads());
         let on_disk = sync.at.saturating_duration_since(prepared);
         self.metrics.time_many(Latency::StageSync, on_disk, count);
@@ -156,14 +156,14 @@ impl Replica {
         // The other latencies are reported in whole milliseconds.
         let mut time = |latency, ms| self.metrics.time_many(latency, Duration::from_millis(ms), count);
         time(Latency::LogWait, on_disk.saturating_sub(sync.took).as_millis() as u64);
-        // They do not cover transactions that are received while catching up.
+        // The remaining latencies do not cover transactions that are received while catching up.
         if !is_serving {
             return;
         }
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
-        let (here_ms, made_ms) = (ms_since(prepared), (now.wall.to_i64() - made_at).max(0).unsigned_abs());
+        let (here_ms, made_ms) = (ms_since(prepared), (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs());
         time(Latency::Propagation, made_ms);
-        if is_asked {
+        if has_local_client {
             time(Latency::WriteCommit, here_ms);
         }
         if self.member.is_none() {

@@ -156,7 +156,7 @@ impl Frontend {
     fn synced(&mut self, id: ConnId, ticket: u32, now: Now) {
         let Some(at) = self.waiting_at(id, ticket) else { return };
         let Some(conn) = self.conn(id) else { return };
-        let identities = std::sync::Arc::clone(&conn.identities);
+        let identities = Arc::clone(&conn.identities);
         if let Wait::Sync { body, .. } = &conn.queue[at].wait {
             let body = body.clone();
             conn.queue.set_wait(at, Wait::Turn { body, identities });
