@@ -14,7 +14,7 @@ use crate::{spawn, yield_now};
 #[test]
 fn a_write_stores_its_range_and_returns_its_buffer() {
     on_each_driver(async || {
-        let named = tempfile::NamedTempFile::new().unwrap().unwrap();
+        let named = tempfile::NamedTempFile::new().unwrap();
         let file = File::new(named.reopen().unwrap()).unwrap();
         let (buffer, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
         assert_eq!((buffer.as_slice(), written.unwrap()), (b"abcdef".as_slice(), 3));
