@@ -205,8 +205,12 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
                 let results = pace::run(&pace_programs, *members, &pace_setup)?;
                 println!("\n{heading}\n\n{results}");
                 pace_results.push(results);
-                if let Some(svg) = pace::chart::svg(&pace_results) {
-                    write_chart(arguments, pace::chart::FILE, &svg)?;
+                match pace::chart::svg(&pace_results) {
+                    Some(svg) => write_chart(arguments, pace::chart::FILE, &svg)?,
+                    None if arguments.charts.is_some() => {
+                        return Err(io::Error::other("the chart of pace needs Ringkeeper and zookeeper in --programs"));
+                    }
+                    None => {}
                 }
                 continue;
             }
@@ -303,6 +307,9 @@ fn programs(arguments: &Arguments, is_pace: bool) -> io::Result<Vec<Program>> {
         ProgramName::Echo => Program::Echo,
     };
     let mut programs: Vec<_> = names.iter().filter(|name| !is_pace || **name != Etcd).map(program).collect();
+    if programs.is_empty() && arguments.experiments.contains(&Experiment::Pace) {
+        return Err(io::Error::other("pace cannot measure etcd; name another program with --programs"));
+    }
     if let Some(baseline) = &arguments.baseline {
         programs.push(Program::Baseline(absolute(baseline)?));
     }

@@ -31,8 +31,8 @@ use rustix::io::retry_on_intr;
 pub const COMMAND: &str = "floor";
 /// The length of a log. Appends wrap around at its end.
 const LOG_LEN: u64 = 16 << 20;
-/// The size of the writes that fill a new log. Larger writes would make the kernel cache the file in larger units, and
-/// every sync would then write a whole unit.
+/// The size of the writes that fill a new log. It keeps the page cache's folios small, which limits how many bytes an
+/// append makes dirty.
 const PAGE_LEN: usize = 4_096;
 /// The size of a client's receive buffer, and so the limit of a request with its length prefix.
 const RECEIVE_LEN: usize = 64 << 10;
@@ -116,17 +116,18 @@ struct Leader {
 }
 
 impl Leader {
-    /// Returns when `batch` is durable on the leader and on one follower.
+    /// Returns when `batch` is durable on the leader and on enough followers for a majority.
     fn commit(&mut self, batch: &[u8]) -> io::Result<()> {
         self.followers.iter_mut().try_for_each(|follower| follower.write_all(batch))?;
         self.forwarded += batch.len() as u64;
         self.log.append_and_sync(batch)?;
         let mut waits: Vec<_> = self.followers.iter().map(|follower| PollFd::new(follower, PollFlags::IN)).collect();
-        let mut has_quorum = self.followers.is_empty();
-        while !has_quorum {
+        // Each follower acknowledges the end of a batch exactly once.
+        let mut missing = self.followers.len().div_ceil(2);
+        while missing > 0 {
             retry_on_intr(|| poll(&mut waits, None))?;
             for (follower, _) in self.followers.iter().zip(&waits).filter(|(_, wait)| !wait.revents().is_empty()) {
-                has_quorum |= latest_ack(follower)? == self.forwarded;
+                missing = missing.saturating_sub(usize::from(latest_ack(follower)? == self.forwarded));
             }
         }
         Ok(())

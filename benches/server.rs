@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
@@ -302,9 +303,14 @@ impl Server {
 }
 
 /// Returns the loopback ports that are currently free. They are below the ephemeral range, so the kernel does not
-/// assign them to other sockets.
+/// assign them to other sockets. Each call continues after the previous one, because a running server may not have bound
+/// all of its ports yet.
 pub fn free_ports() -> impl Iterator<Item = u16> {
-    (20_000..32_000).filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+    const FIRST: u16 = 20_000;
+    const COUNT: u16 = 12_000;
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let ports = (0..COUNT).map(|_| FIRST + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT);
+    ports.filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
 }
 
 /// Returns the zoo.cfg, which is the same for all programs.
