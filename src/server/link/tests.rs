@@ -1,6 +1,7 @@
 //! Tests of the link role over loopback, against another link and against plain blocking sockets.
 
 mod dialling;
+mod flushing;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{Read, Write};
