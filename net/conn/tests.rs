@@ -32,7 +32,8 @@ where
             let client = thread::spawn(move || client(Peer::connect(address).unwrap()));
             let connection = Rc::new(listener.accept().await.unwrap());
             server(connection, ReceiveBuffer::new(&pool)).await;
-            client.join().unwrap()
+            // Keep the executor running, because it closes a dropped socket only when it next polls.
+            runtime::file::unblock(move || Ok(client.join())).await.unwrap().unwrap()
         })
     });
     assert!(others.iter().all(|other| *other == first), "the drivers differ");
