@@ -17,7 +17,7 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> P
     let free = unclaimed(machine, options);
     // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
     let is_first = free.len() == machine.cpus().len();
-    let available = if is_first { free.len() } else { core_count(&Machine::new(free.clone(), None)) };
+    let available = if is_first { free.len() } else { core_count(machine, &free) };
     let has_room_for_two = machine.cpus().len() >= 2 * (own_roles(options).len() + 1);
     let obstacle = match options.neighbors {
         _ if machine.limited_by_quota() => "a quota reserves no CPU".to_owned(),
@@ -102,8 +102,9 @@ fn unclaimed(machine: &Machine, options: &PlanOptions) -> Vec<Cpu> {
     machine.cpus().iter().filter(|cpu| !claimed.contains(&cpu.core)).copied().collect()
 }
 
-fn core_count(machine: &Machine) -> usize {
-    machine.cpus().iter().filter(|cpu| is_first_thread(machine, cpu)).count()
+/// Returns the number of cores in `cpus`, which has all allowed threads of each.
+fn core_count(machine: &Machine, cpus: &[Cpu]) -> usize {
+    cpus.iter().filter(|cpu| is_first_thread(machine, cpu)).count()
 }
 
 fn is_sibling(cpu: &Cpu, others: &[Cpu]) -> bool {
