@@ -218,6 +218,11 @@ impl Ensemble {
         self.members[index].address()
     }
 
+    /// Returns whether the members have an admin port.
+    pub fn has_admin_port(&self) -> bool {
+        !self.admin_addresses.is_empty()
+    }
+
     /// Returns a member's admin address.
     pub fn admin_address(&self, index: usize) -> SocketAddr {
         self.admin_addresses[index]

@@ -33,4 +33,5 @@ pub mod random;
 pub mod sandbox;
 pub mod scenario;
 pub mod server;
+pub mod transcript;
 pub mod wire;

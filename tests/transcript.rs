@@ -1,0 +1,206 @@
+//! Runs the `console` blocks of a documentation page, and compares the output with the page.
+//!
+//! A command follows `$ `. Its output is on the lines below, with stdout and stderr combined as in a terminal.
+//!
+//! A page names hosts and files that a test does not have. An *alias* replaces such a text in each command, and
+//! restores it in the output. Values that differ between runs are declared with [`Transcript::varying`]. Both change
+//! the widths of columns, so the amount of white space is then not compared. A test can act between two commands:
+//!
+//! ```text
+//! let mut ensemble = Ensemble::start(..);
+//! let mut transcript = Transcript::section(binary, "tasks.md", "Moving leadership").on(&ensemble).varying("0x[0-9a-f]+");
+//! transcript.run_next();
+//! ensemble.kill(0);
+//! transcript.repeat_next();
+//! transcript.finish();
+//! ```
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use regex::Regex;
+use tempfile::TempDir;
+
+use crate::command::run;
+use crate::ensemble::Ensemble;
+
+/// How long a command may take, or be repeated. Only a hang comes close to it.
+const LIMIT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(50);
+/// The host names of members in the docs, in the order of their server ids.
+const HOSTS: [&str; 5] = ["one.example", "two.example", "three.example", "four.example", "five.example"];
+/// The default server of a command, unless the test sets one. The name never resolves.
+const NO_SERVER: &str = "unset.invalid:2181";
+
+/// The commands of a page that have not run yet.
+#[derive(Debug)]
+pub struct Transcript {
+    /// Each command with its documented output.
+    examples: VecDeque<(String, String)>,
+    binary: PathBuf,
+    directory: TempDir,
+    server: String,
+    /// Each documented text with its real text.
+    aliases: Vec<(String, String)>,
+    varying: Vec<Regex>,
+}
+
+impl Transcript {
+    /// Reads all commands of `page` in docs/. They run `binary` as `ringkeeper`, in an empty directory.
+    ///
+    /// # Panics
+    /// If the page has no command.
+    pub fn page(binary: impl Into<PathBuf>, page: &str) -> Transcript {
+        Transcript::parse(binary.into(), &read(page))
+    }
+
+    /// Like [`page`](Transcript::page), for the section `## heading`.
+    ///
+    /// # Panics
+    /// If the section is missing or has no command.
+    pub fn section(binary: impl Into<PathBuf>, page: &str, heading: &str) -> Transcript {
+        let text = read(page);
+        let section = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
+        Transcript::parse(binary.into(), section.unwrap_or_else(|| panic!("{page} has no section {heading:?}")))
+    }
+
+    fn parse(binary: PathBuf, text: &str) -> Transcript {
+        let (mut examples, mut is_console) = (VecDeque::<(String, String)>::new(), false);
+        for line in text.lines() {
+            if line.starts_with("```") {
+                is_console = line == "```console";
+            } else if is_console {
+                match (line.strip_prefix("$ "), examples.back_mut()) {
+                    (Some(command), _) => examples.push_back((command.to_owned(), String::new())),
+                    (None, Some((_, output))) => output.extend([line, "\n"]),
+                    (None, None) => panic!("output without a command: {line}"),
+                }
+            }
+        }
+        assert!(!examples.is_empty(), "there is no command to run in\n{text}");
+        let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+        Transcript { examples, binary, directory, server: NO_SERVER.into(), aliases: Vec::new(), varying: Vec::new() }
+    }
+
+    /// Sets `RINGKEEPER_CONNECT`, for commands without `--server`.
+    #[must_use]
+    pub fn server(self, connect_string: impl ToString) -> Transcript {
+        Transcript { server: connect_string.to_string(), ..self }
+    }
+
+    /// Runs the commands against `ensemble`. Member 1 is `one.example`, with ZooKeeper's usual ports 2181, 2888:3888
+    /// and 8080, and so on. It is also the default server.
+    #[must_use]
+    pub fn on(mut self, ensemble: &Ensemble) -> Transcript {
+        for (index, host) in HOSTS.iter().enumerate().take(ensemble.size()) {
+            let peer = format!("{}:{}", ensemble.quorum_address(index), ensemble.election_address(index).port());
+            self = self.alias(&format!("{host}:2181"), ensemble.address(index));
+            self = self.alias(&format!("{host}:2888:3888"), peer);
+            if ensemble.has_admin_port() {
+                self = self.alias(&format!("{host}:8080"), ensemble.admin_address(index));
+            }
+        }
+        self.server(ensemble.address(0))
+    }
+
+    /// Makes the text `documented` stand for `real`. Aliases are applied in the order of their definition.
+    #[must_use]
+    pub fn alias(mut self, documented: &str, real: impl ToString) -> Transcript {
+        self.aliases.push((documented.to_owned(), real.to_string()));
+        self
+    }
+
+    /// Ignores every match of the regular expression `pattern`, in the page and in the output.
+    ///
+    /// # Panics
+    /// If the pattern is invalid.
+    #[must_use]
+    pub fn varying(mut self, pattern: &str) -> Transcript {
+        self.varying.push(Regex::new(pattern).expect("the pattern is valid"));
+        self
+    }
+
+    /// Returns the working directory of the commands.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Runs the next command once, and returns its real output.
+    ///
+    /// # Panics
+    /// If the output differs from the page.
+    pub fn run_next(&mut self) -> String {
+        self.run_next_until(Instant::now())
+    }
+
+    /// Repeats the next command until it prints the documented output, as after an election. Returns the real output.
+    ///
+    /// # Panics
+    /// On timeout.
+    pub fn repeat_next(&mut self) -> String {
+        self.run_next_until(Instant::now() + LIMIT)
+    }
+
+    /// Checks the next command and its output without running it. The test has run `command` itself, for example in
+    /// the background.
+    ///
+    /// # Panics
+    /// If the command or the output differs from the page.
+    pub fn check_next(&mut self, command: &str, output: &str) {
+        let (documented, expected) = self.examples.pop_front().expect("the page has another command");
+        assert_eq!(documented, command);
+        assert_eq!(self.comparable(&self.as_documented(output)), self.comparable(&expected), "$ {command}\n{output}");
+    }
+
+    /// Runs each of the remaining commands once.
+    ///
+    /// # Panics
+    /// If an output differs from the page.
+    pub fn finish(&mut self) {
+        while !self.examples.is_empty() {
+            self.run_next();
+        }
+    }
+
+    fn run_next_until(&mut self, deadline: Instant) -> String {
+        let (command, expected) = self.examples.front().cloned().expect("the page has another command");
+        let mut output = self.output(&command);
+        while self.comparable(&self.as_documented(&output)) != self.comparable(&expected) && Instant::now() < deadline {
+            thread::sleep(POLL);
+            output = self.output(&command);
+        }
+        self.check_next(&command, &output);
+        output
+    }
+
+    fn output(&self, command: &str) -> String {
+        let command = self.aliases.iter().fold(command.to_owned(), |text, (alias, real)| text.replace(alias, real));
+        let folder = self.binary.parent().expect("the binary is in a directory").display();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("exec 2>&1; {command}")]).current_dir(self.directory());
+        shell.env("PATH", format!("{folder}:{}", env::var("PATH").expect("PATH is set")));
+        // Logging is off, because log lines contain timestamps.
+        run(shell.env("RINGKEEPER_CONNECT", &self.server).env("RINGKEEPER_LOG", "off"), LIMIT).stdout
+    }
+
+    fn as_documented(&self, output: &str) -> String {
+        self.aliases.iter().fold(output.to_owned(), |text, (alias, real)| text.replace(real, alias))
+    }
+
+    fn comparable(&self, text: &str) -> String {
+        if self.aliases.is_empty() && self.varying.is_empty() {
+            return text.trim_end().to_owned();
+        }
+        let text = self.varying.iter().fold(text.to_owned(), |text, pattern| pattern.replace_all(&text, "*").into());
+        let lines = text.trim_end().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+        lines.collect::<Vec<_>>().join("\n")
+    }
+}
+
+fn read(page: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    fs::read_to_string(path).expect("the page is in the repository")
+}
