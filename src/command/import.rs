@@ -10,6 +10,7 @@ use config::Config;
 use output::outln;
 use server::log::recovery::data_paths::is_same_dir;
 use server::log::recovery::import;
+use server::process::owner::as_caller;
 use tuning::shell::quoted;
 
 use super::defines::Defines;
@@ -51,7 +52,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         let expected = log.as_deref().or(configured);
         // Check this before the import creates its lock file there.
         let is_empty = |dir: &Path| fs::read_dir(dir.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none());
-        let is_unused = expected.is_some_and(is_empty);
+        let is_unused = as_caller(|| expected.is_some_and(is_empty));
         let read = |options| {
             let path = log.as_deref().map_or_else(|| find_log(data_dir, config), Ok)?;
             let searched = log.is_none().then_some(&*config.local.data_log_dir);
@@ -59,7 +60,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             tracing::info!("reading the transaction log in {}", path.display());
             java_dir::read_stopped(data_dir, LogDir { path, also_searched, is_unused }, options, *allow_incomplete)
         };
-        import::import(config, read).await
+        import::import(config, |options| as_caller(|| read(options))).await
     };
     offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| print_summary(&found))
 }

@@ -9,11 +9,14 @@ use output::cause::with_cause;
 use runtime::Driver;
 use server::error::RunError;
 use server::log::recovery::restored;
+use server::process::owner;
 
 use super::defines::Defines;
 
 /// Loads the configuration, checks the host, runs `work` on the server's data directories, and passes its result to
 /// `tell`.
+///
+/// If root has started the command, `work` runs as the owner of the data. It must use [`owner::as_caller`] for other files.
 pub(super) fn run<T>(
     defines: &Defines,
     path: Option<&Path>,
@@ -31,6 +34,9 @@ pub(super) fn run<T>(
     };
     // `run_with_files` uses epoll, so what the server's driver needs is irrelevant here.
     config.local.driver = Some(Driver::Epoll);
+    if let Err(error) = owner::switch(&config) {
+        return fail(&config, &error);
+    }
     if let Err(exit) = super::server::check_host(&config, &plan) {
         return exit.into();
     }
@@ -42,9 +48,12 @@ pub(super) fn run<T>(
             tell(done);
             Exit::Success.into()
         }
-        Err(error) => {
-            tracing::error!("{}", with_cause(&error));
-            super::preflight::exit_for_error(&error).into()
-        }
+        Err(error) => fail(&config, &error),
     }
+}
+
+fn fail(config: &Config, error: &RunError) -> ExitCode {
+    tracing::error!("{}", with_cause(error));
+    owner::advice(config).iter().for_each(|advice| tracing::warn!("{advice}"));
+    super::preflight::exit_for_error(error).into()
 }

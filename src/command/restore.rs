@@ -13,6 +13,7 @@ use jiff::Span;
 use output::outln;
 use server::error::RunError;
 use server::log::recovery::import::import;
+use server::process::owner::as_caller;
 use tuning::shell::quoted;
 
 use super::defines::Defines;
@@ -67,7 +68,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<ImportedState, RunError> {
     let failed = |error: FindError| RunError::Recovery(error.into());
     if at.is_age && config.membership.is_some() {
-        let StateLocation { dir, upto, .. } = find(backups, at.moment).map_err(failed)?;
+        let StateLocation { dir, upto, .. } = as_caller(|| find(backups, at.moment)).map_err(failed)?;
         let text = format!(
             "an age would give each member a different state, so nothing was restored. It means {upto} now: restore every member \
              with --at {upto} {}",
@@ -78,7 +79,7 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
     // `import` phrases its errors for ZooKeeper's directories, so the backup's error is returned separately.
     let mut failure = None;
     let imported = import(config, |options| {
-        state::load(backups, at.moment, options).map_err(|error| {
+        as_caller(|| state::load(backups, at.moment, options)).map_err(|error| {
             failure = Some(error);
             UnreadableData { path: backups.to_owned(), problem: io::Error::from(io::ErrorKind::InvalidData).into() }
         })

@@ -1,6 +1,7 @@
-//! The server as an operating system process: signals, configuration reloads, systemd notifications and memory.
+//! The server as an operating system process: its user, signals, configuration reloads, systemd notifications and memory.
 
 pub mod memory;
+pub mod owner;
 pub mod reload;
 pub mod signals;
 pub mod systemd;

@@ -69,6 +69,7 @@ mod monitoring;
 mod monitoring_agents;
 mod old_paths;
 mod overload;
+mod ownership;
 mod package;
 mod protocol;
 mod proxy;

@@ -18,6 +18,7 @@ use zab::outbox::Epochs;
 use super::data_paths::DataPaths;
 use super::{Recovery, dir_check, lock, recover, strategy};
 use crate::error::RunError;
+use crate::process::owner::as_caller;
 use crate::replica::snapshots::SnapshotBody;
 
 /// The znode that holds a quota on the whole tree.
@@ -41,7 +42,7 @@ pub struct Exported {
 pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     let refuse = |text: String| Err(RunError::DataDirectory(text.into()));
     let paths = DataPaths::new(config);
-    if has_files(dir) {
+    if as_caller(|| has_files(dir)) {
         return refuse(format!(
             "{} already contains ZooKeeper files: nothing was changed. Specify an empty directory",
             dir.display()
@@ -58,7 +59,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
         ));
     }
     let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
-    let written = write_member_files(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR)));
+    let written = as_caller(|| write_member_files(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR))));
     let snapshot = written
         .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
     Ok(Exported { snapshot, last: tree.last_zxid(), nodes: tree.node_count() })
