@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! names      the list of metrics
+//! namespaces reads and writes by top-level znode
 //! stats      histograms and their summary statistics
 //! families   all metrics by name, for the exporters
 //! catalog    descriptions of all metrics, for the reference
@@ -20,6 +21,7 @@ pub mod catalog;
 pub mod families;
 pub mod interval;
 mod names;
+pub mod namespaces;
 mod stats;
 pub mod window;
 
@@ -29,6 +31,7 @@ use std::time::Duration;
 use ids::Sid;
 
 pub use names::{Counter, Latency, Summary};
+use namespaces::Namespaces;
 use stats::LATENCY_MAX_US;
 pub use stats::{LatencyHistogram, RequestLatency, Sizes, SummaryStats, ValueHistogram, decimal_text};
 
@@ -45,6 +48,8 @@ pub struct Metrics {
     learners: BTreeMap<Sid, [ValueHistogram; 2]>,
     /// Requests rejected by a hard quota, by the first path component.
     over_quota: BTreeMap<Box<str>, u64>,
+    /// Reads and writes by the first path component.
+    pub namespaces: Namespaces,
     /// Frames read, including four-letter commands.
     pub packets_received: u64,
     /// Frames written.
@@ -72,6 +77,7 @@ impl Metrics {
             latencies: Latency::units_us().map(LatencyHistogram::new).collect(),
             learners: BTreeMap::new(),
             over_quota: BTreeMap::new(),
+            namespaces: Namespaces::default(),
             packets_received: 0,
             packets_sent: 0,
             requests: RequestLatency::default(),
@@ -109,8 +115,8 @@ impl Metrics {
 
     /// Counts a request for `path` that was rejected by a hard quota.
     pub fn over_quota(&mut self, path: &str) {
-        let namespace = path.split('/').nth(1).unwrap_or_default();
-        if self.over_quota.len() < NAMESPACES_MAX || self.over_quota.contains_key(namespace) {
+        let namespace = namespaces::key(path.split('/').nth(1).unwrap_or_default().as_bytes());
+        if self.over_quota.len() < NAMESPACES_MAX || self.over_quota.contains_key(&*namespace) {
             *self.over_quota.entry(namespace.into()).or_default() += 1;
         }
     }
@@ -166,6 +172,7 @@ impl Metrics {
         for (namespace, count) in &other.over_quota {
             *self.over_quota.entry(namespace.clone()).or_default() += count;
         }
+        self.namespaces.merge(&other.namespaces);
         self.packets_received += other.packets_received;
         self.packets_sent += other.packets_sent;
         let (mine, theirs) = (&mut self.requests, &other.requests);

@@ -108,6 +108,11 @@ const OTHERS: &[(&str, &str)] = &[
         "Transactions that a learner has not acknowledged, on the leader. The key is its server id.",
     ),
     ("learner_handler_qp_time_ms", "The lag of a learner, on the leader, ms. The key is its server id."),
+    (
+        "read_per_namespace",
+        "Bytes of each read: path, data or children's names, and 68. The key is the top-level znode.",
+    ),
+    ("write_per_namespace", "Bytes of each create, set and delete: path and data. The key is the top-level znode."),
     ("quota_exceeded_error_per_namespace", "Requests rejected by a hard quota. The key is the top-level znode."),
     ("process_cpu_seconds_total", "User and system CPU time of the process."),
     ("process_start_time_seconds", "The start time of the process, since the Unix epoch."),

@@ -79,6 +79,9 @@ pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
         let key = Some(namespace.to_string());
         all.push(Family { name: "quota_exceeded_error_per_namespace", key, value: Value::Count(*count) });
     }
+    for (name, key, figures) in metrics.namespaces.summaries() {
+        all.push(Family { name, key: Some(key), value: Value::Summary(figures) });
+    }
     all.sort_by_key(|family| family.name);
     all
 }

@@ -114,6 +114,7 @@ impl Frontend {
             self.watch(id, &request.path, Watch::Data);
         }
         codec::reply::stat(&stat?).encode(&mut frame.writer());
+        self.metrics.namespaces.read(&request.path, 0);
         Ok(())
     }
 
@@ -128,7 +129,7 @@ impl Frontend {
         let request: GetDataRequest<'_> = decoded(body)?;
         self.note_clickhouse(id, &request.path);
         let node = tree.readable(&request.path, who, &self.settings.schemes)?;
-        put_data(node.data(), frame);
+        self.metrics.namespaces.read(&request.path, put_data(node.data(), frame));
         codec::reply::stat(&node.stat()).encode(&mut frame.writer());
         if request.watch {
             self.watch(id, &request.path, Watch::Data);
@@ -147,7 +148,7 @@ impl Frontend {
     ) -> Result<(), Code> {
         let request: GetChildrenRequest<'_> = decoded(body)?;
         let node = tree.readable(&request.path, who, &self.settings.schemes)?;
-        put_names(node.children(), frame);
+        self.metrics.namespaces.read(&request.path, put_names(node.children(), frame));
         if op == OpCode::GetChildren2 {
             codec::reply::stat(&node.stat()).encode(&mut frame.writer());
         }
@@ -176,17 +177,20 @@ impl Frontend {
     }
 }
 
-pub(super) fn put_data(data: Option<Data<'_>>, frame: &mut impl Sink) {
+/// Writes a znode's data, and returns its length.
+pub(super) fn put_data(data: Option<Data<'_>>, frame: &mut impl Sink) -> usize {
     match data {
         None => frame.writer().buffer(None),
         Some(Data::Slice(bytes)) => frame.writer().buffer(Some(bytes)),
         Some(Data::Shared(bytes)) => frame.shared_buffer(bytes),
     }
+    data.map_or(0, |data| data.as_slice().len())
 }
 
-pub(super) fn put_names<'n>(names: impl ExactSizeIterator<Item = &'n str>, frame: &mut impl Sink) {
+/// Writes a list of names, and returns the sum of their lengths.
+pub(super) fn put_names<'n>(names: impl ExactSizeIterator<Item = &'n str>, frame: &mut impl Sink) -> usize {
     work::charge((names.len() / NAMES_PER_UNIT) as u64);
     let mut writer = frame.writer();
     writer.count(Some(names.len()));
-    names.for_each(|name| writer.string(Some(name)));
+    names.inspect(|name| writer.string(Some(name))).map(str::len).sum()
 }

@@ -81,6 +81,10 @@ impl Frontend {
             }
             self.digests.push_back((txn.zxid, self.tree.borrow().digest()));
         }
+        // Every frontend applies every transaction, and their metrics are added up.
+        if self.core == 0 {
+            self.metrics.namespaces.written(&txn.op);
+        }
         if keeps_results {
             self.results.record(txn, &result, &effects);
         }

@@ -129,6 +129,8 @@ fn documented() -> Vec<Metric> {
     let mut metrics = Metrics::new();
     metrics.record_learner_lag(Sid::new(2), 0, 0);
     metrics.over_quota("/shop");
+    metrics.namespaces.read("/shop", 0);
+    metrics.namespaces.written(&tree::txn::TxnOp::Delete { path: "/shop".into() });
     let mut recorded: Vec<Metric> = families(&metrics).iter().map(Metric::from_family).collect();
     recorded.sort_by_key(|metric| metric.section);
     all.extend(recorded);

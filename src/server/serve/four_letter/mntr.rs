@@ -15,7 +15,7 @@ use super::samples;
 use super::status::{EnsembleStatus, LearnerStatus, MemberState};
 use crate::mailbox::messages::Mode;
 use crate::metrics::families::{self, line};
-use crate::metrics::{Metrics, Sizes};
+use crate::metrics::{Metrics, Sizes, namespaces};
 
 /// ZooKeeper treats this value as text, although it is numeric.
 const MASTER: &str = "zk_observer_master_id";
@@ -123,7 +123,7 @@ pub fn quotas(out: &mut String, tree: &Tree) {
             usage.bytes(),
         ];
         let namespace = path[QUOTA_ROOT.len()..].split('/').nth(1).unwrap_or_default();
-        let sum = sums.entry(namespace.to_owned()).or_default();
+        let sum = sums.entry(namespaces::key(namespace.as_bytes())).or_default();
         for (sum, value) in sum.iter_mut().zip(values).filter(|(_, value)| *value > -1) {
             *sum = Some(sum.unwrap_or(0) + value);
         }

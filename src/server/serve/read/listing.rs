@@ -57,7 +57,8 @@ impl Frontend {
         let mut encoded = ChunkedReply::default();
         encoded.writer().count(Some(count));
         let stat = (op == OpCode::GetChildren2).then_some(stat);
-        let wait = Wait::Listing(Box::new(PendingListing { id, encoded, stat, zxid }));
+        let path = (*request.path).into();
+        let wait = Wait::Listing(Box::new(PendingListing { id, encoded, path, names_len: 0, stat, zxid }));
         self.begin_long(question, wait);
         if request.watch {
             self.watch(question.conn, &request.path, Watch::Child);
@@ -94,8 +95,11 @@ impl Frontend {
         let Some(Wait::Listing(listing)) = conn.queue.first_wait_mut() else {
             return self.step_multi_read(id);
         };
-        let PendingListing { id, encoded, .. } = &mut **listing;
-        let goes_on = tree.borrow_mut().listing_step(*id, SLICE_NAMES, |name| encoded.writer().string(Some(name)));
+        let PendingListing { id, encoded, names_len, .. } = &mut **listing;
+        let goes_on = tree.borrow_mut().listing_step(*id, SLICE_NAMES, |name| {
+            *names_len += name.len();
+            encoded.writer().string(Some(name));
+        });
         encoded.end_slice();
         Ok(goes_on)
     }
@@ -115,7 +119,8 @@ impl Frontend {
     }
 
     fn end_listing(&mut self, question: RequestContext, listing: PendingListing, now: Now) {
-        let PendingListing { encoded, stat, zxid, .. } = listing;
+        let PendingListing { encoded, path, names_len, stat, zxid, .. } = listing;
+        self.metrics.namespaces.read(&path, names_len);
         let Some(conn) = self.conn(question.conn) else { return };
         let link = Rc::clone(&conn.link);
         let held = std::mem::take(&mut conn.held);

@@ -29,6 +29,7 @@ use super::chunked_reply::{ChunkedReply, Sink};
 use super::pending::PendingMultiRead;
 use super::{put_data, put_names};
 use crate::mailbox::messages::ConnId;
+use crate::metrics::namespaces::Namespaces;
 use crate::serve::Frontend;
 use crate::serve::connection::RequestContext;
 use crate::serve::queue::{Entry, Wait};
@@ -53,25 +54,25 @@ struct TreeView<'t> {
 
 impl TreeView<'_> {
     fn find(&self, op: &MultiReadOp<'_>) -> Result<NodeRef<'_>, Code> {
-        let path = match op {
-            MultiReadOp::GetData(request) => &request.path,
-            MultiReadOp::GetChildren(request) => &request.path,
-        };
-        self.tree.readable(path, self.who, self.schemes)
+        self.tree.readable(path(op), self.who, self.schemes)
     }
 
-    /// Writes the result of one read. Returns a fingerprint for detecting a later change.
-    fn answer(&self, op: &MultiReadOp<'_>, out: &mut impl Sink) -> u64 {
+    /// Writes the result of one read, and records it in `traffic`. Returns a fingerprint for detecting a later change.
+    fn answer(&self, op: &MultiReadOp<'_>, out: &mut impl Sink, traffic: Option<&mut Namespaces>) -> u64 {
         let found = self.find(op);
         let mark = fingerprint(&found);
         match found {
             Ok(node) => {
                 MultiHeader { op: op.op().to_wire(), done: false, err: 0 }.encode(&mut out.writer());
-                if op.op() == OpCode::GetData {
-                    put_data(node.data(), out);
+                let len = if op.op() == OpCode::GetData {
+                    let len = put_data(node.data(), out);
                     codec::reply::stat(&node.stat()).encode(&mut out.writer());
+                    len
                 } else {
-                    put_names(node.children(), out);
+                    put_names(node.children(), out)
+                };
+                if let Some(traffic) = traffic {
+                    traffic.read(path(op), len);
                 }
             }
             Err(code) => {
@@ -83,20 +84,25 @@ impl TreeView<'_> {
         mark
     }
 
-    /// Writes the results of all reads in `body`. Returns false if they do not fit in one slice.
-    fn answer_short(&self, body: &[u8], out: &mut ReplyFrame<'_>) -> Result<bool, Code> {
+    /// Writes the results of all reads in `body`. If they do not fit in one slice, returns how many did.
+    fn answer_short(
+        &self,
+        body: &[u8],
+        out: &mut ReplyFrame<'_>,
+        traffic: &mut Namespaces,
+    ) -> Result<Option<usize>, Code> {
         let mut reader = Reader::new(body);
-        for _ in 0..SLICE_READS {
+        for count in 0..SLICE_READS {
             let Some(op) = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)? else {
                 encode_multi_end(&mut out.writer());
-                return Ok(true);
+                return Ok(None);
             };
             if out.body_len() >= SLICE_BYTES {
-                break;
+                return Ok(Some(count));
             }
-            self.answer(&op, out);
+            self.answer(&op, out, Some(traffic));
         }
-        Ok(false)
+        Ok(Some(SLICE_READS))
     }
 
     /// Returns whether all nodes still have the fingerprints in `seen`.
@@ -104,6 +110,13 @@ impl TreeView<'_> {
         let mut reader = Reader::new(body);
         let mut next = || MultiReadOp::next(&mut reader).ok().flatten();
         seen.iter().all(|before| next().is_some_and(|op| fingerprint(&self.find(&op)) == *before))
+    }
+}
+
+fn path<'o>(op: &'o MultiReadOp<'_>) -> &'o str {
+    match op {
+        MultiReadOp::GetData(request) => &request.path,
+        MultiReadOp::GetChildren(request) => &request.path,
     }
 }
 
@@ -130,27 +143,35 @@ impl Frontend {
         let mut outbox = link.outbox();
         let mut frame = outbox.frame();
         ReplyHeader { xid: question.xid, zxid, err: 0 }.encode(&mut frame.writer());
-        let done = TreeView { tree: &tree, schemes: &settings.schemes, who }.answer_short(body, &mut frame);
-        if done == Ok(true) {
+        let view = TreeView { tree: &tree, schemes: &settings.schemes, who };
+        let Some(stopped) = view.answer_short(body, &mut frame, &mut self.metrics.namespaces).transpose() else {
             let body_len = frame.finish();
             drop(outbox);
             return self.answered(question, zxid, body_len, now);
-        }
+        };
         drop(frame);
         drop(outbox);
-        match done {
-            Ok(_) => self.begin_multi_read(question, body, who, tree.last_zxid()),
+        match stopped {
+            Ok(recorded) => self.begin_multi_read(question, body, who, tree.last_zxid(), recorded),
             Err(code) => self.refuse(question, zxid, code, now),
         }
     }
 
-    fn begin_multi_read(&mut self, question: RequestContext, body: &[u8], who: &[Identity], began: Zxid) {
+    fn begin_multi_read(
+        &mut self,
+        question: RequestContext,
+        body: &[u8],
+        who: &[Identity],
+        began: Zxid,
+        recorded: usize,
+    ) {
         let pending = PendingMultiRead {
             body: Bytes::copy_from_slice(body),
             identities: Arc::from(who),
             read_bytes: 0,
             answer: ChunkedReply::default(),
             fingerprints: Vec::new(),
+            recorded,
             began,
             attempts: 1,
         };
@@ -162,6 +183,14 @@ impl Frontend {
     /// # Errors
     /// The code to reply with, if the reply is too long or the request is malformed.
     pub(crate) fn step_multi_read(&mut self, id: ConnId) -> Result<bool, Code> {
+        // The connection borrows the whole frontend.
+        let mut traffic = std::mem::take(&mut self.metrics.namespaces);
+        let stepped = self.write_slice(id, &mut traffic);
+        self.metrics.namespaces = traffic;
+        stepped
+    }
+
+    fn write_slice(&mut self, id: ConnId, traffic: &mut Namespaces) -> Result<bool, Code> {
         let answer_max = ANSWER_MAX_BYTES.min(self.answer_max_bytes());
         let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
         let Some(conn) = self.conn(id) else { return Ok(false) };
@@ -189,7 +218,9 @@ impl Frontend {
             if pending.answer.len_bytes() > answer_max {
                 return Err(Code::MarshallingError);
             }
-            pending.fingerprints.push(sight.answer(&op, &mut pending.answer));
+            let is_new = pending.fingerprints.len() == pending.recorded;
+            pending.recorded += usize::from(is_new);
+            pending.fingerprints.push(sight.answer(&op, &mut pending.answer, is_new.then_some(&mut *traffic)));
             pending.answer.end_slice();
             pending.read_bytes = pending.body.len() - reader.rest().len();
             reads += 1;

@@ -16,6 +16,9 @@ pub struct PendingListing {
     pub(crate) id: ListingId,
     /// The count and the names written so far.
     pub(crate) encoded: ChunkedReply,
+    pub(crate) path: Box<str>,
+    /// The sum of the lengths of the names written so far.
+    pub(crate) names_len: usize,
     /// For getChildren2.
     pub(crate) stat: Option<WireStat>,
     pub(crate) zxid: i64,
@@ -43,6 +46,8 @@ pub struct PendingMultiRead {
     pub(crate) answer: ChunkedReply,
     /// The fingerprint of each node when it was read.
     pub(crate) fingerprints: Vec<u64>,
+    /// The number of reads that the metrics include. An attempt that repeats them does not record them again.
+    pub(crate) recorded: usize,
     pub(crate) began: Zxid,
     pub(crate) attempts: u32,
 }
