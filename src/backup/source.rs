@@ -6,7 +6,6 @@ use std::io;
 use std::io::Write;
 use std::time::Duration;
 
-use client::transport;
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::HeaderValue;
@@ -126,11 +125,7 @@ impl SourceServer {
     }
 
     async fn get(&mut self, path: &str, silence: Duration) -> Result<Response<Incoming>, SourceError> {
-        let is_new = !self.is_connected();
-        let answer = self.port.get(path, silence).await.map_err(|error| {
-            let hint = if is_new { tls_hint(&error) } else { "" };
-            SourceError::Away(error + hint)
-        })?;
+        let answer = self.port.get(path, silence).await.map_err(SourceError::Away)?;
         let status = answer.status();
         if status == StatusCode::OK {
             return Ok(answer);
@@ -214,28 +209,14 @@ impl SourceServer {
     }
 }
 
-/// Returns advice to append to `error`, if a new connection may have failed because of TLS.
-fn tls_hint(error: &str) -> &'static str {
-    let has = |texts: &[&str]| texts.iter().any(|text| error.contains(text));
-    match transport::settings() {
-        None if has(&["reset", "closed", "invalid HTTP"]) => ". If the admin port uses HTTPS, pass --tls",
-        Some(_) if has(&["peer certificate"]) => {
-            ". Check that --tls has the server's CA, and that its certificate names this host"
-        }
-        Some(_) if has(&["fatal alert"]) => ". Pass a client certificate that the server trusts with --tls-key",
-        Some(_) if has(&["corrupt message", "handshake", "reset"]) => {
-            ". Check --tls-key, or omit --tls if the admin port uses plain HTTP"
-        }
-        _ => "",
-    }
-}
-
 /// Reads a zxid from a header.
 fn zxid(answer: &Response<Incoming>, name: &str) -> Result<Zxid, SourceError> {
     let text = answer.headers().get(name).and_then(|value| value.to_str().ok()?.strip_prefix("0x"));
     let found = text.and_then(|text| u64::from_str_radix(text, 16).ok()).map(Zxid::from_u64);
     found.ok_or_else(|| {
-        SourceError::Refused(format!("the response has no {name} header: check that this is the admin port"))
+        SourceError::Refused(format!(
+            "the response has no {name} header, so this is another service; use the admin port"
+        ))
     })
 }
 

@@ -104,7 +104,8 @@ impl Client {
 
     /// Returns why the last connection attempt failed.
     pub fn connect_error(&self) -> Option<Box<str>> {
-        self.shared.lock().connect_error.clone()
+        let session = self.shared.lock();
+        session.wrong_port.clone().or_else(|| session.connect_error.clone())
     }
 
     /// Adds credentials that apply to all later requests. If the server rejects them, the session ends.

@@ -27,6 +27,8 @@ pub mod injected_bug;
 pub mod members;
 mod path;
 #[doc(hidden)]
+pub mod roster;
+#[doc(hidden)]
 pub mod servers;
 #[doc(hidden)]
 pub mod sockets;
@@ -37,6 +39,8 @@ mod watcher;
 #[doc(hidden)]
 pub mod watches;
 mod writes;
+#[doc(hidden)]
+pub mod wrong_port;
 #[doc(hidden)]
 pub mod znodes;
 

@@ -9,6 +9,7 @@
 //! The clock keeps running while the machine is suspended, as the servers' clocks do.
 
 mod dial;
+mod port_check;
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -32,6 +33,7 @@ use crate::handle::{Client, ClientOptions, Tasks};
 use crate::servers::Servers;
 use crate::transport::{self, Stream};
 use dial::{Dial, Link, explain, is_retryable, spawn_blocking};
+use port_check::PortCheck;
 
 /// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
@@ -56,6 +58,7 @@ struct DrivenSession {
     connection: ConnectionState,
     /// The result of the running probe for a writable server.
     writable_probe: Option<Receiver<Address>>,
+    port_check: PortCheck,
 }
 
 /// The state of the connection to a server.
@@ -136,7 +139,8 @@ pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T>
 /// Sleeps until there is something to do.
 fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Result<()> {
     let (mut descriptors, mut times) = (vec![PollFd::new(&bell.0, PollFlags::IN)], Vec::new());
-    for DrivenSession { client, connection, .. } in driven {
+    for DrivenSession { client, connection, port_check, .. } in driven {
+        times.extend(port_check.next_time());
         times.extend(client.before_sleep(waker));
         match connection {
             ConnectionState::None => {}
@@ -165,18 +169,28 @@ fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Res
 
 impl DrivenSession {
     fn new(client: Client) -> DrivenSession {
-        DrivenSession { tasks: client.take_tasks(), client, connection: ConnectionState::None, writable_probe: None }
+        DrivenSession {
+            tasks: client.take_tasks(),
+            client,
+            connection: ConnectionState::None,
+            writable_probe: None,
+            port_check: PortCheck::Unscheduled,
+        }
     }
 
     /// Performs the session's pending actions, and sends as much as the socket accepts.
     fn run_actions(&mut self, waker: &Waker) {
         self.client.take_actions().into_iter().for_each(|action| self.perform(action, waker));
+        self.port_check.on_time(&self.client, waker);
         self.flush();
     }
 
     fn perform(&mut self, action: Action, waker: &Waker) {
         match action {
-            Action::Connect(address) => self.connection = ConnectionState::Connecting(Dial::new(&self.client, address)),
+            Action::Connect(address) => {
+                self.port_check.on_connect(&self.client, &address);
+                self.connection = ConnectionState::Connecting(Dial::new(&self.client, address));
+            }
             Action::Send(bytes) => {
                 if let ConnectionState::Open { unsent, .. } = &mut self.connection {
                     unsent.extend(bytes);

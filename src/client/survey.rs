@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::{io, thread};
 
 use futures_channel::oneshot;
+use ids::Sid;
+use zab::config::EnsembleConfig;
 
 use crate::connect_string::Address;
 use crate::four_letter::send_command;
@@ -167,12 +169,19 @@ fn client(line: &str) -> Option<ClientConnectionStats> {
     })
 }
 
+/// Parses the response to `srvr members`: the server's id, and its member list.
+pub(crate) fn parse_member_list(response: &str) -> Option<(Sid, EnsembleConfig)> {
+    let (id, list) = response.strip_prefix("serverId=")?.split_once('\n')?;
+    Some((Sid::new(id.parse().ok()?), EnsembleConfig::parse(list).ok()?))
+}
+
 /// Fuzz target: parses arbitrary bytes as four-letter command output, which must not panic.
 pub fn fuzz_survey(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let facts = ServerStats::read(&text, &text, &text);
     assert!(facts.monitored.len() <= text.lines().count(), "each value needs at least one line");
     text.lines().filter_map(client).for_each(drop);
+    drop(parse_member_list(&text));
 }
 
 #[cfg(test)]

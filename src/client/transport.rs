@@ -5,11 +5,14 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+
+use crate::connect_string::Address;
 
 /// Describes a TLS error to the user.
 type Describe = fn(&rustls::Error) -> String;
@@ -83,6 +86,22 @@ pub fn server_name(host: &str) -> io::Result<ServerName<'static>> {
 pub fn explain(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
     Some(format!("TLS: {}", process_wide().map_or_else(|| error.to_string(), |tls| (tls.describe)(error))))
+}
+
+/// Connects to the first address of `server` that accepts. `timeout` applies to each attempt, and to each read and write.
+pub(crate) fn connect(server: &Address, timeout: Duration) -> io::Result<TcpStream> {
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
+    for address in (&*server.host, server.port).to_socket_addrs()? {
+        match TcpStream::connect_timeout(&address, timeout) {
+            Ok(socket) => {
+                socket.set_read_timeout(Some(timeout))?;
+                socket.set_write_timeout(Some(timeout))?;
+                return Ok(socket);
+            }
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
 }
 
 /// A connection to a server.

@@ -77,7 +77,7 @@ impl AdminPort {
         let address = self.0.address();
         let unreachable = |cause: String| {
             let cause = cause.strip_prefix(&format!("{address}: ")).unwrap_or(&cause);
-            AdminError::Unavailable(format!("{address}: {cause}. Check that this is the admin port (admin.serverPort)"))
+            AdminError::Unavailable(format!("{address}: {cause}"))
         };
         let response = response.map_err(unreachable)?;
         let status = response.status();

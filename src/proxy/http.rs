@@ -108,7 +108,7 @@ impl Monitored {
         }
     }
 
-    async fn reports(&self) -> Option<Vec<Report>> {
+    pub(crate) async fn reports(&self) -> Option<Vec<Report>> {
         let mut reports = Vec::new();
         for thread in &self.threads {
             let (reply, report) = oneshot::channel();

@@ -24,6 +24,7 @@ mod members;
 mod memory;
 mod metrics;
 pub mod options;
+mod port_check;
 mod relay;
 mod resolver;
 pub mod service;

@@ -15,6 +15,7 @@ use crate::admission::Admission;
 use crate::config::Config;
 use crate::event_loop::{self, Message};
 use crate::http::{self, Monitored};
+use crate::port_check;
 use crate::worker::Worker;
 
 /// File descriptors that are not available to clients: for the process and the metrics port, and for each thread's event
@@ -72,6 +73,7 @@ impl Proxy {
             let started = listener.and_then(|listener| http::start(listener, Arc::clone(&proxy.shared)));
             started.map_err(|error| format!("cannot listen on {address} for HTTP: {error}"))?;
         }
+        port_check::spawn(Arc::clone(&proxy.config), Arc::clone(&proxy.shared));
         Ok(proxy)
     }
 

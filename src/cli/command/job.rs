@@ -16,7 +16,7 @@ mod processes;
 mod running;
 mod signals;
 mod supervisor;
-mod sys;
+pub(super) mod sys;
 
 use std::io;
 use std::pin::pin;
@@ -151,16 +151,19 @@ impl Job<'_> {
     ) -> Result<T, CommandError> {
         let (client, arguments, give_up) = (self.client, self.arguments, self.deadline());
         let wanted = async { WaitOutcome::Finished(wanted.await) };
-        let answered = async {
-            let Some(give_up) = give_up else {
+        let warned = async {
+            if give_up.is_none_or(|give_up| give_up > client.now().plus(RESPONSE_TIMEOUT_MS)) {
                 arguments.warn_if_unreachable(client).await;
-                return future::pending().await;
-            };
-            client.sleep_until(give_up.plus(RESPONSE_TIMEOUT_MS)).await;
+            }
+            future::pending().await
+        };
+        let answered = async {
+            let Some(give_up) = give_up else { return future::pending().await };
+            future::or(client.until_misdirected(), client.sleep_until(give_up.plus(RESPONSE_TIMEOUT_MS))).await;
             WaitOutcome::Unreachable
         };
         let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
-        match future::or(pin!(wanted), future::or(pin!(answered), pin!(signalled))).await {
+        match future::or(pin!(wanted), future::or(future::or(pin!(answered), pin!(warned)), pin!(signalled))).await {
             WaitOutcome::Finished(Ok(Some(held))) => Ok(held),
             WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, taken())),
             WaitOutcome::Finished(Err(error)) => Err(error.into()),

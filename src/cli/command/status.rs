@@ -1,9 +1,11 @@
 //! `status`: reports the role, lag and size of each server.
 
+use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
 use client::connect_string::Address;
+use client::roster::Roster;
 use client::survey::{ServerStats, server_stats, survey};
 use client::{members, transport};
 use futures_lite::future;
@@ -13,6 +15,9 @@ use serde_json::json;
 use super::client_arguments::ClientArguments;
 use super::exit::Exit;
 use crate::top::table;
+
+/// The mode of a server that follows the leader, but is not in the member list.
+const NON_MEMBER: &str = "non-member";
 
 /// Show each server's role, replication lag and size.
 ///
@@ -41,32 +46,70 @@ pub struct Arguments {
 /// Runs `ringkeeper status`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
-    if !arguments.all {
-        return future::block_on(print_status(arguments, named));
-    }
-    if transport::settings().is_some() {
+    if arguments.all && transport::settings().is_some() {
         errln!(
             "error: --all cannot be used with --tls, because the member list has only plaintext ports; list all \
              members in --server"
         );
         return Exit::Configuration.into();
     }
+    let mut roster = Roster::default();
+    let answers = future::block_on(survey(named, server_stats));
+    let responding: Vec<Address> =
+        named.iter().zip(&answers).filter(|(_, answer)| answer.is_ok()).map(|(server, _)| server.clone()).collect();
+    future::block_on(roster.ask(&responding));
+    if !arguments.all {
+        return print_status(arguments, named, answers, &roster);
+    }
+    if roster.list.is_some() {
+        return future::block_on(print_members(arguments, roster));
+    }
+    if answers.iter().flatten().all(|server| server.mode.is_empty()) {
+        errln!("error: no server in --server provides the member list; list all members there");
+        return print_status(arguments, named, answers, &roster);
+    }
+    // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
     arguments.client.run(async |client| {
-        let config = members::current(client).await?;
-        let mut members: Vec<Address> =
-            config.members().values().map(|spec| members::client_address(spec, &named[0])).collect();
-        members.sort();
-        members.dedup();
-        if members.len() < config.members().len() {
-            errln!("warning: the member list lacks the client address of some members; list them in --server");
-        }
-        // A standalone server has no member list.
-        Ok(print_status(arguments, if members.is_empty() { named } else { &members }).await)
+        roster.list = Some(members::current(client).await?);
+        Ok(print_members(arguments, roster).await)
     })
 }
 
-async fn print_status(arguments: &Arguments, servers: &[Address]) -> ExitCode {
-    let answers = survey(servers, server_stats).await;
+async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
+    let named = &arguments.client.server.servers;
+    let mut servers = Vec::new();
+    for (id, address) in roster.locate(named).await {
+        match address {
+            Some(address) => servers.push(address),
+            None => errln!(
+                "warning: member {} is left out: the member list lacks the client address of some members; list them in \
+                 --server",
+                id.to_u64()
+            ),
+        }
+    }
+    for server in named.iter().filter(|server| roster.is_outsider(server)) {
+        errln!("warning: {server} is not a member: it was removed, or has not been added yet");
+    }
+    // A standalone server has no member list.
+    let servers = if servers.is_empty() { named } else { &servers };
+    print_status(arguments, servers, survey(servers, server_stats).await, &roster)
+}
+
+fn print_status(
+    arguments: &Arguments,
+    servers: &[Address],
+    mut answers: Vec<io::Result<ServerStats>>,
+    roster: &Roster,
+) -> ExitCode {
+    for (server, answer) in servers.iter().zip(&mut answers) {
+        if let Ok(told) = answer
+            && !told.mode.is_empty()
+            && roster.is_outsider(server)
+        {
+            NON_MEMBER.clone_into(&mut told.mode);
+        }
+    }
     let last = answers.iter().flatten().map(|server| server.zxid).max().unwrap_or_default();
     let serves = |server: &ServerStats| !server.mode.is_empty() && !server.is_draining();
     let does_serve = answers.iter().all(|answer| answer.as_ref().is_ok_and(serves));
@@ -74,6 +117,7 @@ async fn print_status(arguments: &Arguments, servers: &[Address]) -> ExitCode {
     for (server, answer) in servers.iter().zip(&answers) {
         match answer {
             Ok(told) if arguments.json => outln!("{}", as_json(server, told, last)),
+            Ok(told) if told.mode.is_empty() => rows.push(vec![server.to_string(), mode(told)]),
             Ok(told) => rows.push(row(server, told, last)),
             Err(error) if arguments.json => {
                 outln!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));

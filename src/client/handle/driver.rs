@@ -118,6 +118,16 @@ impl Client {
         self.shared.lock().connect_error = Some(why.into());
     }
 
+    /// Records the diagnosis of the servers' ports, unless the client has connected meanwhile.
+    pub(crate) fn set_wrong_port(&self, text: String, is_misdirected: bool) {
+        self.shared.update(|session| {
+            if session.connection_count == 0 {
+                (session.wrong_port, session.is_misdirected) = (Some(text.into()), is_misdirected);
+                session.wakes.waiters = true;
+            }
+        });
+    }
+
     /// For the simulator: injects a client bug.
     pub fn inject_bug(&self, bug: InjectedClientBug) {
         self.shared.lock().injected_bug = Some(bug);

@@ -48,6 +48,10 @@ pub(super) struct Session {
     /// When the last connection was lost. `None` while there is one.
     pub disconnected_at: Option<Millis>,
     pub connect_error: Option<Box<str>>,
+    /// What is wrong with a server's port. It explains more than `connect_error`, until the first connection.
+    pub wrong_port: Option<Box<str>>,
+    /// Whether every server certainly has the wrong port or TLS setting. False after the first connection.
+    pub is_misdirected: bool,
     /// The earliest deadline of any sleeping future.
     pub alarm: Option<Millis>,
     pub listeners: BTreeMap<u64, Listener>,
@@ -93,6 +97,8 @@ impl Shared {
             connection_count: 0,
             disconnected_at: Some(now),
             connect_error: None,
+            wrong_port: None,
+            is_misdirected: false,
             alarm: None,
             listeners: BTreeMap::new(),
             default_acl: vec![Acl::open()],
@@ -241,6 +247,7 @@ impl Session {
     fn on_state(&mut self, state: State) {
         if let State::Connected { .. } = state {
             (self.disconnected_at, self.connection_count) = (None, self.connection_count + 1);
+            (self.wrong_port, self.is_misdirected) = (None, false);
         } else {
             self.disconnected_at.get_or_insert(self.now);
         }

@@ -88,8 +88,18 @@ impl Client {
         changed.await
     }
 
-    /// Waits until the client has been disconnected, without any change of state, for `limit_ms`.
+    /// Waits until the client has been disconnected, without any change of state, for `limit_ms`, or is
+    /// [misdirected](Client::until_misdirected).
     pub async fn disconnected_for(&self, limit_ms: i64) {
+        future::or(self.until_misdirected(), self.unchanged_and_disconnected_for(limit_ms)).await;
+    }
+
+    /// Waits until it is certain that every server has the wrong port or TLS setting.
+    pub async fn until_misdirected(&self) {
+        self.shared.when(|session| session.is_misdirected.then_some(())).await;
+    }
+
+    async fn unchanged_and_disconnected_for(&self, limit_ms: i64) {
         loop {
             let changes = self.change_count();
             let is_connected = matches!(self.state(), State::Connected { .. });

@@ -6,7 +6,7 @@
 //! race only until they are connected.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::task::Waker;
 use std::thread;
@@ -19,7 +19,7 @@ use sasl::gssapi::{self, GssContext, Service, Source};
 use crate::connect_string::Address;
 use crate::core::frames::framed;
 use crate::handle::Client;
-use crate::transport::{Stream, Tls};
+use crate::transport::{self, Stream, Tls};
 
 /// How long an attempt runs alone, before the next one starts.
 const STAGGER_MS: i64 = 500;
@@ -177,18 +177,9 @@ fn connect(server: Address, service: Option<&Service>, tls: Option<&Tls>) -> io:
 }
 
 fn connect_any(server: &Address, tls: Option<&Tls>) -> io::Result<Stream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
-    for address in (&*server.host, server.port).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, CONNECT_MAX) {
-            Ok(socket) => {
-                socket.set_nodelay(true)?;
-                socket.set_read_timeout(Some(CONNECT_MAX))?;
-                let stream = Stream::open_with(socket, &server.host, tls)?;
-                stream.socket().set_nonblocking(true)?;
-                return Ok(stream);
-            }
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
+    let socket = transport::connect(server, CONNECT_MAX)?;
+    socket.set_nodelay(true)?;
+    let stream = Stream::open_with(socket, &server.host, tls)?;
+    stream.socket().set_nonblocking(true)?;
+    Ok(stream)
 }

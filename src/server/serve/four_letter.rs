@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::mem;
 
+use client::roster;
 use ids::{Millis, SessionId};
 use net::buffer::ReceiveBuffer;
 use output::dates::java_date;
@@ -62,14 +63,15 @@ impl Frontend {
         if word == FourLetterCommand::Stmk && mask.is_none() && refusal.is_none() {
             return Some(ReaderAction::Receive);
         }
+        let member_list = inbox.bytes().starts_with(roster::COMMAND.as_bytes()).then(|| self.member_list()).flatten();
         inbox.skip(inbox.bytes().len());
         self.metrics.packets_received += 1;
         self.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
         if let Some(conn) = self.conn(id) {
             conn.stats.received += 1;
         }
-        let text = match refusal {
-            Some(refusal) => refusal,
+        let text = match refusal.or(member_list) {
+            Some(text) => text,
             None if self.mode == Mode::Idle && word.needs_a_leader() => NOT_SERVING.to_owned(),
             None => match self.local_command_output(word, mask.and_then(Result::ok)) {
                 Some(text) => text,

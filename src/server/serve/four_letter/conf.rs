@@ -1,4 +1,5 @@
-//! The `conf` command: the settings in ZooKeeper's format and order, plus Ringkeeper's executor layout.
+//! The `conf` command: the settings in ZooKeeper's format and order, plus Ringkeeper's executor layout. Also the member
+//! list for `status`.
 
 use std::path::Path;
 
@@ -43,6 +44,17 @@ impl Frontend {
             text.push_str(&self.ensemble_text());
         }
         text
+    }
+
+    /// Returns the response to [`client::roster::COMMAND`]. Returns `None` on a standalone server, and if a session without
+    /// credentials could not read the list.
+    pub(crate) fn member_list(&self) -> Option<String> {
+        let config = &self.settings.config;
+        let membership = config.membership.as_ref().filter(|_| config.local.auth.enforced_schemes.is_empty())?;
+        self.tree.borrow().readable(CONFIG, &[], &self.settings.schemes).ok()?;
+        // The tree has no list until the member has had a leader.
+        let list = Some(self.ensemble_text()).filter(|text| !text.is_empty()).unwrap_or_else(|| membership.text());
+        Some(format!("serverId={}\n{list}\n", membership.my_id.to_u64()))
     }
 
     fn ensemble_text(&self) -> String {

@@ -1,0 +1,155 @@
+//! Finds out why a port accepts connections, but does not respond as expected.
+//!
+//! [`diagnose`] opens at most three more connections. The first carries [`PROBE`], to which both a client port and an HTTP
+//! server respond. A TLS port and a quorum port both close that connection, so the second starts a TLS handshake. If
+//! both sides use TLS, the third repeats the probe with it.
+//!
+//! Invariant: no credentials are sent in plaintext, and a diagnosis never changes how a command connects.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+
+use crate::connect_string::Address;
+use crate::transport::{self, Stream, Tls};
+
+/// How long a first response may take before the port is diagnosed.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
+/// The timeout for connecting, and for each response.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Both a four-letter command and a complete HTTP request.
+const PROBE: &[u8] = b"srvr / HTTP/1.0\r\n\r\n";
+/// The number of bytes that identify a response.
+const PREFIX_LEN: usize = 5;
+/// How the responses to `srvr` begin: of a server that serves, that does not, that denies it, and of ClickHouse Keeper.
+const SRVR_PREFIXES: [&[u8; PREFIX_LEN]; 4] = [b"Zooke", b"This ", b"srvr ", b"Click"];
+
+/// The port that a command needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// `clientPort` or `secureClientPort`.
+    Client,
+    /// `admin.serverPort`.
+    Admin,
+}
+
+/// Why a port cannot be used, and what the user can do.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{cause}; {advice}")]
+pub struct Diagnosis {
+    cause: &'static str,
+    advice: &'static str,
+    /// Whether the address or the TLS option is wrong. Otherwise, the server may only be overloaded or frozen.
+    pub is_certain: bool,
+}
+
+/// How a port has responded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Response {
+    Srvr,
+    Http,
+    Tls,
+    Unknown,
+    Closed,
+    Silent,
+}
+
+/// Checks whether `server` is a port of the kind `wanted`, for a client with the TLS settings `tls`. Returns `None` if
+/// it is, or if connecting or the TLS handshake fails, because the caller's own error then names the cause. It blocks.
+pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Diagnosis> {
+    let use_port = match wanted {
+        Port::Client => "use the client port (clientPort, usually 2181)",
+        Port::Admin => "use the admin port (admin.serverPort, usually 8080)",
+    };
+    let certain = |cause, advice| Some(Diagnosis { cause, advice, is_certain: true });
+    let likely = |cause| Some(Diagnosis { cause, advice: use_port, is_certain: false });
+    let (response, speaks_tls) = probe(server, tls)?;
+    match (response, wanted) {
+        (Response::Tls, _) => certain("this port requires TLS", "pass --tls with the server's CA certificate"),
+        (Response::Http, Port::Client) => {
+            certain("this is an HTTP port, such as the admin port or the metrics port", use_port)
+        }
+        (Response::Srvr, Port::Admin) => certain("this is a client port", use_port),
+        (Response::Srvr | Response::Http, _) if tls.is_some() && !speaks_tls => certain(
+            "this port does not use TLS",
+            match wanted {
+                Port::Client => "omit --tls, or use the secureClientPort",
+                Port::Admin => "omit --tls, or set admin.portUnification=true",
+            },
+        ),
+        (Response::Srvr | Response::Http, _) => None,
+        (Response::Unknown, _) => certain("this port belongs to another service", use_port),
+        (Response::Closed, _) => likely(
+            "this port closes connections without a response: it is a quorum or election port, unless the server is at \
+             its connection limit or down behind a proxy",
+        ),
+        (Response::Silent, _) => likely(
+            "this port accepts connections but does not respond: it belongs to another service, unless the server is \
+             frozen",
+        ),
+    }
+}
+
+/// Returns whether `bytes` begin like a response to `srvr`.
+pub(crate) fn is_srvr_response(bytes: &[u8]) -> bool {
+    SRVR_PREFIXES.iter().any(|prefix| bytes.starts_with(*prefix))
+}
+
+/// Returns the response to [`PROBE`], and whether it was sent with TLS.
+fn probe(server: &Address, tls: Option<&Tls>) -> Option<(Response, bool)> {
+    let plain = exchange(connect(server)?, PROBE).ok()?;
+    let may_speak_tls = match plain {
+        Response::Closed | Response::Tls => true,
+        // With port unification, a port speaks both.
+        Response::Srvr | Response::Http => tls.is_some(),
+        Response::Unknown | Response::Silent => false,
+    };
+    if !may_speak_tls {
+        return Some((plain, false));
+    }
+    match (exchange(connect(server)?, &client_hello(&server.host)?).ok()?, tls) {
+        (Response::Tls, None) => Some((Response::Tls, false)),
+        (Response::Tls, Some(_)) => {
+            let stream = Stream::open_with(connect(server)?, &server.host, tls).ok()?;
+            // A server that rejects the client's certificate may close without an alert.
+            Some((exchange(stream, PROBE).ok().filter(|response| *response != Response::Closed)?, true))
+        }
+        // A slow handshake must not be taken for a port without TLS.
+        (Response::Silent, _) => Some((Response::Silent, false)),
+        _ => (plain != Response::Tls).then_some((plain, false)),
+    }
+}
+
+fn connect(server: &Address) -> Option<TcpStream> {
+    transport::connect(server, TIMEOUT).ok()
+}
+
+/// Sends `request`, and classifies the beginning of the response. Fails on a TLS error.
+fn exchange(mut stream: impl Read + Write, request: &[u8]) -> io::Result<Response> {
+    let mut bytes = [0; PREFIX_LEN];
+    // A service that sends a greeting and closes can fail the write, although the greeting is readable.
+    let _ = stream.write_all(request).and_then(|()| stream.flush());
+    match stream.read_exact(&mut bytes).map_err(|error| error.kind()) {
+        Ok(()) if is_srvr_response(&bytes) => Ok(Response::Srvr),
+        Ok(()) if &bytes == b"HTTP/" => Ok(Response::Http),
+        // An alert or a handshake record.
+        Ok(()) if matches!(bytes, [0x15 | 0x16, 3, ..]) => Ok(Response::Tls),
+        Ok(()) => Ok(Response::Unknown),
+        Err(ErrorKind::WouldBlock | ErrorKind::TimedOut) => Ok(Response::Silent),
+        Err(ErrorKind::InvalidData) => Err(ErrorKind::InvalidData.into()),
+        Err(_) => Ok(Response::Closed),
+    }
+}
+
+/// Returns the first message of a TLS handshake, which is never completed.
+fn client_hello(host: &str) -> Option<Vec<u8>> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let settings = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
+    let settings = Arc::new(settings.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
+    let mut hello = Vec::new();
+    ClientConnection::new(settings, transport::server_name(host).ok()?).ok()?.write_tls(&mut hello).ok()?;
+    Some(hello)
+}
