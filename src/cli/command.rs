@@ -9,6 +9,7 @@ pub mod client_arguments;
 pub mod config;
 pub mod counter;
 pub mod credentials;
+pub mod dev;
 pub mod discover;
 pub mod elect;
 pub mod exit;

@@ -6,16 +6,21 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::{fs, io};
 
-use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
+use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 /// Makes the kernel kill the command when the thread that started it exits. The kernel clears this setting if the
 /// command changes its user.
 pub fn kill_on_parent_exit(command: &mut Command) {
-    let arrange = || set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from);
+    let parent = getpid();
+    let arrange = move || -> io::Result<()> {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        // No signal is sent if the parent has exited already.
+        if getppid().is_none_or(|now| now == parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
+    };
     // SAFETY:
-    // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a number;
-    // - nothing is captured.
+    // - between fork and exec only async-signal-safe code is allowed: these are system calls, and an error is a number;
+    // - only a number is captured.
     unsafe { command.pre_exec(arrange) };
 }
 

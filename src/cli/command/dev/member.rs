@@ -1,0 +1,89 @@
+//! One server process of a `dev` ensemble. It is killed when its [`Member`] is dropped, or when this process dies.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use client::four_letter::send_command;
+
+use super::setup::{CONFIG_FILE, Ports};
+use crate::command::job::sys::kill_on_parent_exit;
+
+const LOG_FILE: &str = "server.log";
+/// How much of the log an error includes.
+const TAIL_LINES: usize = 10;
+
+pub(super) struct Member {
+    pub id: u8,
+    pub ports: Ports,
+    directory: PathBuf,
+    defines: Vec<String>,
+    process: Option<Child>,
+}
+
+impl Member {
+    pub fn start(id: u8, ports: Ports, directory: PathBuf, defines: &[String]) -> Result<Member, String> {
+        let defines = defines.iter().map(|define| format!("-D{define}")).collect();
+        let mut member = Member { id, ports, directory, defines, process: None };
+        member.spawn().map(|()| member)
+    }
+
+    /// Starts the process. Only the main thread may call this, because the process dies with the calling thread.
+    pub fn spawn(&mut self) -> Result<(), String> {
+        let process = self.command().and_then(|mut command| command.spawn());
+        self.process = Some(process.map_err(|error| format!("cannot start member {}: {error}", self.id))?);
+        Ok(())
+    }
+
+    fn command(&self) -> io::Result<Command> {
+        let log = File::options().create(true).append(true).open(self.directory.join(LOG_FILE))?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("server").args(&self.defines).arg(self.directory.join(CONFIG_FILE));
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).env_remove("NOTIFY_SOCKET");
+        // The log is the only source for the reason of a failed start.
+        command.env("RINGKEEPER_LOG", "info");
+        // In a process group of its own, the member does not receive the terminal's Ctrl-C.
+        kill_on_parent_exit(command.process_group(0));
+        Ok(command)
+    }
+
+    /// Returns the process id, or 0 after an exit.
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().map_or(0, Child::id)
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Returns whether the member serves clients. `conf` needs a leader, and names the data directory, which
+    /// distinguishes the member from another server that has taken its port.
+    pub fn is_serving(&self) -> bool {
+        let settings = send_command(&self.ports.client_address(), "conf").ok().flatten();
+        settings.is_some_and(|settings| settings.contains(&*self.directory.to_string_lossy()))
+    }
+
+    /// Returns the exit status, once, if the process has ended.
+    pub fn take_exit(&mut self) -> Option<ExitStatus> {
+        let status = self.process.as_mut()?.try_wait().ok()??;
+        self.process = None;
+        Some(status)
+    }
+
+    pub fn log_tail(&self) -> String {
+        let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        format!("The end of its log:\n{}", lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n"))
+    }
+}
+
+/// The data is discarded, so a graceful stop would only take longer.
+impl Drop for Member {
+    fn drop(&mut self) {
+        if let Some(process) = &mut self.process {
+            let _ = process.kill().and_then(|()| process.wait());
+        }
+    }
+}
