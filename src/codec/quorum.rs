@@ -13,8 +13,10 @@
 use bytes::Bytes;
 use ids::{Epoch, SessionId, Sid, Xid, Zxid};
 use proto::error::DecodeError;
+use proto::jute;
 use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, RequestData};
 use proto::quorum::{RawPacket, encode_head, encode_tail, kind};
+use proto::record::ControlEnvelope;
 use tree::acl::Identity;
 use zab::message::{Hello, Packet};
 use zab::origin::{DataOrigin, EnsembleId};
@@ -93,6 +95,8 @@ pub enum PeerPacket {
         /// The session.
         session: SessionId,
     },
+    /// An operator's request or its reply. Sent only to a member that [relays them](relays_control).
+    Control(Box<ControlEnvelope>),
 }
 
 /// Why a packet is invalid. Each message names the packet, so that the log shows what the peer sent.
@@ -147,10 +151,23 @@ pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, Pack
     let name = kind::name(raw.kind).ok_or(PacketError::Unknown(raw.kind))?;
     let parts = PacketParts { name, zxid: Zxid::from_wire(raw.zxid), data: raw.data };
     let packet = match direction {
+        _ if raw.kind == kind::CONTROL => {
+            return parts.read(|data| jute::decode(data)).map(|envelope| PeerPacket::Control(Box::new(envelope)));
+        }
         Direction::FromLearner => from_learner(raw.kind, parts, raw.identities),
         Direction::FromLeader => from_leader(raw.kind, parts),
     };
     packet?.ok_or(PacketError::Misdirected(name))
+}
+
+/// Returns whether `raw` is the first packet of a member that handles [`PeerPacket::Control`].
+pub fn relays_control(raw: &RawPacket) -> bool {
+    let capabilities = raw.data.as_deref().and_then(|data| match raw.kind {
+        kind::FOLLOWER_INFO | kind::OBSERVER_INFO => LearnerInfo::decode(data).ok()?.capabilities,
+        kind::LEADER_INFO => LeaderInfo::decode(data).ok()?.capabilities,
+        _ => None,
+    });
+    capabilities.is_some_and(|bits| bits.has(Capabilities::RELAYS_CONTROL))
 }
 
 /// The fields that all packets have.
@@ -303,7 +320,7 @@ fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
         let decided = if origin.decided().is_some() { Capabilities::IS_DECIDED } else { 0 };
         Capabilities::KEEPS_ENSEMBLE | named | decided
     };
-    hello.is_ringkeeper.then(|| Capabilities(hello.origin.map_or(0, origin_bits)))
+    hello.is_ringkeeper.then(|| Capabilities(Capabilities::RELAYS_CONTROL | hello.origin.map_or(0, origin_bits)))
 }
 
 /// Returns the configuration text. As in ZooKeeper, one byte or less means that there is none.
@@ -407,6 +424,9 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
         PeerPacket::Revalidated { session, is_valid } => Outgoing::bare(kind::REVALIDATE, NO_ZXID)
             .with(|data| payload::encode_revalidated(session.to_i64(), *is_valid, data)),
         PeerPacket::Sync => Outgoing::bare(kind::SYNC, 0),
+        PeerPacket::Control(envelope) => {
+            Outgoing::bare(kind::CONTROL, NO_ZXID).with(|data| *data = jute::encode(&**envelope))
+        }
         PeerPacket::Dismiss { session } => {
             let session = session.to_i64().to_be_bytes();
             Outgoing::bare(kind::DISMISS, NO_ZXID).with(|data| data.extend_from_slice(&session))
@@ -428,7 +448,7 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
             Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with(|data| info.encode(data))
         }
         Packet::LeaderInfo { epoch, is_ringkeeper } => {
-            let capabilities = is_ringkeeper.then(Capabilities::default);
+            let capabilities = is_ringkeeper.then_some(Capabilities(Capabilities::RELAYS_CONTROL));
             let info = LeaderInfo { protocol_version: PROTOCOL_VERSION, capabilities };
             Outgoing::bare(kind::LEADER_INFO, epoch_start(*epoch)).with(|data| info.encode(data))
         }

@@ -17,6 +17,7 @@
 //! Client connections belong to the serve role, and disk I/O to the log role.
 
 mod announce;
+mod control;
 pub mod housekeeping;
 pub mod log_port;
 pub mod member;
@@ -141,6 +142,7 @@ pub struct Replica {
     prepared: Zxid,
     durable: Zxid,
     syncs: SyncHistory,
+    controls: control::PendingControls,
     /// The last zxid that may be announced: durable here on a standalone server, or on a quorum in an ensemble.
     committed: Zxid,
     announced: Zxid,
@@ -227,6 +229,7 @@ impl Replica {
             prepared: last,
             durable: last,
             syncs: SyncHistory::default(),
+            controls: control::PendingControls::default(),
             committed: last,
             announced: last,
             behind_bytes,
@@ -252,13 +255,15 @@ impl Replica {
 
     /// Handles a message from a frontend, or holds it until the log has room.
     ///
-    /// Heartbeats and surveys need no ordering and are handled immediately, so they still work while writes wait.
+    /// Heartbeats, surveys and control requests need no ordering and are handled immediately, so they still work while writes wait.
     pub fn handle(&mut self, message: ToReplica, now: Now) {
         match message {
             ToReplica::Touch(session) if self.leads() || self.is_local(session) => self.touch(session, now),
             ToReplica::Touch(session) => self.note_touch(session),
             ToReplica::Ask(survey, word) => self.start_survey(survey, word, now),
             ToReplica::Facts(survey, facts) => self.post_to_core(survey.core, ToServe::Facts(survey, facts)),
+            ToReplica::Control(call) => self.on_control(call, now),
+            ToReplica::Described(envelope) => self.route_control(*envelope, now),
             message if self.is_suspended() => self.hold_while_suspended(message),
             message if !self.held.is_empty() || self.must_wait() => self.held.push_back(message),
             message => self.handle_in_order(message, now),
@@ -300,7 +305,11 @@ impl Replica {
             // late.
             ToReplica::Detach { .. } if self.member.is_some() => {}
             ToReplica::Detach { origin, session } => self.detach(origin, session),
-            ToReplica::Touch(_) | ToReplica::Ask(..) | ToReplica::Facts(..) => {
+            ToReplica::Touch(_)
+            | ToReplica::Ask(..)
+            | ToReplica::Facts(..)
+            | ToReplica::Control(_)
+            | ToReplica::Described(_) => {
                 unreachable!("these messages are handled in `handle`")
             }
         }

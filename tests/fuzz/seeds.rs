@@ -13,11 +13,11 @@ use futures_lite::future::block_on;
 use proto::jute::{Reader, Writer, encode};
 use proto::opcode::OpCode;
 use proto::record::{
-    Acl, AddWatchRequest, AuthPacket, CheckVersionRequest, ConnectRequest, ConnectResponse, CreateRequest,
-    CreateTtlRequest, DeleteRequest, GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, MultiOp, MultiReadOp,
-    MultiReadRequest, MultiRequest, MultiResponse, MultiResult, PASSWORD_LEN, ProxyWelcome, ReconfigRequest,
-    ReplyHeader, Request, RequestHeader, SaslRequest, SetAclRequest, SetDataRequest, SetDataResponse, SetWatches2,
-    Stat,
+    Acl, AddWatchRequest, AuthPacket, CheckVersionRequest, ConnectRequest, ConnectResponse, ControlEnvelope,
+    ControlMessage, ControlReply, ControlRequest, CreateRequest, CreateTtlRequest, DeleteRequest, GetChildrenRequest,
+    GetDataRequest, GetEphemeralsRequest, MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse,
+    MultiResult, PASSWORD_LEN, ProxyWelcome, ReconfigRequest, ReplyHeader, Request, RequestHeader, SaslRequest,
+    SetAclRequest, SetDataRequest, SetDataResponse, SetWatches2, Stat,
 };
 use storage::record::{BATCH_HEADER_LEN, Batch, Position, SegmentId, encode_record, record_len};
 use storage::segment::{BATCHES_AT, Header};
@@ -28,7 +28,7 @@ fn main() {
     let requests: Vec<Vec<u8>> = requests().iter().map(request_seed).collect();
     write("fuzz_request", &requests);
     write("fuzz_frame", &frames(&requests));
-    write("fuzz_connect", &handshakes());
+    write("fuzz_connect", &[handshakes(), controls()].concat());
     write("fuzz_proxy_protocol", &proxy_headers());
     write("fuzz_proxy_config", &[PROXY_CONFIG.into()]);
     write("fuzz_proxy_session", &proxy_sessions(&requests));
@@ -215,6 +215,14 @@ fn handshakes() -> Vec<Vec<u8>> {
         read_only: Some(false),
     };
     vec![encode(&new), encode(&known), encode(&granted), encode(&ConnectResponse::refused(None))]
+}
+
+fn controls() -> Vec<Vec<u8>> {
+    let request = ControlRequest::TransferLeader { successor: 2, draining: vec![3], is_dry_run: true };
+    let reply = ControlReply::CloseSession { ephemeral_count: 2, ephemerals: vec!["/a".to_owned()] };
+    let message = ControlMessage::Request { request: request.clone() };
+    let envelope = ControlEnvelope { from: 1, to: 3, number: 7, list_len_max: 4096, message };
+    vec![encode(&request), encode(&reply), encode(&envelope), encode(&envelope.answer(reply))]
 }
 
 fn writes() -> MultiRequest<'static> {

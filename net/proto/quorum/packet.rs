@@ -56,6 +56,8 @@ pub mod kind {
     pub const DISMISS: i32 = 0x102;
     /// Ringkeeper extension, leader to learner: the ensemble id.
     pub const ENSEMBLE: i32 = 0x103;
+    /// Ringkeeper extension, in both directions: an operator's control request, or its reply.
+    pub const CONTROL: i32 = 0x104;
 
     /// Returns the name of a packet type, as ZooKeeper spells it where it defines one.
     pub const fn name(kind: i32) -> Option<&'static str> {
@@ -83,6 +85,7 @@ pub mod kind {
             HAND_OVER => "HANDOVER",
             DISMISS => "DISMISS",
             ENSEMBLE => "ENSEMBLE",
+            CONTROL => "CONTROL",
             _ => return None,
         })
     }

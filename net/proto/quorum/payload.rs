@@ -53,6 +53,8 @@ impl Capabilities {
     pub const NAMES_ENSEMBLE: u32 = 2;
     /// That ensemble id is decided.
     pub const IS_DECIDED: u32 = 4;
+    /// The member handles CONTROL packets.
+    pub const RELAYS_CONTROL: u32 = 8;
 
     /// Whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {

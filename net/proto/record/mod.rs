@@ -7,6 +7,7 @@
 mod acl;
 mod children;
 mod connect;
+mod control;
 mod header;
 mod multi;
 mod node;
@@ -23,6 +24,7 @@ pub use children::{
     GetChildrenResponse, GetEphemeralsRequest, GetEphemeralsResponse,
 };
 pub use connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN, fuzz_connect};
+pub use control::{CONTROL_OP, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER, fuzz_control};
 pub use header::{MultiHeader, ReplyHeader, RequestHeader, xid};
 pub use multi::{
     MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse, MultiResult, encode_multi_end, fuzz_multi,

@@ -9,6 +9,7 @@
 //! Frontends do not send each other messages: a survey goes through the replica. Accepted sockets have their own
 //! mailboxes.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
 use proto::opcode::OpCode;
+use proto::record::{ControlEnvelope, ControlReply, ControlRequest};
 use storage::Wait;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -134,6 +136,23 @@ pub struct Write {
     pub received: Instant,
 }
 
+/// An operator's control request, from a client that has the permission for it.
+#[derive(Debug)]
+pub struct ControlCall {
+    /// The request to answer.
+    pub asked: ReplyTo,
+    /// The client's session.
+    pub session: SessionId,
+    /// The client's identities.
+    pub identities: Arc<[Identity]>,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The request.
+    pub request: ControlRequest,
+    /// The limit for the lists in the reply, in bytes.
+    pub list_len_max: i32,
+}
+
 /// From a frontend to the replica.
 #[derive(Debug)]
 pub enum ToReplica {
@@ -199,6 +218,10 @@ pub enum ToReplica {
     Ask(StatusQueryId, FourLetterCommand),
     /// A frontend's part of a survey, to be forwarded to the frontend that started it.
     Facts(StatusQueryId, Box<RoleStatus>),
+    /// A control request. Answered with `Controlled`.
+    Control(Box<ControlCall>),
+    /// The reply to `Describe`.
+    Described(Box<ControlEnvelope>),
 }
 
 /// From the replica to a frontend.
@@ -280,6 +303,10 @@ pub enum ToServe {
     Ask(StatusQueryId, FourLetterCommand),
     /// One role's part of a survey that this frontend started.
     Facts(StatusQueryId, Box<RoleStatus>),
+    /// The result of a control request.
+    Controlled(Box<ControlCall>, Box<ControlReply>),
+    /// Report this server's status for a control request. Answered with `Described`.
+    Describe(Box<ControlEnvelope>),
     /// The last message: the server is stopping. Send the remaining replies and close the connections.
     End,
 }

@@ -164,7 +164,12 @@ impl Replica {
             self.sessions.expire(horizon, &mut due);
         }
         self.metrics.count(Counter::StaleSessionsExpired, due.len() as u64);
-        for session in due {
+        self.end_sessions(due, now);
+    }
+
+    /// Closes sessions that are marked as closing, as soon as the log has room. Their clients see them as expired.
+    pub(super) fn end_sessions(&mut self, sessions: Vec<SessionId>, now: Now) {
+        for session in sessions {
             if let Some(SessionOwner::Here(owner)) = self.owners.get(&session) {
                 self.post_to_core(owner.core, ToServe::Expiring(owner.conn));
             }

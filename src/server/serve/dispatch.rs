@@ -6,6 +6,8 @@
 //! Invariant: an operation that clients may not send gets UNIMPLEMENTED with zxid -1, in request order, and is the
 //! connection's last.
 
+mod control;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use ids::{SessionId, Xid};
 use net::buffer::{Frame, ReceiveBuffer};
 use proto::jute::decode;
 use proto::opcode::OpCode;
-use proto::record::{AuthPacket, RESUME_OP, ReplyHeader, RequestHeader, xid};
+use proto::record::{AuthPacket, CONTROL_OP, RESUME_OP, ReplyHeader, RequestHeader, xid};
 use tree::code::Code;
 
 use super::auth::{AuthOutcome, authenticate, is_ensemble_unnamed};
@@ -116,6 +118,10 @@ impl Frontend {
             Ok(_) => self.read_in_turn(question, frame, now),
             Err(RESUME_OP) if self.conn(question.conn)?.proxy.is_some() => {
                 self.begin_resume(question, body_of(frame));
+                None
+            }
+            Err(CONTROL_OP) => {
+                self.control(question, body_of(frame), now);
                 None
             }
             Err(op) => {

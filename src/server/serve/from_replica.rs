@@ -116,6 +116,8 @@ impl Frontend {
             ToServe::Replaced => self.on_tree_replaced(),
             ToServe::Ask(survey, word) => self.send_core_status(survey, word),
             ToServe::Facts(survey, facts) => self.on_status_part(survey, *facts, now),
+            ToServe::Controlled(call, reply) => self.on_controlled(&call, &reply, now),
+            ToServe::Describe(asked) => self.query_status_for_control(asked, now),
             ToServe::End => self.ended.notify(),
         }
     }

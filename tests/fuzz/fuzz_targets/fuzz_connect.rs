@@ -1,4 +1,5 @@
-//! Both halves of the handshake, with the readOnly byte and without, and the records with which a proxy resumes a session.
+//! Both halves of the handshake, with the readOnly byte and without, and the records of Ringkeeper's extensions: resuming a
+//! session, and control requests.
 
 #![cfg_attr(fuzzing, no_main)]
 
@@ -8,6 +9,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|bytes: &[u8]| {
     budget::run(budget::WIRE, bytes, proto::record::fuzz_connect);
     budget::run(budget::WIRE, bytes, proto::record::fuzz_resume);
+    budget::run(budget::WIRE, bytes, proto::record::fuzz_control);
 });
 
 #[cfg(not(fuzzing))]

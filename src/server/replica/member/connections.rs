@@ -48,6 +48,8 @@ pub struct QuorumConnection {
     pub vouched_at: Millis,
     /// Whether the incoming bytes are currently a snapshot stream instead of packets.
     pub is_raw: bool,
+    /// Whether the peer has announced that it handles control requests.
+    pub relays_control: bool,
     /// Which stalls excuse this connection's silence, by the protocol's clock.
     pub stalls: StallFilter,
     decoder: Decoder,
@@ -104,6 +106,7 @@ impl QuorumConnections {
             has_stood: false,
             vouched_at: Millis::default(),
             is_raw: false,
+            relays_control: false,
             decoder: Decoder::new(self.limits),
             fresh: BytesMut::new(),
             current: Bytes::new(),
@@ -214,6 +217,7 @@ impl QuorumConnection {
                 if let Some((raw, len)) = found {
                     self.current = self.current.slice(len..);
                     work::charge(work::units_of_item(len));
+                    self.relays_control |= quorum::relays_control(&raw);
                     return quorum::from_raw(raw, self.direction).map(Some).map_err(|error| with_cause(&error));
                 }
             }

@@ -340,11 +340,12 @@ impl Replica {
             PeerPacket::Revalidated { session, is_valid } => self.on_revalidated(session, is_valid),
             PeerPacket::Sync => self.on_synced(),
             PeerPacket::Dismiss { session } => self.evict_owner(session),
+            PeerPacket::Control(envelope) => self.on_control_packet(link, *envelope, now),
         }
     }
 
     /// Whether the learner on `link` is up to date, so that it may forward requests.
-    fn is_learner_serving(&mut self, link: LinkId) -> bool {
+    pub(super) fn is_learner_serving(&mut self, link: LinkId) -> bool {
         self.member_mut().peer.handlers().any(|(other, handler)| other == link && handler.is_serving)
     }
 

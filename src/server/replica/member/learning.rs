@@ -96,7 +96,11 @@ impl Replica {
                 self.member_mut().forward_sync(asked, ForwardedRequest { session, cxid, opcode, body, identities });
             }
             ToReplica::Detach { origin, session } => self.detach_on_learner(origin, session),
-            ToReplica::Touch(_) | ToReplica::Ask(..) | ToReplica::Facts(..) => {
+            ToReplica::Touch(_)
+            | ToReplica::Ask(..)
+            | ToReplica::Facts(..)
+            | ToReplica::Control(_)
+            | ToReplica::Described(_) => {
                 unreachable!("these messages are handled in `handle`")
             }
         }

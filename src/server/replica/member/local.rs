@@ -218,13 +218,18 @@ impl Replica {
         let mut due = Vec::new();
         member.locals.forget_ended(now.monotonic);
         member.locals.tracker.expire(now.monotonic, &mut due);
-        due.iter().for_each(|session| member.locals.tracker.remove(*session));
         self.metrics.count(Counter::StaleSessionsExpired, due.len() as u64);
         for session in due {
             tracing::info!(%session, "local session expired");
-            if let Some(SessionOwner::Here(owner)) = self.owners.remove(&session) {
-                self.post_to_core(owner.core, ToServe::Kicked(owner.conn));
-            }
+            self.end_local(session);
+        }
+    }
+
+    /// Removes a local session and closes its connection. Its client sees it as expired.
+    pub(in super::super) fn end_local(&mut self, session: SessionId) {
+        self.member_mut().locals.tracker.remove(session);
+        if let Some(SessionOwner::Here(owner)) = self.owners.remove(&session) {
+            self.post_to_core(owner.core, ToServe::Kicked(owner.conn));
         }
     }
 }

@@ -25,10 +25,12 @@ mod read_only;
 mod receiving;
 mod reconfig;
 mod redial;
+mod relay;
 mod sending;
 mod stats;
 mod suspension;
 mod sync;
+mod transfer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -395,6 +397,7 @@ impl Replica {
         self.dial_leader_if_due(now);
         self.drive_peer(now, |peer, clock, out| peer.on_tick(clock, out));
         self.expire_suspended(now);
+        self.expire_controls(now);
         self.start_read_only_if_due();
         self.advance_transfers(now);
         self.retry_blocked(now);

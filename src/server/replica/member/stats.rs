@@ -55,7 +55,7 @@ fn ms_between(since: Millis, now: Millis) -> u64 {
 
 impl Member {
     /// Returns the status of every other member. Empty unless this member is the leader.
-    fn members(&self) -> Vec<LearnerStatus> {
+    pub(super) fn members(&self) -> Vec<LearnerStatus> {
         if !matches!(self.standing, ServingState::Leading { .. }) {
             return Vec::new();
         }

@@ -35,7 +35,7 @@ struct PendingWrite {
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
     pending: HashMap<(ConnId, u32), PendingWrite>,
-    batch: AuditBatch,
+    pub(crate) batch: AuditBatch,
 }
 
 impl Auditor {
@@ -91,15 +91,14 @@ fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
     })
 }
 
-impl PendingWrite {
-    /// Returns the client's user names, separated by commas.
-    fn users(&self, settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
-        let names = self.identities.iter().filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
-        let names: Vec<&str> =
-            names.map(|identity| schemes.user_name(identity)).filter(|name| !name.is_empty()).collect();
-        names.join(",")
-    }
+/// Returns a client's user names, separated by commas.
+pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
+    let names = identities.iter().filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
+    let names: Vec<&str> = names.map(|identity| schemes.user_name(identity)).filter(|name| !name.is_empty()).collect();
+    names.join(",")
+}
 
+impl PendingWrite {
     /// Calls `say` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
     fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, say: &mut dyn FnMut(AuditFields, AuditOutcome)) {
         let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body) else { return };
@@ -161,7 +160,7 @@ impl Frontend {
     pub(crate) fn audit(&mut self, id: ConnId, ticket: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
         let Some(settings) = &self.settings.audit else { return };
         let Some(underway) = self.audit.pending.remove(&(id, ticket)) else { return };
-        let users = underway.users(settings, &self.settings.schemes);
+        let users = user_names(&underway.identities, settings, &self.settings.schemes);
         let batch = &mut self.audit.batch;
         underway.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
             let event = AuditEvent {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use ids::SessionId;
+use proto::record::{ControlEnvelope, ControlReply};
 
 use crate::mailbox::messages::{ConnId, ToReplica};
 use crate::metrics::Metrics;
@@ -55,6 +56,8 @@ enum Requester {
     Client(ConnId),
     /// Another thread, which formats the result itself.
     Thread(oneshot::Sender<StatusReport>),
+    /// A control request, which may come from another member.
+    Control(Box<ControlEnvelope>),
 }
 
 impl Frontend {
@@ -74,6 +77,11 @@ impl Frontend {
         now: Now,
     ) {
         self.begin_status_query(Requester::Thread(answer), word, now);
+    }
+
+    /// Starts a query for a control request.
+    pub(crate) fn query_status_for_control(&mut self, asked: Box<ControlEnvelope>, now: Now) {
+        self.begin_status_query(Requester::Control(asked), FourLetterCommand::Stat, now);
     }
 
     fn begin_status_query(&mut self, asker: Requester, word: FourLetterCommand, now: Now) {
@@ -160,6 +168,14 @@ impl Frontend {
         if let Requester::Client(id) = survey.requester {
             let text = self.status_query_output(&survey, now);
             return self.send_command_output(id, &text);
+        }
+        if let Requester::Control(asked) = &survey.requester {
+            survey.command = FourLetterCommand::Srvr;
+            let reply = match survey.missing {
+                0 => self.control_status(asked, &survey, self.status_query_output(&survey, now)),
+                _ => ControlReply::Refused { reason: "the member is overloaded; try again".to_owned() },
+            };
+            return self.to_replica.post(ToReplica::Described(Box::new(asked.answer(reply))));
         }
         let report = self.report(&mut survey, now);
         if let Requester::Thread(answer) = survey.requester {
