@@ -165,6 +165,8 @@ pub struct Election {
     epochs: Epochs,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign: BTreeSet<Sid>,
+    /// If this server is empty: the voters that last reported a recovery seed. It votes for them although it abstains.
+    survivors: BTreeSet<Sid>,
     /// The version of the newest configuration reported to the caller.
     reported_config_version: u64,
     non_voter_replies: u32,
@@ -203,6 +205,7 @@ impl Election {
             holds: HeldData::default(),
             epochs: Epochs::default(),
             foreign: BTreeSet::new(),
+            survivors: BTreeSet::new(),
             reported_config_version: 0,
             non_voter_replies: 0,
             non_voter_window_end: Millis::default(),
@@ -255,6 +258,10 @@ impl Election {
         let is_foreign = is_unrelated || self.holds.is_foreign_to(notification.holds);
         if is_foreign && self.electorate.is_voter(from) {
             self.foreign.insert(from);
+        }
+        self.survivors.remove(&from);
+        if notification.holds.is_recovery_seed() && self.epochs.are_blank() && self.electorate.is_voter(from) {
+            self.survivors.insert(from);
         }
         // Never adopt another ensemble's member list. A member that is restored late does need the list of those
         // restored earlier.
@@ -351,6 +358,7 @@ impl Election {
         self.early.retain(|sid, _| electorate.is_voter(*sid));
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
         self.foreign.retain(|sid| electorate.is_voter(*sid));
+        self.survivors.retain(|sid| electorate.is_voter(*sid));
         if let Some(candidacy) = self.running.as_ref().filter(|_| changes).map(|running| running.candidacy) {
             self.start(candidacy, now, out);
         }

@@ -7,6 +7,10 @@
 //! state end up with different ids. Members that store no id, such as ZooKeeper's, are recognised by their epoch,
 //! because a restore skips [`EPOCH_GAP`] epochs.
 //!
+//! `ringkeeper recover` restores one survivor of a lost majority to its own state. Its seed is a *recovery seed*, which
+//! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises to
+//! it count. That permission ends with the seed, when the survivor has begun its first term.
+//!
 //! A seed needs no wire or disk format of its own. It is an ordinary id with this bit pattern:
 //!
 //! ```text
@@ -32,7 +36,13 @@ pub const EPOCH_GAP: u32 = 1 << 16;
 /// needs the latest epoch that the original has used (see [`Epochs::restored`]).
 pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
+/// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
+/// recognised without an id, unless the lost members held more than [`RECOVERY_EPOCH_GAP`] further elections. A later
+/// restore of an earlier backup still begins above one such skip.
+const SURVIVOR_EPOCH_GAP: u32 = EPOCH_GAP / 2 + RECOVERY_EPOCH_GAP;
+
 const MARK: u64 = 0x5eed;
+const RECOVERY_MARK: u64 = 0x5afe;
 const MARK_SHIFT: u32 = 48;
 const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
@@ -41,9 +51,19 @@ const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
 pub(crate) const CANDIDACY: Candidacy = Candidacy { last: Some(Zxid::from_u64(1)), current_epoch: Epoch::new(0) };
 
 impl EnsembleId {
-    /// Returns whether the ensemble began with a restore.
+    /// Returns whether the ensemble began with a restore or a recovery.
     pub const fn is_restored(self) -> bool {
-        self.to_u64() >> MARK_SHIFT == MARK
+        self.to_u64() >> MARK_SHIFT == MARK || self.is_recovered()
+    }
+
+    /// Returns whether the ensemble began with the recovery of a survivor.
+    pub const fn is_recovered(self) -> bool {
+        self.to_u64() >> MARK_SHIFT == RECOVERY_MARK
+    }
+
+    /// Returns whether this is the id of a recovered survivor that has not led yet.
+    pub fn is_recovery_seed(self) -> bool {
+        self.is_recovered() && self.is_seed()
     }
 
     /// Returns the seed that this id was made from, if the ensemble began with a restore.
@@ -56,6 +76,10 @@ impl EnsembleId {
         self.seed() == Some(self)
     }
 
+    fn new_seed(mark: u64, hash: u32) -> EnsembleId {
+        EnsembleId::new(mark << MARK_SHIFT | u64::from(hash) << RANDOM_BITS & ((1 << MARK_SHIFT) - 1))
+    }
+
     /// Makes the id of one particular restore from its seed.
     pub(crate) fn with_random_bits(self, random: EnsembleId) -> EnsembleId {
         EnsembleId::new(self.to_u64() | (random.to_u64() & RANDOM_MASK).max(1))
@@ -66,10 +90,17 @@ impl Epochs {
     /// Returns the epochs of a member restored to the state at `last`, whose content hashes to `state_hash`. Its first leader
     /// begins above `used`, the latest epoch that the original is known to have used.
     pub fn restored(last: Zxid, state_hash: u32, used: Epoch) -> Epochs {
-        let hash = u64::from(state_hash) << RANDOM_BITS & ((1 << MARK_SHIFT) - 1);
-        let origin = DataOrigin::Decided(EnsembleId::new(MARK << MARK_SHIFT | hash));
+        let origin = DataOrigin::Decided(EnsembleId::new_seed(MARK, state_hash));
         let accepted = Epoch::new(last.epoch().to_u32().saturating_add(EPOCH_GAP)).max(used);
         Epochs { accepted, current: last.epoch(), origin }
+    }
+
+    /// Returns the epochs of this member after its recovery as the only survivor. `used` is the latest epoch that its
+    /// ensemble is known to have used. `random` keeps two recovered survivors apart, even if they have the same state.
+    #[must_use]
+    pub fn recovered(self, used: Epoch, random: u32) -> Epochs {
+        let accepted = Epoch::new(self.accepted.max(used).to_u32().saturating_add(SURVIVOR_EPOCH_GAP));
+        Epochs { accepted, origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)), ..self }
     }
 
     /// Returns the seed, if this member was restored and has not synchronised with a leader since.
@@ -86,6 +117,13 @@ impl Epochs {
         let vote = notification.vote;
         let is_old = u32::try_from(vote.epoch).is_ok_and(|epoch| predates_restore(Epoch::new(epoch), self.accepted));
         is_old && (vote.epoch, vote.zxid) > (0, 1)
+    }
+}
+
+impl HeldData {
+    /// Returns whether the member is a recovered survivor that has not led yet.
+    pub fn is_recovery_seed(self) -> bool {
+        matches!(self, HeldData::DataOf(id) if id.is_recovery_seed())
     }
 }
 

@@ -54,6 +54,12 @@ impl Election {
                     self.result_waiters.insert(from);
                 }
             }
+            // An empty member will vote for a recovered survivor, but ignores votes from an older round.
+            if self.holds.is_recovery_seed() && notification.round > self.round {
+                self.round = notification.round;
+                running.received.clear();
+                self.adopt(initial, out);
+            }
             return;
         }
         let is_for_foreigner = self.foreign.iter().any(|sid| notification.vote.is_for(*sid));
@@ -61,7 +67,8 @@ impl Election {
             running.received.remove(&from);
             return;
         }
-        if initial.zxid == ABSTAINING || notification.round < self.round {
+        let is_for_survivor = self.survivors.iter().any(|sid| notification.vote.is_for(*sid));
+        if (initial.zxid == ABSTAINING && !is_for_survivor) || notification.round < self.round {
             return;
         }
         if notification.round > self.round {
@@ -138,7 +145,7 @@ impl Election {
         let counts = self.electorate.is_voter(self.me) && self.proposal.leader().is_some();
         if let Some(running) = &mut self.running
             && counts
-            && running.initial.zxid != ABSTAINING
+            && self.proposal.zxid != ABSTAINING
         {
             running.received.insert(self.me, mine);
         }

@@ -22,7 +22,10 @@ impl Learner {
         if self.stage != LearnerStage::Serving {
             self.named = Some(origin);
         }
-        self.abstains |= self.is_new && origin.decided().is_some();
+        if let Some(id) = origin.decided().filter(|_| self.is_new) {
+            // An operator has accepted that a recovered survivor lacks what this member may once have acknowledged.
+            self.abstains = !id.is_recovery_seed();
+        }
         if let Some(seed) = epochs.seed() {
             // The ensemble has run without this member, or the member has lost its record of taking part.
             self.abstains |= origin.decided().is_some_and(|id| id != seed);

@@ -113,3 +113,37 @@ fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
     world.run(1000);
     assert!(world.nodes.values().all(|node| node.idled == 0));
 }
+
+/// Returns empty members, except for the first, which was recovered.
+fn with_survivor(count: u64) -> World {
+    let mut world = World::new(count);
+    let old = Epochs { accepted: BACKUP.epoch(), current: BACKUP.epoch(), origin: old_origins()[0] };
+    world.add(1, config(count), None, old.recovered(Epoch::default(), 1), vec![BACKUP]);
+    world
+}
+
+#[test]
+fn empty_members_elect_a_recovered_survivor_and_an_old_member_stops() {
+    for (count, origin) in [3, 5].into_iter().flat_map(|count| old_origins().map(|origin| (count, origin))) {
+        let mut world = with_survivor(count);
+        let before = keep_old(&mut world, count, origin);
+        world.add(count, config(count), None, before, vec![BACKUP, LATER]);
+        world.run(3000);
+        assert_eq!((world.leader(), &world.refused), (1, &[count].into()), "{count} {origin:?}");
+        let epochs = world.nodes[&2].peer.epochs();
+        assert!(epochs.origin.decided().is_some_and(|id| id.is_recovered() && !id.is_seed()));
+        assert!(epochs.current > LATER.epoch());
+        assert_eq!((world.nodes[&2].log.last(), world.nodes[&count].peer.epochs()), (Some(&BACKUP), before));
+    }
+}
+
+#[test]
+fn empty_members_that_have_heard_a_recovered_survivor_elect_no_other_member() {
+    let mut world = with_survivor(5);
+    world.down.extend([3, 4, 5]);
+    world.run(1000);
+    world.kill(1);
+    [3, 4].iter().for_each(|sid| assert!(world.down.remove(sid)));
+    world.run(20_000);
+    assert!((2..=4).all(|sid| world.nodes[&sid].serving == ServingState::Idle));
+}
