@@ -33,6 +33,8 @@ const ANY_VERSION: i64 = -1;
 const NO_VERSION: u64 = 1 << 63;
 /// A version that no znode reaches.
 const NO_NODE_VERSION: i32 = i32::MIN;
+/// A member list whose only voter is never connected, so that every leader rejects it.
+const ABSENT_VOTER: &str = "server.9223372036854775806=127.0.0.1:1:2;3";
 /// The most transactions that a joining member may lag by before it would delay commits that need its vote.
 const CAUGHT_UP_LAG_MAX: u64 = 1000;
 
@@ -138,6 +140,9 @@ pub async fn preflight(
     now: &EnsembleConfig,
     if_version: Option<u64>,
 ) -> Result<PreflightErrors, ClientError> {
+    if now.members().is_empty() {
+        return Ok(PreflightErrors { first: Some(Code::Unimplemented.to_i32()), last: None });
+    }
     let is_outdated = if_version.is_some_and(|version| version != now.version());
     let first = match change(client, wish, Some(NO_VERSION)).await {
         Ok(_) => None,
@@ -152,6 +157,32 @@ pub async fn preflight(
     Ok(PreflightErrors { first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())), last })
 }
 
+/// Returns the minimum number of voters that the leader requires of `wish`: 2, or 1 with `standaloneEnabled=false`.
+///
+/// Servers do not report that setting. If it matters, this proposes a single voter that is not connected. A leader that
+/// allows a single voter then objects to the missing quorum instead of the number.
+///
+/// # Errors
+/// If the server does not respond.
+pub async fn voters_min(
+    client: &Client,
+    wish: &MembershipChange<'_>,
+    now: &EnsembleConfig,
+) -> Result<usize, ClientError> {
+    if now.voters().len() == 1 {
+        return Ok(1);
+    }
+    if !matches!(wish.apply(now, now.version(), 2), Err(ChangeError::Voters { found: 1, .. })) {
+        return Ok(2);
+    }
+    let probe = MembershipChange { members: Some(ABSENT_VOTER), ..MembershipChange::default() };
+    match change(client, &probe, Some(now.version())).await {
+        Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum.to_i32() => Ok(1),
+        Ok(_) | Err(ClientError::Refused { .. }) => Ok(2),
+        Err(error) => Err(error),
+    }
+}
+
 /// Ignores `BadVersion`, which the probe provokes on purpose.
 fn unexpected_error(code: i32) -> Option<i32> {
     Some(code).filter(|code| *code != Code::BadVersion.to_i32())
@@ -160,12 +191,19 @@ fn unexpected_error(code: i32) -> Option<i32> {
 /// Descriptions of the error codes that a reconfig can return.
 const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
     (Code::BadArguments, "the resulting member list is invalid; use --dry-run or see the leader's log for the reason"),
-    (Code::NewConfigNoQuorum, "the new configuration has no quorum of connected, synced members"),
+    (
+        Code::NewConfigNoQuorum,
+        "the new configuration has no quorum of connected, synced members; start the missing members first",
+    ),
     (Code::ReconfigInProgress, "another reconfiguration is in progress"),
     (Code::NoAuth, "no permission to write /zookeeper/config; give credentials with --auth"),
     (Code::BadVersion, "the configuration version does not match"),
-    (Code::ReconfigDisabled, "the servers have reconfigEnabled=false"),
-    (Code::Unimplemented, "the server is standalone, not part of an ensemble"),
+    (Code::ReconfigDisabled, "the servers have reconfigEnabled=false; set it to true, and restart them one at a time"),
+    (
+        Code::Unimplemented,
+        "the server is standalone, not part of an ensemble; first restart it as an ensemble of one, with a myid file, its \
+         own server.N line, initLimit, syncLimit, standaloneEnabled=false and reconfigEnabled=true",
+    ),
 ];
 
 /// Returns a user-facing description of a reconfig error code.
@@ -235,7 +273,8 @@ fn parse_leader_report(text: &str) -> Option<LeaderReport> {
         others.insert(Sid::new(id), ReportedMember { state: (*state).into(), lag_zxids: lag.unwrap_or(u64::MAX) });
     }
     // A Java leader does not report on other members.
-    (!others.is_empty()).then_some(LeaderReport { leader: Sid::new(leader.parse().ok()?), others })
+    let is_ringkeeper = facts.get("zk_version").is_some_and(|version| version.contains("ringkeeper"));
+    (is_ringkeeper || !others.is_empty()).then_some(LeaderReport { leader: Sid::new(leader.parse().ok()?), others })
 }
 
 impl ReconfigPreview {
@@ -427,7 +466,7 @@ mod tests {
             PreflightErrors { first: Some(Code::ReconfigDisabled.to_i32()), last: Some(Code::NoAuth.to_i32()) };
         let text = |outlook: ReconfigPreview| outlook.to_string();
         let with = |objections, change| text(ReconfigPreview { objections, ..outlook(change, TWO_UP) });
-        assert!(with(objections, change).ends_with("change: the servers have reconfigEnabled=false."));
+        assert!(with(objections, change).contains("change: the servers have reconfigEnabled=false;"));
         let objections = PreflightErrors { first: None, ..objections };
         assert!(
             with(objections, change)
@@ -435,8 +474,7 @@ mod tests {
         );
         let few = MembershipChange { leaving: Some("1,2"), ..MembershipChange::default() };
         assert!(
-            with(objections, few)
-                .ends_with("change: too few voters: the new configuration has 1, but needs at least 2."),
+            with(objections, few).contains("change: too few voters: the new configuration has 1, but needs at least 2"),
             "the leader checks the member list first"
         );
     }

@@ -40,13 +40,17 @@ pub enum ChangeError {
     #[error("server {} uses an address twice or shares one with another server", .0.to_u64())]
     Address(Sid),
     /// The new configuration has too few voters.
-    #[error("too few voters: the new configuration has {found}, but needs at least {needed}")]
+    #[error("too few voters: the new configuration has {found}, but needs at least {needed}{}", voters_advice(*.found))]
     Voters {
         /// Voters of the new configuration.
         found: usize,
         /// The minimum number of voters.
         needed: usize,
     },
+}
+
+fn voters_advice(found: usize) -> &'static str {
+    if found == 1 { " unless the servers have standaloneEnabled=false" } else { "" }
 }
 
 /// The error for a malformed entry in `joining`.

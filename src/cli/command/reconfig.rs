@@ -8,13 +8,11 @@ use client::error::ClientError;
 use client::handle::Client;
 use client::members::{self, ReconfigPrediction, ReconfigPreview};
 use output::{errln, outln};
+use tree::code::Code;
 use zab::change::MembershipChange;
 
 use super::client_arguments::{ClientArguments, CommandError};
 use super::exit::Exit;
-
-/// The minimum number of voters after a change. A single voter would treat itself as a standalone server.
-const VOTERS_MIN: usize = 2;
 
 /// Add, remove or change members of a running ensemble.
 ///
@@ -78,19 +76,30 @@ async fn apply_or_preview(
         let now = members::current(client).await?;
         let objections = members::preflight(client, change, &now, arguments.if_version).await?;
         let survey = members::query_leader(&arguments.client.server.servers, &now);
-        let outlook = ReconfigPreview::new(now, change, VOTERS_MIN, survey, objections);
+        let voters_min = members::voters_min(client, change, &now).await?;
+        let outlook = ReconfigPreview::new(now, change, voters_min, survey, objections);
         outln!("{outlook}");
         let is_refused = matches!(outlook.predict(), ReconfigPrediction::Refused(_));
         return Ok(if is_refused { Exit::Unexpected } else { Exit::Success }.into());
     }
-    let changed = members::change(client, change, arguments.if_version).await.map_err(explain)?;
+    let changed = match members::change(client, change, arguments.if_version).await {
+        Err(ClientError::Refused { code, .. }) => {
+            return Err(format!("refused: {}", explain(client, change, code).await).into());
+        }
+        result => result?,
+    };
     outln!("{}", changed.to_text());
     Ok(Exit::Success.into())
 }
 
-fn explain(error: ClientError) -> CommandError {
-    match error {
-        ClientError::Refused { code, .. } => CommandError::from(format!("refused: {}", members::explain(code))),
-        error => error.into(),
+/// Describes why the leader rejected `change`. The current member list often shows more than the error code does.
+async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> String {
+    let Ok(now) = members::current(client).await else { return members::explain(code) };
+    if now.members().is_empty() {
+        return members::explain(Code::Unimplemented.to_i32());
+    }
+    match change.apply(&now, now.version(), now.voters().len().min(2)) {
+        Err(invalid) if code == Code::BadArguments.to_i32() => invalid.to_string(),
+        _ => members::explain(code),
     }
 }

@@ -105,8 +105,12 @@ impl super::Member {
         let sids = |config: &EnsembleConfig| -> Vec<u64> { config.members().keys().map(|sid| sid.to_u64()).collect() };
         let version = Zxid::from_u64(next.version());
         tracing::info!(%version, members = ?sids(next), voters = next.voters().len(), "a new member list is in effect");
-        if next.member(self.me).is_none() && self.config.member(self.me).is_some() {
-            tracing::warn!("this member was removed: it follows without a vote, and may be stopped");
+        if next.member(self.me).is_some() || self.config.member(self.me).is_none() {
+            return;
+        }
+        match self.config.version() {
+            0 => tracing::info!("this server is not a member: it follows without a vote until reconfig adds it"),
+            _ => tracing::warn!("this member was removed: it follows without a vote, and may be stopped"),
         }
     }
 
