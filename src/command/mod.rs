@@ -2,7 +2,7 @@
 //!
 //! - Running a server: `server`, `check_config`, `tune` (checks the host) and `doctor` (writes a diagnostic report).
 //! - Managing data: `backup`, `verify`, `restore`, `repair` (truncates a damaged log), `detach` (makes a file copy
-//!   independent), and `import` and `export` (exchange data with ZooKeeper).
+//!   independent), `recover` (after a lost majority), and `import` and `export` (exchange data with ZooKeeper).
 //! - Working with an ensemble: `status`, `cli`, `reconfig` (changes the members) and `bench` (generates load).
 //! - Moving clients between members: `proxy`, and `drain` and `rebalance`, which both use `admin_port`.
 //! - Packaging: `completions` and `package_files` generate shell completions, man pages and service files.
@@ -31,6 +31,7 @@ mod package_files;
 mod preflight;
 mod proxy;
 mod rebalance;
+mod recover;
 mod repair;
 mod restore;
 mod server;
@@ -105,6 +106,7 @@ enum Command {
     Verify(verify::Arguments),
     Restore(restore::Arguments),
     Detach(detach::Arguments),
+    Recover(recover::Arguments),
     Reconfig(reconfig::Arguments),
     Drain(drain::Arguments),
     Rebalance(rebalance::Arguments),
@@ -223,6 +225,7 @@ pub fn run() -> ExitCode {
         Command::Verify(arguments) => fail_if_output_lost(verify::run(&arguments)),
         Command::Restore(arguments) => fail_if_output_lost(restore::run(&arguments)),
         Command::Detach(arguments) => fail_if_output_lost(detach::run(&arguments)),
+        Command::Recover(arguments) => fail_if_output_lost(recover::run(&arguments)),
         Command::Reconfig(arguments) => fail_if_output_lost(reconfig::run(&arguments)),
         Command::Drain(arguments) => fail_if_output_lost(drain::run(&arguments)),
         Command::Rebalance(arguments) => fail_if_output_lost(rebalance::run(&arguments)),

@@ -75,7 +75,8 @@ fn confirm_loss(arguments: &Arguments, loss: &DataLoss) -> bool {
     false
 }
 
-fn is_yes(input: &mut impl BufRead) -> bool {
+/// Reads one line, and returns whether it is the word `yes`.
+pub(super) fn is_yes(input: &mut impl BufRead) -> bool {
     let mut answer = String::new();
     input.read_line(&mut answer).is_ok() && answer.trim() == "yes"
 }

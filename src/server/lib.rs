@@ -25,6 +25,7 @@ pub mod mailbox;
 mod member_list;
 pub mod metrics;
 pub mod process;
+pub mod recover;
 pub mod replica;
 pub mod security;
 pub mod serve;

@@ -206,7 +206,7 @@ fn certificates_of(stores: &TlsStores, of: &'static str) -> Result<Certificates,
 }
 
 /// Builds the settings of the link role.
-fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
+pub(crate) fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
     let tls = match &membership.tls {
         Some(rules) => Some(LinkTls { rules: rules.clone(), certificates: certificates_of(&rules.stores, "members")? }),
         None => None,

@@ -51,7 +51,7 @@ fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
     wait_for_line(&ensemble, 0, "looking for a leader");
     [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     for index in [1, 2] {
-        wait_for_line(&ensemble, index, "create an empty file called initialize");
+        wait_for_line(&ensemble, index, "run `ringkeeper recover`");
     }
     assert_eq!(ensemble.leader(), None);
     ensemble.kill(2);
@@ -76,9 +76,14 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     for index in [1, 2] {
         ensemble.kill(index);
         ensemble.wipe(index);
-        create_initialize_file(&ensemble, index);
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
+    crate::commands::ringkeeper(&["recover", "--yes"], Some(&ensemble.member(0).config_path()))
+        .expect_success("recover");
+    ensemble.spawn(0);
+    ensemble.wait_for("the second start", |ensemble| {
+        (ensemble.member(0).log().matches("listening for elections").count() > 1).then_some(())
+    });
+    [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));
 }

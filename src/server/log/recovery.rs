@@ -28,6 +28,7 @@ pub mod read_ahead;
 pub mod repair;
 pub mod replay;
 pub mod restored;
+pub(crate) mod survivor;
 
 use std::error;
 

@@ -180,7 +180,8 @@ pub fn end(settings: &Audit) {
     }
 }
 
-fn record_server_event(settings: &Audit, operation: &'static str, outcome: AuditOutcome) {
+/// Records an operation of the user that runs this process.
+pub(crate) fn record_server_event(settings: &Audit, operation: &'static str, outcome: AuditOutcome) {
     let event = AuditEvent {
         session: None,
         user: &OWN_USER,

@@ -35,8 +35,8 @@ pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> Stri
     format!(
         "this member has the data of ensemble {ours}, but member {leader} leads a different ensemble, {theirs}. \
              Joining it would discard the data, so this member stops, and its data is unchanged. If this is the data \
-             that clients need, stop the other members, move their data away, create an empty file called initialize \
-             in the dataDir of each, and start all members, this one first. Otherwise move this member's data away \
+             that clients need, stop the other members, move their data away, run `ringkeeper recover` on this \
+             member, and start all members, this one first. Otherwise move this member's data away \
              and start it again"
     )
 }
@@ -44,9 +44,9 @@ pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> Stri
 /// Returns the error of a member whose ensemble was restored without it.
 pub(super) fn old_data_refusal(leader: Sid) -> String {
     format!(
-        "member {} leads an ensemble that was restored from a backup or a copy, and the data of this member is not from that \
-         restore. This member stops, and its data is unchanged. To let it join, move version-2/ringkeeper out of its dataDir \
-         and dataLogDir, and start it again",
+        "member {} leads an ensemble that was restored from a backup, from a copy or by `ringkeeper recover`, and the data of \
+         this member is not from that restore. This member stops, and its data is unchanged. To let it join, move \
+         version-2/ringkeeper out of its dataDir and dataLogDir, and start it again",
         leader.to_u64()
     )
 }
@@ -54,10 +54,11 @@ pub(super) fn old_data_refusal(leader: Sid) -> String {
 /// Returns the error of a restored member whose leader has other data.
 pub(super) fn restored_data_refusal(leader: Sid) -> String {
     format!(
-        "this member was restored from a backup or a copy, and its leader, member {}, has other data or is a ZooKeeper server, \
-         which cannot confirm a restore. Joining it could undo the restore, so this member stops, and its data is unchanged. If \
-         the running ensemble has the data that you want, move version-2/ringkeeper out of this member's dataDir and dataLogDir, \
-         and start it again. Otherwise stop all members and restore each to the same zxid, which discards all later writes",
+        "this member was restored from a backup, from a copy or by `ringkeeper recover`, and its leader, member {}, has other \
+         data or is a ZooKeeper server, which cannot confirm a restore. Joining it could undo the restore, so this member stops, \
+         and its data is unchanged. If the running ensemble has the data that you want, move version-2/ringkeeper out of this \
+         member's dataDir and dataLogDir, and start it again. Otherwise stop all members and restore each to the same zxid, or \
+         after `recover` start the others without data. That discards all later writes",
         leader.to_u64()
     )
 }
@@ -69,8 +70,8 @@ pub(super) fn log_event(news: &ZabEvent) {
         ZabEvent::Abstains { because: Some(owner) } => tracing::warn!(
             owner = owner.to_u64(),
             "this member has no data but another member does, so it does not vote and waits for a quorum of \
-                 members with data. If no more of them will return, create an empty file called initialize in this \
-                 member's dataDir and restart it"
+                 members with data. If no more of them will return, stop a member that has data, run `ringkeeper recover` \
+                 there, and start it again"
         ),
         ZabEvent::Abstains { because: None } => tracing::warn!(
             "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty file called \
@@ -84,19 +85,21 @@ pub(super) fn log_event(news: &ZabEvent) {
         ZabEvent::Foreign { member } => tracing::error!(
             member = member.to_u64(),
             "a member has the data of another ensemble: neither votes for the other, and one of them will have to stop. \
-             After a restore, check that all members were restored to the same zxid from the same backup"
+             After a restore, check that all members were restored to the same zxid from the same backup. After \
+             `ringkeeper recover`, stop each member that still has its old data, move version-2 out of its dataDir and \
+             dataLogDir, and start it again"
         ),
         ZabEvent::Excluded { member } => tracing::error!(
             member = member.to_u64(),
-            "a member has data from before this ensemble was restored, and is not admitted. To let it join, stop it, move \
-             version-2 out of its dataDir and dataLogDir, and start it again"
+            "a member has data from before this ensemble was restored or recovered, and is not admitted. To let it join, stop \
+             it, move version-2 out of its dataDir and dataLogDir, and start it again"
         ),
         ZabEvent::WaitsForEarlierMembers { late } => tracing::warn!(
             late = late.to_u64(),
             "there is no leader: the restored ensemble has already run, and the late member has not joined it since its own \
              restore, so it may lack acknowledged writes and does not vote. Start the other members. If they are lost for good, \
-             stop the late member, move version-2 out of its dataDir and dataLogDir, create an empty file called initialize in \
-             its dataDir, and start it: writes that only the lost members had are then lost"
+             stop a member that is not late, run `ringkeeper recover` there, and start the late member without data: writes \
+             that only the lost members had are then lost"
         ),
         ZabEvent::AdvancesRestoredState { leader } => tracing::warn!(
             leader = leader.to_u64(),

@@ -1,0 +1,87 @@
+//! `recover`: makes a stopped survivor the origin of a new ensemble, after a majority of the members is lost.
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use config::Config;
+use output::outln;
+use server::recover::{Decision, Plan, Recovered, Report, recover};
+
+use super::defines::Defines;
+use super::offline;
+use super::repair::is_yes;
+
+/// Recover an ensemble from one stopped survivor, after a majority of its members is lost for good.
+///
+/// The command asks the other members what they have, so leave the other survivors running. It refuses if a quorum is
+/// alive or another member is further ahead. Otherwise it reports what is lost, and asks for confirmation.
+///
+/// The survivor keeps its data, and gets a new ensemble id and unused epochs. Start it first, and then start all other
+/// members without data.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper recover --dry-run /etc/ringkeeper/zoo.cfg
+      Report what the other members have, and what would be lost
+  ringkeeper recover /etc/ringkeeper/zoo.cfg
+      Recover from this member, after confirmation")]
+pub(super) struct Arguments {
+    /// Configuration file of the survivor.
+    #[arg(value_name = "zoo.cfg")]
+    path: Option<PathBuf>,
+    /// Accept the loss without a prompt. Required if standard input is not a terminal.
+    #[arg(long)]
+    yes: bool,
+    /// Run all checks and report what would be lost, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    defines: Defines,
+}
+
+/// Exits with 0 if the member is recovered or a dry run found no objection, with 1 if the recovery is refused or not
+/// confirmed, and with 3 if the member is running or has no usable data.
+pub(super) fn run(arguments: &Arguments) -> ExitCode {
+    let work = async |config: &Config| recover(config, |plan| decide(arguments, plan)).await;
+    offline::run(&arguments.defines, arguments.path.as_deref(), work, print_outcome)
+}
+
+fn decide(arguments: &Arguments, plan: &Plan) -> Decision {
+    print_plan(plan);
+    if arguments.dry_run {
+        return Decision::DryRun;
+    }
+    if arguments.yes {
+        return Decision::Proceed;
+    }
+    if !io::stdin().is_terminal() {
+        return Decision::Declined("there is no terminal to ask for confirmation; pass --yes to accept the loss");
+    }
+    outln!("To accept the loss and recover, type yes:");
+    if is_yes(&mut io::stdin().lock()) { Decision::Proceed } else { Decision::Declined("the answer was not yes") }
+}
+
+fn print_plan(Plan { survivor, last, nodes, others }: &Plan) {
+    outln!("survivor   member {}, with {nodes} znodes up to zxid {last}", survivor.to_u64());
+    for (sid, report) in others {
+        outln!("{:<10} {report}", format!("member {}", sid.to_u64()));
+    }
+    outln!("lost       every write after zxid {last}, even if it was acknowledged, and the sessions created since");
+    if others.iter().any(|(_, report)| matches!(report, Report::Unknown(_))) {
+        outln!(
+            "warning    members that could not be asked may have later writes, and must not start with their old data"
+        );
+    }
+}
+
+fn print_outcome(outcome: Option<Recovered>) {
+    let Some(Recovered { seed, first_epoch, is_repeated }) = outcome else {
+        return outln!("dry run    nothing was changed");
+    };
+    if is_repeated {
+        outln!("unchanged  this member has already been recovered");
+    }
+    outln!("recovered  as ensemble {seed}, from epoch {}", first_epoch.to_u32());
+    outln!("next       start this member, and then all other members without data");
+}

@@ -1,0 +1,95 @@
+//! Opens the data of a stopped member for `ringkeeper recover`, and saves its new epochs.
+//!
+//! Invariant: only the epochs register is changed, with a single write. A crash leaves either the old epochs and
+//! ensemble id, or the new ones.
+
+use std::sync::Arc;
+
+use config::{Config, Membership};
+use ids::Zxid;
+use output::cause::with_cause;
+use storage::{DirLock, OsDisk};
+use tree::tree::Tree;
+use zab::config::EnsembleConfig;
+use zab::electorate::Electorate;
+use zab::outbox::Epochs;
+
+use super::advice::DirAdvice;
+use super::data_paths::DataPaths;
+use super::dir_check::DirCheck;
+use super::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
+use crate::error::RunError;
+use crate::log::member_store::MemberStore;
+use crate::member_list;
+use crate::replica::member::config_in_tree;
+
+/// The data of a stopped member. The member cannot start while this value exists.
+pub struct Survivor {
+    /// Its last transaction.
+    pub last: Zxid,
+    /// Its number of znodes.
+    pub nodes: usize,
+    /// The member lists with which it would start.
+    pub electorate: Electorate,
+    store: MemberStore<OsDisk>,
+    _locks: Vec<DirLock>,
+}
+
+impl Survivor {
+    /// Locks and loads the data of the member with this configuration.
+    ///
+    /// # Errors
+    /// The member is running, has no data, or could not start with its data.
+    pub async fn open(config: &Config, membership: &Membership) -> Result<Survivor, RunError> {
+        let (disk, paths) = (OsDisk::new(), DataPaths::new(config));
+        // Check before locking too, because locking creates files.
+        if check_directories(&disk, config, &paths).await?.is_new {
+            return Err(no_data(config));
+        }
+        let locks = lock(&paths, config)?;
+        let DirCheck { paths, kept, .. } = check_directories(&disk, config, &paths).await?;
+        let advice = DirAdvice { config, paths: &paths };
+        let opened = open_unchanged(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
+        let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
+        if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
+            return Err(no_data(config));
+        }
+        if let Some(members) = copy::members_to_dial(config, &tree) {
+            return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
+        }
+        let electorate = electorate(config, membership, &tree);
+        Ok(Survivor { last: tree.last_zxid(), nodes: tree.node_count(), electorate, store, _locks: locks })
+    }
+
+    /// Returns the saved epochs.
+    pub fn epochs(&self) -> Epochs {
+        self.store.epochs()
+    }
+
+    /// Replaces the saved epochs, atomically and durably.
+    ///
+    /// # Errors
+    /// The register cannot be written.
+    pub async fn save(&self, epochs: Epochs) -> Result<(), RunError> {
+        let saved = self.store.save(epochs, false).await.map(drop);
+        saved.map_err(|error| RunError::DataDirectory(format!("{}; run the command again", with_cause(&error)).into()))
+    }
+}
+
+/// Returns the configured member list, together with a newer one in the data unless an edit has replaced that.
+fn electorate(config: &Config, membership: &Membership, tree: &Tree) -> Electorate {
+    let configured = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
+    let stored = config_in_tree(tree).filter(|stored| {
+        config.ensemble.reconfig_enabled
+            && !member_list::replaces(membership, &DataPaths::new(config), stored.version())
+    });
+    Electorate::new(Arc::new(configured), stored)
+}
+
+fn no_data(config: &Config) -> RunError {
+    let dir = config.local.data_dir.display();
+    let text = format!(
+        "there is no usable data in {dir}: run recover on a member that has data. If no member has any, restore a backup"
+    );
+    RunError::DataDirectory(text.into())
+}

@@ -1,0 +1,131 @@
+//! Interprets the other members' answers, and finds the reasons not to recover.
+
+use std::fmt;
+
+use ids::{Epoch, Sid, Zxid};
+use zab::electorate::Electorate;
+use zab::origin::HeldData;
+use zab::vote::{Notification, PeerState};
+
+/// How far a history reaches, in the order in which elections compare histories.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Position(Epoch, Zxid);
+
+impl Position {
+    /// Creates the position of a history that was adopted in `epoch` and ends at `last`.
+    pub(super) fn new(epoch: Epoch, last: Zxid) -> Position {
+        // ZooKeeper may report the start of an epoch without transactions, where Ringkeeper reports the last transaction.
+        Position(epoch, last.max(Zxid::new(epoch, 0)))
+    }
+}
+
+/// What is known about another member, compared with the survivor.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Report {
+    /// It could not be asked, for this reason.
+    Unknown(Box<str>),
+    /// It leads or follows.
+    HasLeader,
+    /// It is empty, or waits for a leader to replace its damaged data.
+    NoData,
+    /// It has data of the survivor's ensemble, and nothing that the survivor lacks.
+    NotAhead,
+    /// It knows of a later history than the survivor's.
+    Ahead {
+        /// The member with that history, which may be another one.
+        holder: Sid,
+        /// The end of that history.
+        last: Zxid,
+    },
+    /// It has data of an ensemble that an earlier recovery began.
+    Recovered,
+    /// It has data of any other ensemble.
+    Foreign,
+}
+
+impl Report {
+    /// Compares an answer with the survivor's data, which is `holds` up to `own`.
+    pub(super) fn new(answer: Result<Notification, Box<str>>, holds: HeldData, own: Position) -> Report {
+        let notification = match answer {
+            Ok(notification) if notification.state == PeerState::Looking => notification,
+            Ok(_) => return Report::HasLeader,
+            Err(reason) => return Report::Unknown(reason),
+        };
+        let vote = notification.vote;
+        let epoch = u32::try_from(vote.epoch).ok().filter(|_| !has_no_data(&notification));
+        let Some((epoch, holder)) = epoch.zip(vote.leader()) else { return Report::NoData };
+        let last = Zxid::from_wire(vote.zxid);
+        let is_ahead = Position::new(Epoch::new(epoch), last) > own;
+        match notification.holds {
+            HeldData::DataOf(id) if id.is_recovery_seed() => Report::Recovered,
+            HeldData::DataOf(id) if notification.holds.is_foreign_to(holds) => {
+                if id.is_recovered() && is_ahead {
+                    Report::Recovered
+                } else {
+                    Report::Foreign
+                }
+            }
+            _ if is_ahead => Report::Ahead { holder, last },
+            _ => Report::NotAhead,
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Report::Unknown(reason) => write!(f, "could not be asked: {reason}"),
+            Report::HasLeader => f.write_str("has a leader"),
+            Report::NoData => f.write_str("has no usable data"),
+            Report::NotAhead => f.write_str("has nothing that the survivor lacks"),
+            Report::Ahead { last, .. } => write!(f, "knows of transactions up to zxid {last}"),
+            Report::Recovered => f.write_str("has been recovered"),
+            Report::Foreign => f.write_str("has the data of another ensemble"),
+        }
+    }
+}
+
+/// Returns whether the sender abstains or is empty. ZooKeeper shows the latter only by its vote.
+pub(super) fn has_no_data(notification: &Notification) -> bool {
+    notification.vote.zxid <= 0 || (notification.is_ringkeeper && notification.holds == HeldData::Nothing)
+}
+
+/// Returns why member `me` must not be recovered, with the next step.
+pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -> Option<String> {
+    let with = |wanted: fn(&Report) -> bool| -> Vec<Sid> {
+        others.iter().filter(|(_, report)| wanted(report)).map(|(sid, _)| *sid).collect()
+    };
+    if let Some(sid) = with(|report| *report == Report::HasLeader).first() {
+        return Some(format!(
+            "a quorum is alive, because member {} has a leader. Start this member to let it join. If that ensemble has \
+             the wrong data, stop its members first",
+            sid.to_u64()
+        ));
+    }
+    if let Some(sid) = with(|report| *report == Report::Recovered).first() {
+        return Some(format!(
+            "member {} already belongs to a recovered ensemble. To join it, move version-2 out of this member's dataDir \
+             and dataLogDir, and start this member",
+            sid.to_u64()
+        ));
+    }
+    let alive = with(|report| matches!(report, Report::NotAhead | Report::Ahead { .. }));
+    if !alive.is_empty() && lists.is_quorum(|sid| sid == me || alive.contains(&sid)) {
+        let ids: Vec<String> = alive.iter().map(|sid| sid.to_u64().to_string()).collect();
+        return Some(format!(
+            "a quorum is alive: this member forms one with the running members that have data ({}). Start this member",
+            ids.join(", ")
+        ));
+    }
+    let ahead = others.iter().filter_map(|(_, report)| match report {
+        Report::Ahead { holder, last } => Some((*last, holder.to_u64())),
+        _ => None,
+    });
+    ahead.max().map(|(last, holder)| {
+        format!(
+            "member {holder} is further ahead, at zxid {last}. Stop it, and run recover there instead. If it runs \
+             ZooKeeper, run `ringkeeper import` there first"
+        )
+    })
+}
