@@ -174,6 +174,8 @@ pub struct Frontend {
     pub requests: Rc<Cell<u64>>,
     /// Reads answered in this turn.
     reads: u64,
+    /// While `on_bytes` runs: the number of reads that it has both received and answered. They are timed together.
+    immediate_reads: Option<u64>,
     slow: inspect::slow::SlowLog,
     audit: auth::audit::Auditor,
     /// When the server entered its current mode.
@@ -241,6 +243,7 @@ impl Frontend {
             metrics: Metrics::new(),
             requests: Rc::default(),
             reads: 0,
+            immediate_reads: None,
             slow: inspect::slow::SlowLog::default(),
             audit: auth::audit::Auditor::default(),
             mode_since: stands_since,
@@ -254,12 +257,17 @@ impl Frontend {
     /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
         let mut turn = self.leave_wait_queue(id);
+        self.immediate_reads = Some(0);
         let next = self.take_frames(id, inbox, &mut turn, now);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
             self.keep_received(id, inbox, turn);
         }
         self.request_copier.clear();
-        self.metrics.time(Latency::StageDecode, now.instant.elapsed());
+        let took = now.instant.elapsed();
+        self.metrics.time(Latency::StageDecode, took);
+        if let Some(reads @ 1..) = self.immediate_reads.take() {
+            self.metrics.time_many(Latency::Read, took, reads);
+        }
         next
     }
 

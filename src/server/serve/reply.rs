@@ -73,7 +73,11 @@ impl Frontend {
         self.metrics.responded(u32::try_from(body_len).unwrap_or(u32::MAX));
         self.sampler.answered(body_len);
         let is_write = question.op.is_some_and(|op| op.is_write());
-        self.metrics.time(if is_write { Latency::Update } else { Latency::Read }, took);
+        match &mut self.immediate_reads {
+            // `now` is the time at which this read arrived, so its latency is known only when `on_bytes` ends.
+            Some(reads) if !is_write && took.is_zero() => *reads += 1,
+            _ => self.metrics.time(if is_write { Latency::Update } else { Latency::Read }, took),
+        }
         self.reads += u64::from(!is_write);
         self.mark_dirty(question.conn);
         if self.settings.config.local.request_throttle.stale_latency_check {
