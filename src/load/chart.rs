@@ -2,10 +2,13 @@
 
 use std::ops::Range;
 
+use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::{
-    ChartBuilder, IntoDrawingArea, LineSeries, PathElement, RGBColor, SVGBackend, SeriesLabelPosition, WHITE,
+    Cartesian2d, ChartBuilder, ChartContext, DashedLineSeries, EmptyElement, IntoDrawingArea, LineSeries, PathElement,
+    RGBColor, SVGBackend, SeriesLabelPosition, Text, WHITE,
 };
-use plotters::style::{BLACK, Color};
+use plotters::style::text_anchor::{HPos, Pos, VPos};
+use plotters::style::{BLACK, Color, TextStyle};
 
 /// The width and height of a chart, in pixels.
 const SIZE: (u32, u32) = (620, 330);
@@ -22,6 +25,9 @@ const COLOURS: [RGBColor; 7] = [
 
 /// Points beyond this magnitude are dropped. No real run has them, but an input file might.
 const LARGEST: f64 = 1e15;
+
+/// The number of marks whose labels fit above the lines, one below the other. With more, no label is drawn.
+const LABELS_MAX: usize = 3;
 
 /// A named series of points.
 pub type Series<'n> = (&'n str, Vec<(f64, f64)>);
@@ -41,6 +47,17 @@ pub struct Chart<'c> {
     /// The formatter for the y axis.
     pub y_label: Label<'c>,
 }
+
+/// An event, drawn as a vertical line.
+pub(super) struct Mark {
+    /// The index of the series that it belongs to.
+    pub series: usize,
+    pub x: f64,
+    /// The line is solid with a label, and dashed without.
+    pub label: Option<String>,
+}
+
+type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
 /// Formats a label on a logarithmic axis, given the value's base-10 logarithm.
 pub fn decade(log: &f64) -> String {
@@ -69,20 +86,27 @@ impl Chart<'_> {
     ///
     /// # Panics
     /// Never, because drawing into a string cannot fail.
-    pub fn svg(mut self) -> String {
+    pub fn svg(self) -> String {
+        self.svg_with_marks(Vec::new())
+    }
+
+    pub(super) fn svg_with_marks(mut self, mut marks: Vec<Mark>) -> String {
+        marks.retain(|mark| mark.x.abs() < LARGEST);
         let mut svg = String::new();
         for (_, line) in &mut self.lines {
             line.retain(|(x, y)| x.abs() < LARGEST && y.abs() < LARGEST);
         }
         if self.lines.iter().any(|(_, line)| !line.is_empty()) {
-            self.draw(&mut svg).expect("drawing into a string cannot fail");
+            self.draw(&marks, &mut svg).expect("drawing into a string cannot fail");
         }
         svg
     }
 
-    fn draw(self, svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+    fn draw(self, marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
-        let (x, y) = (range(points.clone().map(|(x, _)| *x), self.from), range(points.map(|(_, y)| *y), self.from));
+        let x = range(points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x)), self.from);
+        let mut y = range(points.map(|(_, y)| *y), self.from);
+        y.end += (y.end - y.start) * 0.1 * label_count(marks) as f64;
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
         area.fill(&WHITE)?;
         let mut chart = ChartBuilder::on(&area)
@@ -98,10 +122,11 @@ impl Chart<'_> {
             .y_labels(6)
             .x_label_formatter(&self.x_label)
             .y_label_formatter(&self.y_label)
-            .light_line_style(WHITE)
+            .max_light_lines(0)
             .label_style(("sans-serif", 12))
             .draw()?;
         let has_names = self.lines.len() > 1;
+        draw_marks(&mut chart, marks, has_names)?;
         for ((name, line), colour) in self.lines.into_iter().zip(COLOURS.iter().cycle()) {
             chart
                 .draw_series(LineSeries::new(line, colour.stroke_width(2)))?
@@ -121,6 +146,34 @@ impl Chart<'_> {
         area.present()?;
         Ok(())
     }
+}
+
+/// Returns the number of labels that are drawn.
+fn label_count(marks: &[Mark]) -> usize {
+    let count = marks.iter().filter(|mark| mark.label.is_some()).count();
+    if count <= LABELS_MAX { count } else { 0 }
+}
+
+/// Draws each mark in the colour of its series. In a chart of one series, marks have a contrasting colour.
+fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_names: bool) -> Result<(), Box<dyn std::error::Error>> {
+    let (x, y) = (chart.x_range(), chart.y_range());
+    let mut rows = 0..label_count(marks) as i32;
+    for mark in marks {
+        let colour = COLOURS[if has_names { mark.series % COLOURS.len() } else { 1 }];
+        let ends = [(mark.x, y.start), (mark.x, y.end)];
+        let Some(label) = &mark.label else {
+            chart.draw_series(DashedLineSeries::new(ends, 4, 4, colour.stroke_width(1)))?;
+            continue;
+        };
+        chart.draw_series(LineSeries::new(ends, colour.stroke_width(2)))?;
+        if let Some(row) = rows.next() {
+            let (side, offset) = if mark.x < x.start.midpoint(x.end) { (HPos::Left, 6) } else { (HPos::Right, -6) };
+            let style = TextStyle::from(("sans-serif", 12)).pos(Pos::new(side, VPos::Top));
+            let text = Text::new(label.clone(), (offset, 4 + 18 * row), style);
+            chart.draw_series([EmptyElement::at(ends[1]) + text])?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 use crate::hdr::HdrLog;
 use crate::workload::Operation;
@@ -87,6 +88,15 @@ impl SuccessGap {
     }
 }
 
+/// Connections that were lost within one second.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Disconnects {
+    /// When the first was lost, relative to the start of the measurement.
+    pub at_s: f64,
+    /// The number of connections.
+    pub count: u32,
+}
+
 /// Records the results of one measurement.
 pub struct LoadRecorder {
     begin: Instant,
@@ -102,6 +112,8 @@ pub struct LoadRecorder {
     pub lag: Histogram<u64>,
     /// The longest time in which no session had a success.
     pub gap: SuccessGap,
+    /// The lost connections of active sessions, with at most one entry per second.
+    pub disconnects: Vec<Disconnects>,
 }
 
 impl LoadRecorder {
@@ -116,6 +128,7 @@ impl LoadRecorder {
             seconds: Vec::new(),
             lag: histogram(),
             gap: SuccessGap::since(now),
+            disconnects: Vec::new(),
         }
     }
 
@@ -140,6 +153,15 @@ impl LoadRecorder {
     /// Records an operation whose connection was lost.
     pub fn on_lost(&mut self, operation: Operation) {
         self.current[operation as usize].lost += 1;
+    }
+
+    /// Records that a session lost its connection at `now`.
+    pub fn on_disconnect(&mut self, now: Instant) {
+        let at_s = now.saturating_duration_since(self.begin).as_secs_f64();
+        match self.disconnects.last_mut() {
+            Some(last) if at_s - last.at_s < 1.0 => last.count += 1,
+            _ => self.disconnects.push(Disconnects { at_s, count: 1 }),
+        }
     }
 
     /// Completes the current second, which may be a partial one at the end, and returns its results.

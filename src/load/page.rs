@@ -3,17 +3,14 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::chart::{Chart, Series, decade, rounded};
-use crate::report::{Comparison, Measurement, OperationStats, QUANTILES, Report, TimelinePoint, millis, unique};
+use crate::chart::{Chart, Mark, Series, decade, rounded};
+use crate::report::{
+    Comparison, Measurement, OperationStats, Outages, QUANTILES, Report, TimelinePoint, millis, unique,
+};
 
-const STYLE: &str = "body{font:15px/1.45 system-ui,sans-serif;margin:2em auto;max-width:1300px;padding:0 1em;color:#222}\
-    h1{font-size:1.5em}h2{font-size:1.2em;margin-top:2em;border-top:1px solid #ccc;padding-top:1em}\
-    table{border-collapse:collapse;margin:1em 0}td,th{padding:.2em .8em;text-align:right;border-bottom:1px solid #ddd}\
-    td:first-child,th:first-child,td:nth-child(2),th:nth-child(2){text-align:left}\
-    .charts{display:flex;flex-wrap:wrap;gap:1em}.doubt{background:#fff2cc;padding:.4em .8em}\
-    dt{font-weight:600}dd{margin:0 0 .6em 0}code{background:#f4f4f4;padding:0 .2em}svg{max-width:100%;height:auto}";
+const STYLE: &str = include_str!("page.css");
 
-/// Renders the page for one or more named runs.
+/// Renders the page for one or more named runs. The name of a single run may be empty.
 pub fn page(runs: &[(&str, &Report)]) -> String {
     let all = Comparison(runs);
     let page = html! {
@@ -27,11 +24,9 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
             }
             body {
                 h1 { "ringkeeper bench" }
-                dl {
-                    @for (name, run) in runs {
-                        dt { (name) }
-                        dd { code { (run.command) } br; (run.host) }
-                    }
+                @for (name, run) in runs {
+                    @if !name.is_empty() { h3 { (name) } }
+                    p.quiet { code { (run.command) } br; (run.host) }
                 }
                 @for mix in all.mixes() { (section(mix, &all.of(mix))) }
             }
@@ -43,36 +38,70 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
 /// Renders the section for one mix.
 fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
     let operations = unique(seen.iter().flat_map(|(_, one)| one.operations.keys().map(String::as_str)));
+    let has_names = seen.iter().any(|(name, _)| !name.is_empty());
     html! {
         h2 { (mix) }
+        p.quiet { (unique(seen.iter().map(|(_, one)| one.pace.as_str())).join("; ")) }
         @for (name, one) in seen {
-            @if let Some(doubt) = &one.generator.doubt { p.doubt { (name) ": " (doubt) } }
-            @if let Some(trouble) = &one.trouble { pre { (name) ": " (trouble) } }
+            @if let Some(doubt) = &one.generator.doubt { p.doubt { "Warning" (suffix(name)) ": " (doubt) "." } }
         }
-        table {
+        div.wide { table {
             tr {
-                th { } th { } th { "answers/s" } th { "refused" } th { "lost" }
+                th.name { "operation" } @if has_names { th.name { "run" } }
+                th { "answers/s" } th { "refused" } th { "lost" }
                 @for (quantile, _) in QUANTILES { th { (quantile) ", ms" } }
             }
             @for operation in &operations { @for (name, one) in seen {
-                @if let Some(figures) = one.operations.get(*operation) { (row(operation, name, &one.pace, figures)) }
+                @if let Some(figures) = one.operations.get(*operation) {
+                    tr { td.name { (operation) } @if has_names { td.name title=(one.pace) { (name) } } (cells(figures)) }
+                }
             } }
+        } }
+        @for (name, one) in seen {
+            @if let Some(trouble) = &one.trouble { (outages(name, trouble)) }
         }
         div.charts {
+            (PreEscaped(timeline("Answers per second", seen, |moment| Some(moment.per_second))))
+            // A second without answers has no latency.
+            (PreEscaped(timeline("p99 of each second, ms", seen, |moment| (moment.p99_ns > 0).then(|| millis(moment.p99_ns)))))
             @for operation in &operations { (PreEscaped(percentiles(operation, seen))) }
-            (PreEscaped(timeline("answers per second", seen, |moment| moment.per_second)))
-            (PreEscaped(timeline("p99 of each second, ms", seen, |moment| millis(moment.p99_ns))))
         }
     }
 }
 
-fn row(operation: &str, name: &str, pace: &str, figures: &OperationStats) -> Markup {
+/// Returns the words that name a run after a heading.
+fn suffix(name: &str) -> String {
+    if name.is_empty() { String::new() } else { format!(" in {name}") }
+}
+
+fn cells(figures: &OperationStats) -> Markup {
     html! {
-        tr {
-            td { (operation) } td title=(pace) { (name) }
-            td { (format!("{:.0}", figures.per_second)) } td { (figures.refused) } td { (figures.lost) }
-            @for (quantile, _) in QUANTILES {
-                td { (format!("{:.3}", millis(figures.latency_ns.get(quantile).copied().unwrap_or_default()))) }
+        td { (format!("{:.0}", figures.per_second)) } td { (figures.refused) } td { (figures.lost) }
+        @for (quantile, _) in QUANTILES {
+            td { (format!("{:.3}", millis(figures.latency_ns.get(quantile).copied().unwrap_or_default()))) }
+        }
+    }
+}
+
+/// Renders the faults and outages of one run, and explains their marks in the timelines.
+fn outages(name: &str, trouble: &Outages) -> Markup {
+    let ((median, longest), (losses, expiries)) = (trouble.session_gaps(), trouble.losses());
+    html! {
+        h3 { "Faults and lost connections" (suffix(name)) }
+        ul {
+            @for step in &trouble.steps {
+                li {
+                    (format!("Fault at {:.1} s (dashed line): ", step.at_s)) code { (step.command) }
+                    @if let Some(problem) = &step.problem { " (" (problem) ")" }
+                }
+            }
+            li {
+                "Connections lost: " (losses) @if !trouble.disconnects.is_empty() { " (solid vertical lines)" }
+                ". Sessions expired: " (expiries) "."
+            }
+            li {
+                (format!("Longest time without a success: {:.3} s overall, ", trouble.gap_s))
+                (format!("{median:.3} s for the median session, {longest:.3} s for the worst session."))
             }
         }
     }
@@ -90,11 +119,20 @@ fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     Chart { title: &title, lines: lines.collect(), from: None, x_label: &nines, y_label: &decade }.svg()
 }
 
-fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> f64) -> String {
-    let line = |one: &Measurement| one.seconds.iter().map(|moment| (moment.until_s, value(moment))).collect();
+fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> Option<f64>) -> String {
+    let line =
+        |one: &Measurement| one.seconds.iter().filter_map(|moment| Some((moment.until_s, value(moment)?))).collect();
     let lines: Vec<Series<'_>> = seen.iter().map(|(name, one)| (*name, line(one))).collect();
+    let mut marks = Vec::new();
+    for (series, trouble) in seen.iter().enumerate().filter_map(|(at, (_, one))| Some((at, one.trouble.as_ref()?))) {
+        marks.extend(trouble.steps.iter().map(|step| Mark { series, x: step.at_s, label: None }));
+        marks.extend(trouble.disconnects.iter().map(|lost| {
+            let label = format!("{} connection{} lost", lost.count, if lost.count == 1 { "" } else { "s" });
+            Mark { series, x: lost.at_s, label: Some(label) }
+        }));
+    }
     let x_label = |second: &f64| format!("{} s", rounded(second));
-    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg()
+    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg_with_marks(marks)
 }
 
 #[cfg(test)]
@@ -107,7 +145,10 @@ mod tests {
         let (one, other) = (report(2_000), report(5_000));
         let page = page(&[("<one>", &one), ("other", &other)]);
         assert_eq!(page.matches("<h2>").count(), 1, "one mix: {page}");
-        assert!(page.contains("<td>set</td><td title=\"0/s at fixed intervals\">&lt;one&gt;</td>"), "{page}");
+        assert!(
+            page.contains("set</td><td class=\"name\" title=\"0/s at fixed intervals\">&lt;one&gt;</td>"),
+            "{page}"
+        );
         assert_eq!(page.matches("<svg").count(), 3, "{page}");
         assert!(!page.contains("<one>") && !page.contains("<CPU>"), "{page}");
         assert!(!page.contains("http://www.w3.org/1999/xlink") && !page.contains("src="), "the page is self-contained");

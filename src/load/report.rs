@@ -7,6 +7,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use crate::count::Disconnects;
 use crate::fault::FaultResult;
 use crate::host::{Floor, Host};
 use crate::outcome::{MixResult, SessionHealth};
@@ -110,6 +111,9 @@ pub struct Outages {
     pub gap_s: f64,
     /// The outages of each active session.
     pub sessions: Vec<SessionOutages>,
+    /// When connections were lost. Result files may lack this field.
+    #[serde(default)]
+    pub disconnects: Vec<Disconnects>,
 }
 
 /// The outages of one session.
@@ -184,7 +188,8 @@ impl From<&MixResult> for Measurement {
 
 impl Outages {
     fn of(outcome: &MixResult) -> Option<Outages> {
-        let was_lost = outcome.sessions.iter().any(|health| health.losses > 0);
+        let disconnects = outcome.count.disconnects.clone();
+        let was_lost = !disconnects.is_empty() || outcome.sessions.iter().any(|health| health.losses > 0);
         let session = |health: &SessionHealth| SessionOutages {
             gap_s: health.gap.longest.as_secs_f64(),
             losses: health.losses,
@@ -194,6 +199,7 @@ impl Outages {
             steps: outcome.steps.clone(),
             gap_s: outcome.count.gap.longest.as_secs_f64(),
             sessions: outcome.sessions.iter().map(session).collect(),
+            disconnects,
         })
     }
 
@@ -206,8 +212,10 @@ impl Outages {
 
     /// Returns the numbers of lost connections and of expired sessions.
     pub fn losses(&self) -> (u32, u32) {
-        let sum = |count: fn(&SessionOutages) -> u32| self.sessions.iter().map(count).sum();
-        (sum(|session| session.losses), sum(|session| session.expiries))
+        let sum = |count: fn(&SessionOutages) -> u32| self.sessions.iter().map(count).sum::<u32>();
+        // A session counts a loss only when it reconnects.
+        let disconnects = self.disconnects.iter().fold(0, |sum: u32, group| sum.saturating_add(group.count));
+        (sum(|session| session.losses).max(disconnects), sum(|session| session.expiries))
     }
 }
 

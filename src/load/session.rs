@@ -135,6 +135,8 @@ pub struct Session {
     frame: RefCell<Vec<u8>>,
     actions: RefCell<Vec<Action>>,
     has_expired: Cell<bool>,
+    /// When the connection was lost, until [`Session::take_loss`] returns it.
+    lost_at: Cell<Option<Instant>>,
 }
 
 impl Session {
@@ -172,6 +174,7 @@ impl Session {
             frame: RefCell::default(),
             actions: RefCell::default(),
             has_expired: Cell::new(false),
+            lost_at: Cell::default(),
         });
         session.on_time(Instant::now());
         let connected = async {
@@ -361,6 +364,11 @@ impl Session {
         problem.map_or(Ok(news), Err)
     }
 
+    /// Returns when the connection was lost, if that happened since the last call.
+    pub fn take_loss(&self) -> Option<Instant> {
+        self.lost_at.take()
+    }
+
     /// Connects to the server that the core has chosen, or waits until it chooses one.
     async fn connect(
         &self,
@@ -418,7 +426,10 @@ impl Session {
                     self.unsent_bytes.set(0);
                     news = StepEvent::Back(self.has_expired.take());
                 }
-                Action::Become(State::Suspended) => self.hang_up(),
+                Action::Become(State::Suspended) => {
+                    self.lost_at.set(Some(now));
+                    self.hang_up();
+                }
                 Action::Become(State::Lost) => self.has_expired.set(true),
                 Action::Become(State::AuthFailed) => self.servers.is_auth_failed.set(true),
                 // A benchmark never accepts a read-only server, so there is nothing to probe.

@@ -160,6 +160,11 @@ impl SessionPool {
             if let Some(now) = succeeded {
                 health.update(|health| health.on_success(now));
             }
+            if let Some(lost_at) = session.take_loss().filter(|_| at < self.active_count)
+                && let Some(count) = &mut *self.recorder.borrow_mut()
+            {
+                count.on_disconnect(lost_at);
+            }
             if let Ok(StepEvent::Back(has_expired)) = news {
                 health.update(|health| health.on_reconnect(has_expired));
             }

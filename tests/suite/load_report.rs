@@ -1,4 +1,4 @@
-//! Checks the layout of the load generator's HTML report in a real browser.
+//! Checks the contents and the layout of the load generator's HTML report in a real browser.
 
 use std::fs;
 use std::process::Command;
@@ -8,6 +8,8 @@ use load::host::Host;
 use load::page::page;
 use load::plan::Load;
 use load::report::{Measurement, Report};
+use serde_json::json;
+use support::browser::Browser;
 use support::command::run;
 use support::peers;
 use support::server::Settings;
@@ -52,4 +54,24 @@ fn a_browser_shows_tables_and_charts_without_clipping() {
         run(browser.arg("--dump-dom").arg(format!("file://{}", path.display())), LIMIT).expect_success("a browser");
     // The rows are two operations for each of two runs. The charts are two percentile curves and two timelines.
     assert!(told.stdout.contains("rows 4 charts 4 cut []"), "{}", told.stdout);
+}
+
+/// Regressions: a single run was labelled "result", and the timelines did not show when connections were lost.
+#[test]
+fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
+    let server = start(Settings::new());
+    let path = server.directory().join("page.html");
+    // The run ends with the interrupt, so it cannot end before the fault.
+    let fault = format!("1s=kill -9 {}; sleep 1; kill -INT $PPID", server.process_id().unwrap());
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    bench.args(["bench", "--server", &server.connect_string(), "--fault", &fault, "--html"]).arg(&path);
+    bench.args("--sessions 1 --nodes 10 --rate 100 --warm-up 0 --time 100s --keep".split(' '));
+    run(bench.arg("--disk").arg(server.directory()), LIMIT).expect_success("bench");
+
+    let mut browser = Browser::open(&server.directory().join("browser"), &format!("file://{}", path.display()));
+    assert_eq!(browser.value("/\\bresult\\b/.test(document.body.innerText)"), false);
+    assert_eq!(browser.value("document.querySelector('svg').textContent.includes('1 connection lost')"), true);
+    let phone = json!({ "width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+    browser.call("Emulation.setDeviceMetricsOverride", phone);
+    browser.wait_for("innerWidth === 390 && document.documentElement.scrollWidth <= innerWidth");
 }

@@ -193,7 +193,7 @@ fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
         file.write_all(as_json().as_bytes()).map_err(file_error(&path))?;
     }
     if let Some((mut file, path)) = html {
-        file.write_all(page(&[("result", &report)]).as_bytes()).map_err(file_error(&path))?;
+        file.write_all(page(&[("", &report)]).as_bytes()).map_err(file_error(&path))?;
     }
     printed.and(logged)
 }
