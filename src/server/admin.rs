@@ -230,7 +230,6 @@ fn run(office: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
         if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
             tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&office))));
             tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&office))));
-            tasks.push(tokio::spawn(page::history::poll_members(Arc::clone(&office))));
             tasks.push(tokio::spawn(balance::drain::run(Arc::clone(&office))));
         }
         if let Some(rate) = rebalance_rate(&office.config) {

@@ -1,6 +1,8 @@
 //! The admin web page in a real browser: what it displays while members stop and start, and that user data never
 //! becomes markup.
 
+mod charts;
+
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -23,8 +25,8 @@ use crate::{start, under_test};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Starts three members with admin ports. Their member lists include the client addresses.
-fn start_three() -> Ensemble {
+/// Prepares three members with admin ports. Their member lists include the client addresses.
+fn prepare_three() -> Ensemble {
     // The load of a starting browser must not replace the leader.
     let settings = ensemble::Settings::new().admin_port().line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
@@ -33,9 +35,7 @@ fn start_three() -> Ensemble {
         let own = lines.iter().filter_map(|line| line.split_once('='));
         ensemble
             .change_settings(index, |settings| own.fold(settings, |settings, (key, value)| settings.line(key, value)));
-        ensemble.spawn(index);
     }
-    ensemble.wait_until_all_serve();
     ensemble
 }
 
@@ -53,7 +53,8 @@ fn the_script_passes_its_type_checker_and_its_linter() {
 
 #[test]
 fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
-    let mut ensemble = start_three();
+    let mut ensemble = prepare_three();
+    (0..3).for_each(|index| ensemble.spawn(index));
     let leader = ensemble.wait_for_agreement();
     let here = (leader + 1) % 3;
     let name = |index: usize| format!("erver {} ", index + 1);
@@ -62,6 +63,9 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     wait_for_headline(&mut browser, &[&name(leader), "is the leader. All 3 members are serving."]);
     assert_eq!(browser.take_errors(), [""; 0]);
 
+    let page = ensemble.admin_address(here);
+    let uptime_ms = || charts::status(page)["server"]["uptime_ms"].as_u64().unwrap();
+    let uptime_before_ms = uptime_ms();
     ensemble.kill(leader);
     let next = ensemble.wait_for_leader();
     let parts = [
@@ -71,6 +75,8 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     ];
     wait_for_headline(&mut browser, &parts.each_ref().map(String::as_str));
     browser.wait_for("document.querySelector('#members tbody').innerText.includes('not responding')");
+    // Regression: the uptime restarted with each election.
+    assert!(uptime_ms() >= uptime_before_ms);
 
     let other = 3 - leader - here;
     ensemble.kill(other);
@@ -228,16 +234,12 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
     for _ in 0..40 {
         browser.press("Tab");
         let focus = browser.value(
-            "(({ id, name, type, hash }) => ({ what: hash || id || name || type, ring: getComputedStyle(document.activeElement).outlineStyle }))(document.activeElement)",
+            "(({ id, name, type, hash, role }) => ({ what: hash || id || name || type || role, ring: getComputedStyle(document.activeElement).outlineStyle }))(document.activeElement)",
         );
         assert!(focus["ring"] != "none" || focus["what"].is_null(), "no focus ring: {focus}");
         reached.push(focus["what"].as_str().unwrap_or_default().to_owned());
-        if focus["what"] == "range" {
-            browser.press("ArrowLeft");
-            assert_ne!(browser.value("document.querySelector('#shown').textContent"), "now");
-        }
     }
-    for what in ["#members", "#tree", "window", "range", "path", "user", "submit", "data"] {
+    for what in ["#members", "#tree", "window", "slider", "path", "user", "submit", "data"] {
         assert!(reached.iter().any(|one| one == what), "{what} is not reached: {reached:?}");
     }
 }

@@ -8,6 +8,7 @@
 
 mod change;
 mod connections;
+mod figures;
 pub(super) mod history;
 mod members;
 mod node;
@@ -40,11 +41,13 @@ const PAGE_HEADER: &str = "ringkeeper-page";
 const MARKUP: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 /// The scripts, concatenated in this order into one module.
-const SCRIPTS: [&str; 9] = [
+const SCRIPTS: [&str; 11] = [
     include_str!("page/words.js"),
     include_str!("page/record.js"),
     include_str!("page/verdict.js"),
     include_str!("page/members.js"),
+    include_str!("page/axes.js"),
+    include_str!("page/plot.js"),
     include_str!("page/charts.js"),
     include_str!("page/lists.js"),
     include_str!("page/tree.js"),

@@ -1,6 +1,7 @@
-//! Asks the other members for their status, by sending `srvr` to their client ports. ZooKeeper also answers it.
+//! Asks the other members for their status, by sending `srvr` or `mntr` to their client ports. ZooKeeper also
+//! answers them.
 //!
-//! Each query is limited by [`POLL_TIMEOUT`] and [`RESPONSE_LEN_MAX`].
+//! Each query is limited by [`POLL_TIMEOUT`], and by [`SRVR_LEN_MAX`] or [`MNTR_LEN_MAX`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +25,9 @@ use crate::serve::four_letter::status_report::StatusReport;
 /// Timeout for one member's response.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum response length. The output of `srvr` is about 300 bytes.
-const RESPONSE_LEN_MAX: u64 = 4096;
+const SRVR_LEN_MAX: u64 = 4096;
+/// Maximum response length. The output of `mntr` is about 16 KB, plus some lines for each top-level znode.
+const MNTR_LEN_MAX: u64 = 4 << 20;
 
 pub(super) fn ensemble(report: &StatusReport) -> Option<EnsembleConfig> {
     EnsembleConfig::parse(&String::from_utf8_lossy(&report.membership)).ok()
@@ -47,11 +50,7 @@ pub(super) fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Add
 
 /// Queries all members concurrently.
 pub(super) async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<ServerStats>)> {
-    let asked = members.into_iter().map(|(sid, address)| {
-        let question =
-            async move { timeout(POLL_TIMEOUT, srvr(&address)).await.unwrap_or(Err(io::ErrorKind::TimedOut.into())) };
-        (sid, tokio::spawn(question))
-    });
+    let asked = members.into_iter().map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
     let mut answers = Vec::new();
     for (sid, question) in asked.collect::<Vec<_>>() {
         answers.push((sid, question.await.unwrap_or_else(|error| Err(io::Error::other(error)))));
@@ -59,18 +58,32 @@ pub(super) async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<Se
     answers
 }
 
-async fn srvr(address: &Address) -> io::Result<ServerStats> {
-    let stream = TcpStream::connect((&*address.host, address.port)).await?;
-    let Some(settings) = transport::settings() else { return send_srvr(stream).await };
-    send_srvr(TlsConnector::from(settings).connect(transport::server_name(&address.host)?, stream).await?).await
+/// Returns one member's summary.
+pub(super) async fn srvr(address: &Address) -> io::Result<ServerStats> {
+    Ok(ServerStats::read(&query(address, "srvr", SRVR_LEN_MAX).await?, "", ""))
 }
 
-async fn send_srvr(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<ServerStats> {
-    stream.write_all(b"srvr").await?;
+/// Returns one member's output of `mntr`, which is a refusal unless its whitelist allows the command.
+pub(super) async fn mntr(address: &Address) -> io::Result<String> {
+    query(address, "mntr", MNTR_LEN_MAX).await
+}
+
+async fn query(address: &Address, command: &str, len_max: u64) -> io::Result<String> {
+    let answer = async {
+        let stream = TcpStream::connect((&*address.host, address.port)).await?;
+        let Some(settings) = transport::settings() else { return send(stream, command, len_max).await };
+        let stream = TlsConnector::from(settings).connect(transport::server_name(&address.host)?, stream).await?;
+        send(stream, command, len_max).await
+    };
+    timeout(POLL_TIMEOUT, answer).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+}
+
+async fn send(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str, len_max: u64) -> io::Result<String> {
+    stream.write_all(command.as_bytes()).await?;
     let mut answer = Vec::new();
-    stream.take(RESPONSE_LEN_MAX).read_to_end(&mut answer).await?;
+    stream.take(len_max).read_to_end(&mut answer).await?;
     if answer.is_empty() {
         return Err(io::Error::other("connection closed without a response"));
     }
-    Ok(ServerStats::read(&String::from_utf8_lossy(&answer), "", ""))
+    Ok(String::from_utf8_lossy(&answer).into_owned())
 }

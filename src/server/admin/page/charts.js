@@ -1,262 +1,244 @@
-// Stacked charts that share one time axis, so that simultaneous events line up.
-//
-// A chart's viewBox is as wide as the displayed time range in ms, and has the height 1. Lines are interrupted where rows are
-// missing. A dashed line marks a leader change, and a red band marks a period without a leader. Latencies use a logarithmic
-// scale, because a single spike would otherwise flatten all other values.
+// The charts of the page. They share one time axis, which fits the recorded rows, and one cursor.
+
+/** @typedef {{ recording: Recording, members: Member[] }} Source */
 
 /**
- * @typedef {object} Strip
- * @property {string} name
- * @property {Format} format
- * @property {[label: string, figure: string][]} lines one or two
- * @property {string} [scale] charts with the same scale name share their vertical scale
- * @property {boolean} [begins] whether this chart starts a new group
- * @property {boolean} [isLeaders] only the leader has this metric, so the chart is hidden on other members
+ * @typedef {object} Chart
+ * @property {string} id
+ * @property {string} title
+ * @property {(source: Source, choice: string) => View} view
+ * @property {(members: Member[]) => [value: string, label: string][]} [choices] the first is the default
+ * @property {boolean} [needsEnsemble]
  */
 
-/** @type {(name: string, figure: string, scale?: string) => Strip} */
-const latency = (name, figure, scale) => ({
-  name,
-  format: duration,
-  lines: [['p50', `${figure}_p50`], ['p99', `${figure}_p99`]],
-  ...(scale === undefined ? {} : { scale }),
-});
+/** The stages of a write in their order, with their labels. */
+const STAGES = { decode: 'decode', prepare: 'prepare', sync: 'local sync', quorum: 'quorum wait', apply: 'apply', flush: 'flush' };
 
-/** @type {Strip[]} */
-const STRIPS = [
-  { name: 'Requests/s', format: count, lines: [['read', 'reads'], ['write', 'writes']] },
-  latency('Read latency', 'read'),
-  latency('Write latency', 'write'),
-  { ...latency('decode', 'decode', 'stages'), begins: true },
-  latency('prepare', 'prepare', 'stages'),
-  latency('local sync', 'sync', 'stages'),
-  latency('quorum wait', 'quorum', 'stages'),
-  latency('apply', 'apply', 'stages'),
-  latency('flush', 'flush', 'stages'),
-  { name: 'Outstanding', format: count, lines: [['', 'outstanding']], begins: true },
-  { name: 'Replication lag', format: (ms) => duration(ms * 1000), lines: [['max', 'lag_ms']], isLeaders: true },
-  { name: 'Connections', format: count, lines: [['', 'connections']] },
-  { name: 'All sessions', format: count, lines: [['', 'sessions']] },
-  { name: 'Bytes/s', format: size, lines: [['in', 'received_bytes'], ['out', 'sent_bytes']] },
-];
+/** @type {Record<string, [label: string, format: Format, caption: string]>} */
+const CLIENT_FIGURES = {
+  connections: ['connections', count, 'Open client connections.'],
+  outstanding: ['outstanding requests', count, 'Requests that wait for a reply.'],
+  received_bytes: ['bytes received', size, 'Bytes per second from clients.'],
+  sent_bytes: ['bytes sent', size, 'Bytes per second to clients.'],
+};
 
-const MINUTE_MS = 60_000;
-/** Lower end of the latency scale, in µs. */
-const LATENCY_MIN_US = 10;
-/** Relative height of the maximum value. At 1, half of the line's stroke would be clipped. */
-const TOP = 0.94;
-const SVG = 'http://www.w3.org/2000/svg';
-const CLASSES = ['first', 'second'];
+const NO_WRITES = 'No writes in this period.';
 
 /**
- * @typedef {object} Drawn
- * @property {Strip} strip
- * @property {HTMLElement} row
- * @property {HTMLElement[]} values
- * @property {HTMLElement} top
- * @property {SVGElement} svg
- * @property {Map<string, SVGElement>} paths
+ * Returns one series for each member: the sum of the named figures.
+ * @param {Source} source
+ * @param {...string} names
+ * @returns {Series[]}
  */
+const byMember = ({ recording, members }, ...names) => members.map((member, at) => ({
+  name: nameOf(member),
+  color: memberColor(at),
+  value: (row) => {
+    const values = names.flatMap((name) => recording.of(row, member, name) ?? []);
+    return values.length < names.length ? null : values.reduce((sum, value) => sum + value);
+  },
+}));
 
 /**
- * @param {Strip} strip
- * @returns {Drawn}
+ * @param {Source} source
+ * @param {string} choice
+ * @returns {View}
  */
-function drawStrip(strip) {
-  const svg = document.createElementNS(SVG, 'svg');
-  svg.setAttribute('preserveAspectRatio', 'none');
-  svg.setAttribute('role', 'img');
-  const paths = new Map(['ground', 'unserved', 'change', ...CLASSES, 'cursor'].map((name) => {
-    const path = document.createElementNS(SVG, 'path');
-    path.setAttribute('class', name);
-    svg.append(path);
-    return [name, path];
+function stagesView({ recording, members }, choice) {
+  const member = members.find(({ id }) => `${id}` === choice) ?? {};
+  /** @type {Series[]} */
+  const series = Object.entries(STAGES).map(([stage, name]) => ({
+    name,
+    color: stage,
+    // Reads are decoded and flushed too, so the stages count only in an interval with a commit.
+    value: (row) => (recording.of(row, member, 'sync') === null ? null : recording.of(row, member, stage) ?? 0),
   }));
-  const top = make('span', 'top');
-  const values = strip.lines.map(() => make('span'));
-  const cells = strip.lines.map(([label], at) => {
-    // A chart with a single line uses the stronger color.
-    const cell = make('td', strip.lines.length > 1 ? CLASSES[at] : 'second', make('span', 'label', label), ' ');
-    cell.append(values[at] ?? '');
-    return cell;
-  });
-  if (cells.length === 1) cells.push(make('td'));
-  const head = make('th', '', strip.name);
-  head.scope = 'row';
-  const row = make('tr', strip.begins ? 'group' : '', head, ...cells, make('td', 'chart', svg, top));
-  find('#charts tbody', HTMLElement).append(row);
-  return { strip, row, values, top, svg, paths };
+  return { series, format: duration, scale: 'stack', caption: 'Mean time.', empty: whyMissing(member) || NO_WRITES };
 }
 
 /**
- * Returns the y coordinate of a value, measured from the top. `most` is the maximum of the scale.
- * @param {Strip} strip
- * @param {number} value
- * @param {number} most
+ * @param {Source} source
+ * @returns {View}
  */
-function height({ format }, value, most) {
-  const share = format === duration
-    ? Math.log(Math.max(value, LATENCY_MIN_US) / LATENCY_MIN_US) / Math.log(Math.max(most, 2 * LATENCY_MIN_US) / LATENCY_MIN_US)
-    : value / (most || 1);
-  return (1 - TOP * share).toFixed(3);
+function latencyView({ recording }) {
+  const series = ['write_p99', 'write_p50', 'read_p99', 'read_p50'].map((figure) => ({
+    name: figure.replace('_', ' '),
+    color: figure,
+    value: (/** @type {number} */ row) => recording.at(row, figure),
+  }));
+  return { series, format: duration, scale: 'log', caption: 'From request to reply. Log scale.', empty: 'No requests in this period.' };
+}
+
+/** @type {Chart[]} */
+const CHARTS = [
+  {
+    id: 'requests',
+    title: 'Requests',
+    view: (source) => ({ series: byMember(source, 'requests'), format: count, scale: 'linear', caption: 'Client requests per second.' }),
+  },
+  {
+    id: 'commits',
+    title: 'Commit latency',
+    view: (source) => ({
+      series: byMember(source, 'sync', 'quorum'),
+      format: duration,
+      scale: 'log',
+      caption: 'Mean time from append to commit. Log scale.',
+      empty: NO_WRITES,
+    }),
+  },
+  {
+    id: 'stages',
+    title: 'Stages of a write',
+    view: stagesView,
+    choices: (members) => [...members].sort((a, b) => Number(b.is_here ?? false) - Number(a.is_here ?? false))
+      .map((member) => [`${member.id}`, `on ${nameOf(member)}`]),
+  },
+  { id: 'latencies', title: 'Request latency on this server', view: latencyView },
+  {
+    id: 'load',
+    title: 'Clients',
+    view: (source, choice) => {
+      const [, format = count, caption = ''] = CLIENT_FIGURES[choice] ?? [];
+      return { series: byMember(source, choice), format, scale: 'linear', caption };
+    },
+    choices: () => Object.entries(CLIENT_FIGURES).map(([figure, [label]]) => [figure, label]),
+  },
+  {
+    id: 'lag',
+    title: 'Replication lag',
+    view: (source) => ({ series: byMember(source, 'lag'), format: count, scale: 'linear', caption: 'Transactions behind the leader.' }),
+    needsEnsemble: true,
+  },
+];
+
+/**
+ * Returns why some or all of a member's figures are missing, or '' if none is.
+ * @param {Member} member
+ */
+function whyMissing(member) {
+  const name = capital(nameOf(member));
+  if (member.cannot_be_asked) return `${name} cannot be queried: add its client port to the server list.`;
+  if (member.problem !== undefined) return `${name} is not responding: ${member.problem}.`;
+  if (member.is_mntr_denied) return `${name} reports no latencies or bytes: add mntr to its 4lw.commands.whitelist.`;
+  return member.lacks_stages ? `${name} reports no write stages, because it does not run Ringkeeper.` : '';
+}
+
+/**
+ * Returns the rows of the last `lengthMs`, and the elections among them.
+ * @param {Recording} recording
+ * @param {number} lengthMs
+ * @returns {Period}
+ */
+function periodOf(recording, lengthMs) {
+  const at = (/** @type {number} */ row, /** @type {string} */ name) => recording.at(row, name) ?? 0;
+  const start = at(recording.rows.length - 1, 'at_ms') - lengthMs;
+  const samples = recording.rows.map((_, row) => ({ row, from: Math.max(start, at(row, 'at_ms') - at(row, 'took_ms')), to: at(row, 'at_ms') }))
+    .filter(({ to }) => to > start);
+  const outages = samples.flatMap(({ row, from, to }) => {
+    const began = recording.roleBegan(row);
+    // `unserved_ms` is reported only after an outage ends.
+    if (!at(row, 'serves')) return { from: Math.max(from, began), to };
+    return at(row, 'unserved_ms') ? { from: began - at(row, 'unserved_ms'), to: began } : [];
+  });
+  const elections = samples.filter(({ row }) => row > 0 && at(row, 'epoch') !== at(row - 1, 'epoch')).map(({ row }) => ({
+    at: recording.roleBegan(row),
+    text: recording.at(row, 'leader') === null ? 'election' : `server ${at(row, 'leader')} elected`,
+  }));
+  return { samples, outages, elections };
+}
+
+/**
+ * Replaces the options of a menu if they have changed, and keeps the user's choice if it still exists.
+ * @param {HTMLSelectElement} menu
+ * @param {[value: string, label: string][]} choices
+ */
+function offer(menu, choices) {
+  menu.hidden = choices.length < 2;
+  if ([...menu.options].map(({ value }) => value).join() === choices.map(([value]) => value).join()) return;
+  const chosen = menu.value;
+  menu.replaceChildren(...choices.map(([value, label]) => new Option(label, value, false, value === chosen)));
 }
 
 class Charts {
-  drawn = STRIPS.map(drawStrip);
-  /** @type {number | null} The selected time, or null to follow the current time. */
+  /** @type {Source} */
+  source = { recording: new Recording(), members: [] };
+  period = periodOf(this.source.recording, 0);
+  /** @type {{ plot: Plot, at: number } | null} The chart that the user points at and the selected time, or null for the latest values. */
   cursor = null;
-  slider = find('#charts input', HTMLInputElement);
-  recording = new Recording();
-  now = 0;
   length = find('#window', HTMLSelectElement);
+  drawn = CHARTS.map((chart) => {
+    const menu = Object.assign(make('select'), { name: chart.id, ariaLabel: chart.title, hidden: true });
+    return { chart, menu, plot: new Plot(chart.id, chart.title, make('div', 'heading', make('h3', '', chart.title), menu)) };
+  });
 
   constructor() {
-    this.length.addEventListener('change', () => this.show(this.recording, this.now));
-    this.slider.addEventListener('input', () => this.point(Number(this.slider.value)));
-    const body = find('#charts tbody', HTMLElement);
-    body.addEventListener('pointermove', (event) => {
-      const chart = event.target instanceof Element && event.target.closest('.chart');
-      if (!chart) return;
-      const { left, width } = chart.getBoundingClientRect();
-      this.point(Math.round(((event.clientX - left) / width - 1) * this.lengthMs / 1000));
-    });
-    body.addEventListener('pointerleave', () => this.point(0));
-  }
-
-  get lengthMs() {
-    return Number(this.length.value) * MINUTE_MS;
-  }
-
-  /** @param {number} seconds offset from the current time, negative for the past; 0 follows the current time */
-  point(seconds) {
-    this.cursor = seconds < 0 ? this.now + seconds * 1000 : null;
-    this.showValues();
+    find('#charts', HTMLElement).addEventListener('change', () => this.draw());
+    addEventListener('resize', () => this.draw());
+    for (const { plot } of this.drawn) {
+      const follow = (/** @type {PointerEvent} */ event) => this.select(plot, plot.sampleAt(event));
+      plot.area.addEventListener('pointerdown', follow);
+      plot.area.addEventListener('pointermove', follow);
+      // After a touch, the values stay until the user touches something else.
+      plot.area.addEventListener('pointerleave', ({ pointerType }) => pointerType === 'touch' || this.select(plot, -1));
+      plot.area.addEventListener('pointercancel', () => this.select(plot, -1));
+      plot.area.addEventListener('blur', () => this.cursor?.plot === plot && this.select(plot, -1));
+      plot.area.addEventListener('keydown', (event) => this.onKey(plot, event));
+    }
   }
 
   /**
    * @param {Recording} recording
-   * @param {number} now
+   * @param {Member[]} members
    */
-  show(recording, now) {
-    this.recording = recording;
-    this.now = now;
-    const { lengthMs } = this;
-    if (this.cursor !== null && this.cursor < now - lengthMs) this.cursor = null;
-    this.slider.min = `${-lengthMs / 1000}`;
-    const marks = this.marks();
-    const scales = this.scales();
-    for (const { strip, top, svg, paths } of this.drawn) {
-      const most = scales.get(strip.scale ?? strip.name) ?? 0;
-      svg.setAttribute('viewBox', `0 0 ${lengthMs} 1`);
-      say(top, most ? strip.format(most) : '');
-      strip.lines.forEach(([, figure], at) => {
-        const name = strip.lines.length > 1 ? CLASSES[at] : 'second';
-        paths.get(name ?? '')?.setAttribute('d', this.line(strip, figure, most));
-      });
-      const millisecond = strip.format === duration && most > 1000 ? `M0 ${height(strip, 1000, most)}H${lengthMs}` : '';
-      paths.get('ground')?.setAttribute('d', `M0 1H${lengthMs}${millisecond}`);
-      paths.get('change')?.setAttribute('d', marks.changes);
-      paths.get('unserved')?.setAttribute('d', marks.unserved);
+  show(recording, members) {
+    this.source = { recording, members };
+    find('#gaps', HTMLElement).replaceChildren(...members.map(whyMissing).filter(Boolean).map((text) => make('li', '', text)));
+    this.draw();
+  }
+
+  draw() {
+    const { recording, members } = this.source;
+    this.period = periodOf(recording, Number(this.length.value) * 60_000);
+    for (const { chart, menu, plot } of this.drawn) {
+      find(`#${chart.id}`, HTMLElement).hidden = chart.needsEnsemble === true && members.length < 2;
+      offer(menu, chart.choices?.(members) ?? []);
+      plot.draw(chart.view(this.source, menu.value), this.period);
     }
-    this.showAxis();
-    this.showValues();
+    this.point();
+  }
+
+  /** The index of the selected sample, or -1. */
+  get selected() {
+    return this.period.samples.findIndex(({ to }) => to >= (this.cursor?.at ?? Infinity));
   }
 
   /**
-   * Returns the x coordinate of a row.
-   * @param {number} row
+   * @param {Plot} plot
+   * @param {number} index of a sample, or -1 for the latest values
    */
-  x(row) {
-    return Math.round((this.recording.at(row, 'at_ms') ?? 0) - this.now + this.lengthMs);
+  select(plot, index) {
+    const sample = this.period.samples[index];
+    this.cursor = sample ? { plot, at: sample.to } : null;
+    this.point();
   }
 
   /**
-   * Returns whether a row follows the previous row without a gap in time.
-   * @param {number} row
+   * @param {Plot} plot
+   * @param {KeyboardEvent} event
    */
-  follows(row) {
-    const began = (this.recording.at(row, 'at_ms') ?? 0) - (this.recording.at(row, 'took_ms') ?? 0);
-    return row > 0 && began - (this.recording.at(row - 1, 'at_ms') ?? 0) < 1000;
+  onKey(plot, event) {
+    const last = this.period.samples.length - 1;
+    const from = this.cursor ? this.selected : last + 1;
+    const to = { ArrowLeft: from - 1, ArrowRight: from + 1, PageUp: from - 30, PageDown: from + 30, Home: 0, End: last }[event.key];
+    if (event.key === 'Escape') this.select(plot, -1);
+    if (to === undefined || event.altKey) return;
+    event.preventDefault();
+    this.select(plot, Math.max(0, Math.min(last, to)));
   }
 
-  /** Returns the maximum value of each scale in the displayed time range. */
-  scales() {
-    /** @type {Map<string, number>} */
-    const scales = new Map();
-    for (const strip of STRIPS) {
-      const name = strip.scale ?? strip.name;
-      for (const [, figure] of strip.lines) {
-        const values = this.recording.rows.map((_, row) => (this.x(row) < 0 ? 0 : this.recording.at(row, figure) ?? 0));
-        scales.set(name, Math.max(scales.get(name) ?? 0, ...values));
-      }
-    }
-    return scales;
-  }
-
-  /**
-   * @param {Strip} strip
-   * @param {string} figure
-   * @param {number} most
-   */
-  line(strip, figure, most) {
-    let path = '';
-    let isDown = false;
-    this.recording.rows.forEach((_, row) => {
-      const value = this.recording.at(row, figure);
-      isDown &&= this.follows(row);
-      if (value !== null) path += `${isDown ? 'L' : 'M'}${this.x(row)} ${height(strip, value, most)}`;
-      isDown = value !== null;
-    });
-    return path;
-  }
-
-  marks() {
-    let [changes, unserved] = ['', ''];
-    this.recording.rows.forEach((_, row) => {
-      const x = this.x(row);
-      const ms = this.recording.at(row, 'unserved_ms') ?? 0;
-      // `unserved_ms` is reported only after an outage ends. Until then, use each row's `serves` flag.
-      const open = this.recording.at(row, 'serves') === 0 ? this.recording.at(row, 'took_ms') ?? 0 : 0;
-      const field = Math.max(ms, open);
-      if (field) unserved += `M${x - field} 0H${x}V1H${x - field}Z`;
-      const epoch = this.recording.at(row, 'epoch');
-      if (row > 0 && epoch !== null && epoch !== this.recording.at(row - 1, 'epoch')) changes += `M${x} 0V1`;
-    });
-    return { changes, unserved };
-  }
-
-  showAxis() {
-    const { lengthMs, now } = this;
-    const step = lengthMs / 5;
-    // Put labels at round clock times, and skip any that the chart's edge would clip.
-    const first = Math.ceil((now - lengthMs * 0.97) / step) * step;
-    const marks = [0, 1, 2, 3, 4].map((at) => first + at * step).filter((ms) => ms < now - lengthMs * 0.03).map((ms) => {
-      const mark = make('span', '', clock(ms).slice(0, step < MINUTE_MS ? 8 : 5));
-      mark.style.left = `${100 * (1 - (now - ms) / lengthMs)}%`;
-      return mark;
-    });
-    find('#axis', HTMLElement).replaceChildren(...marks);
-  }
-
-  /** Displays the values at the selected time. */
-  showValues() {
-    const { recording, cursor, now } = this;
-    const row = recording.find(cursor);
-    say(find('#shown', HTMLElement), cursor === null ? 'now' : clock(cursor));
-    this.slider.value = `${cursor === null ? 0 : Math.round((cursor - now) / 1000)}`;
-    this.slider.setAttribute('aria-valuetext', cursor === null ? 'now' : clock(cursor));
-    const path = cursor === null ? '' : `M${cursor - now + this.lengthMs} 0V1`;
-    for (const { strip, values, svg, paths, top, row: element } of this.drawn) {
-      element.hidden = strip.isLeaders === true && strip.lines.every(([, figure]) => (
-        recording.rows.every((_, row) => recording.at(row, figure) === null)));
-      const texts = strip.lines.map(([, figure]) => known(recording.at(row, figure), strip.format));
-      texts.forEach((text, at) => {
-        const value = values[at];
-        if (value) say(value, text);
-      });
-      paths.get('cursor')?.setAttribute('d', path);
-      const said = strip.lines.map(([label], at) => `${label} ${texts[at]}`.trim()).join(', ');
-      svg.setAttribute('aria-label', `${strip.name}: ${said}; maximum ${top.textContent || NONE} in the last ${this.length.value} min`);
-    }
+  point() {
+    const { selected } = this;
+    for (const { plot } of this.drawn) plot.point(selected, plot === this.cursor?.plot);
   }
 }

@@ -1,8 +1,9 @@
 //! The recent history of metrics, so that the web page's charts are not empty when it is opened.
 //!
 //! [`poll_server`] queries the server every [`IDLE_INTERVAL`], or every [`ACTIVE_INTERVAL`] while the page is open.
-//! Each poll adds a row of [`COLUMNS`], up to [`ROWS_MAX`] rows. `/page/now` returns the rows that the viewer has not
-//! seen yet.
+//! Each poll adds a row of [`COLUMNS`] and of each member's figures, up to [`ROWS_MAX`] rows. `/page/now` returns the
+//! rows that the viewer has not seen yet. The other members are polled only if the page was open within
+//! [`RETENTION_MS`], so a page that is not used causes no traffic.
 //!
 //! Invariant: all viewers share one status query. Rates and percentiles cover the interval between two polls, not the
 //! time since startup.
@@ -12,14 +13,16 @@ use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use client::connect_string::Address;
 use config::Config;
+use ids::Sid;
 use output::logging::recent;
 use proto::VERSION_TEXT;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::members::{self, PolledMembers};
+use super::members::{self, MemberRow, PolledMembers, Reading};
 use super::top::TopWindow;
 use crate::admin::{AdminState, peers, query_status};
 use crate::mailbox::messages::Mode;
@@ -77,7 +80,7 @@ const P50: fn(Interval) -> u64 = |interval| interval.p50_us;
 const P99: fn(Interval) -> u64 = |interval| interval.p99_us;
 
 /// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
-const COLUMNS: [(&str, Column); 33] = [
+const COLUMNS: [(&str, Column); 34] = [
     ("leader", |look| look.report.replica.ensemble.as_ref()?.leader.map(|leader| leader.to_u64() as f64)),
     ("epoch", |look| look.report.replica.ensemble.as_ref().map(|ensemble| f64::from(ensemble.epoch))),
     ("serves", |look| Some(f64::from(u8::from(!matches!(look.report.mode, Mode::Idle | Mode::ReadOnly))))),
@@ -114,6 +117,7 @@ const COLUMNS: [(&str, Column); 33] = [
         let ensemble = look.report.replica.ensemble.as_ref().filter(|_| look.report.mode == Mode::Leader)?;
         ensemble.members.iter().map(|member| member.lag_ms as f64).reduce(f64::max)
     }),
+    ("role_ms", |look| Some(look.report.uptime_ms as f64)),
 ];
 
 /// The history kept for the web page. Any task on the admin thread may read and write it.
@@ -131,8 +135,8 @@ struct State {
     rows: VecDeque<Row>,
     last: u64,
     report: Option<StatusReport>,
-    /// When the server entered its current mode (wall clock, ms).
-    mode_since_ms: i64,
+    /// Time since the server started, as of `report`. Unlike the uptime in `mntr`, it does not restart with each role.
+    uptime: Duration,
     /// When the server stopped responding to polls (wall clock, ms).
     silent_since_ms: Option<i64>,
     last_request: Option<Instant>,
@@ -145,6 +149,7 @@ struct Row {
     at_ms: i64,
     took_ms: i64,
     values: Vec<Option<f64>>,
+    members: Vec<MemberRow>,
 }
 
 impl PageHistory {
@@ -154,6 +159,13 @@ impl PageHistory {
 
     fn is_open(&self) -> bool {
         self.state().last_request.is_some_and(|asked| asked.elapsed() < VIEWER_TIMEOUT)
+    }
+
+    /// Returns the other members that the next poll reads.
+    fn members_to_poll(&self, config: &Config) -> Vec<(Sid, Address)> {
+        let state = self.state();
+        let was_open = state.last_request.is_some_and(|asked| asked.elapsed().as_millis() < RETENTION_MS as u128);
+        state.report.as_ref().filter(|_| was_open).map(|report| peers::addresses(config, report)).unwrap_or_default()
     }
 
     /// Waits until the next poll is due or the page is opened.
@@ -177,9 +189,13 @@ impl PageHistory {
         let state = self.state();
         // A row number that is too high comes from a previous server process.
         let last = if last > state.last { 0 } else { last };
-        let rows = state.rows.iter().filter(|row| row.number > last).map(|row| {
+        let unseen = state.rows.iter().filter(|row| row.number > last);
+        let rows = unseen.clone().map(|row| {
             let head = [json!(row.number), json!(row.at_ms), json!(row.took_ms)];
             head.into_iter().chain(row.values.iter().map(|figure| json!(figure))).collect::<Value>()
+        });
+        let member_rows = unseen.map(|row| {
+            row.members.iter().map(|(sid, values)| (sid.to_u64().to_string(), json!(values))).collect::<Map<_, _>>()
         });
         let names = ["number", "at_ms", "took_ms"].into_iter().chain(COLUMNS.iter().map(|(name, _)| *name));
         json!({
@@ -188,28 +204,28 @@ impl PageHistory {
             "kept_ms": RETENTION_MS,
             "silent_since_ms": state.silent_since_ms,
             "warnings": recent::warnings_count(),
-            "server": state.report.as_ref().map(server),
-            "members": state.report.as_ref().map(|report| members::all(config, report, state.mode_since_ms, &state.members)),
-            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members)),
+            "server": state.report.as_ref().map(|report| server(report, state.uptime)),
+            "members": state.report.as_ref().map(|report| members::all(config, report, &state.members)),
+            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(report, &state.members)),
             "names": names.collect::<Vec<_>>(),
             "rows": rows.collect::<Vec<_>>(),
+            "member_names": members::row_names().collect::<Vec<_>>(),
+            "member_rows": member_rows.collect::<Vec<_>>(),
         })
     }
-}
 
-impl PageHistory {
     /// Returns the busiest clients and paths.
     pub fn heaviest(&self) -> Value {
         self.state().top.lists()
     }
 }
 
-fn server(report: &StatusReport) -> Value {
+fn server(report: &StatusReport, uptime: Duration) -> Value {
     let ensemble = report.replica.ensemble.as_ref();
     json!({
         "mode": report.mode.name(),
         "version": VERSION_TEXT.split(',').next(),
-        "uptime_ms": report.uptime_ms,
+        "uptime_ms": uptime.as_millis() as u64,
         "zxid": report.summary.zxid.to_string(),
         "has_room": report.replica.has_room,
         "quorum_size": ensemble.map(|ensemble| ensemble.quorum_size),
@@ -218,14 +234,18 @@ fn server(report: &StatusReport) -> Value {
     })
 }
 
-/// Polls the server until the process exits.
+/// Polls the server and the other members until the process exits.
 pub async fn poll_server(office: Arc<AdminState>) {
     let record = &office.record;
+    let started = Instant::now();
     let mut before: Option<(Instant, Metrics)> = None;
     loop {
         let began = Instant::now();
+        // All members are read at the same time, so that their figures and zxids can be compared.
+        let others = tokio::spawn(members::poll(record.members_to_poll(&office.config)));
         let report = query_status(&office, FourLetterCommand::Page).await;
         let now = Now::read();
+        let mut readings = others.await.unwrap_or_default();
         {
             let state = &mut *record.state();
             match report {
@@ -233,13 +253,13 @@ pub async fn poll_server(office: Arc<AdminState>) {
                     let mut seen = TopSamples::default();
                     report.serve.iter_mut().for_each(|core| seen.merge(mem::take(&mut core.seen)));
                     state.top.add(seen, now.instant);
+                    readings.push(Reading::own(&office.config, &report, now));
+                    let members = state.members.record_round(readings);
                     if let Some((then, metrics)) = &before {
-                        state.add(&report, metrics, now.instant - *then, now.wall.to_i64());
+                        state.add(&report, metrics, members, now.instant - *then, now.wall.to_i64());
                     }
                     before = Some((now.instant, report.metrics.clone()));
-                    if state.report.as_ref().is_none_or(|last| last.mode != report.mode) {
-                        state.mode_since_ms = now.wall.to_i64();
-                    }
+                    state.uptime = now.instant - started;
                     state.silent_since_ms = None;
                     state.report = Some(report);
                 }
@@ -252,30 +272,14 @@ pub async fn poll_server(office: Arc<AdminState>) {
 }
 
 impl State {
-    fn add(&mut self, report: &StatusReport, before: &Metrics, took: Duration, at_ms: i64) {
+    fn add(&mut self, report: &StatusReport, before: &Metrics, members: Vec<MemberRow>, took: Duration, at_ms: i64) {
         let look = PollInterval { report, before, seconds: took.as_secs_f64() };
-        let figures = COLUMNS.iter().map(|(_, figure)| figure(&look)).collect();
+        let values = COLUMNS.iter().map(|(_, figure)| figure(&look)).collect();
         self.last += 1;
-        self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, values: figures });
+        self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, values, members });
         // The row limit also holds if the clock is set back.
         while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - RETENTION_MS) {
             self.rows.pop_front();
         }
-    }
-}
-
-/// Polls the other members while the page is open.
-pub async fn poll_members(office: Arc<AdminState>) {
-    loop {
-        let began = Instant::now();
-        let addresses = match &office.record.state().report {
-            Some(report) if office.config.membership.is_some() => peers::addresses(&office.config, report),
-            _ => Vec::new(),
-        };
-        if office.record.is_open() {
-            let answers = members::poll(addresses).await;
-            office.record.state().members.record_round(answers, Now::read());
-        }
-        office.record.pause(began).await;
     }
 }

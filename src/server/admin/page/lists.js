@@ -105,11 +105,11 @@ async function showConnections() {
     { text: connection.peer, className: 'code' },
     { text: connection.session ?? NONE, className: 'code quiet' },
     { text: known(connection.established_ms, date), className: 'quiet' },
-    { text: known(connection.timeout_ms, (ms) => duration(ms * 1000)), className: 'number' },
+    { text: known(connection.timeout_ms, millis), className: 'number' },
     { text: count(connection.received), className: 'number' },
     { text: count(connection.queued), className: 'number' },
     { text: connection.last_op ?? NONE },
-    { text: known(connection.latency_max_ms, (ms) => duration(ms * 1000)), className: 'number' },
+    { text: known(connection.latency_max_ms, millis), className: 'number' },
   ]));
 }
 

@@ -18,7 +18,7 @@ const charts = new Charts();
 function identify(server, id) {
   const figure = (/** @type {string} */ name, /** @type {Format} */ format) => known(recording.at(recording.rows.length - 1, name), format);
   const name = id === undefined ? location.host : `server ${id} at ${location.host}`;
-  const tree = `${figure('nodes', count)} nodes (${figure('data_bytes', size)}), ${figure('watches', count)} watches`;
+  const tree = `${figure('nodes', count)} nodes (${figure('data_bytes', size)}), ${figure('watches', count)} watches, ${figure('sessions', count)} sessions`;
   say(find('#identity', HTMLElement), `Ringkeeper, ${name}, up ${span(server.uptime_ms)}. ${tree}, zxid ${server.zxid}`);
 }
 
@@ -29,7 +29,7 @@ function show(told) {
   judge(headline(told), remarks(recording));
   if (server) identify(server, members?.find((member) => member.is_here)?.id);
   showMembers(told, recording);
-  charts.show(recording, told.clock_ms);
+  charts.show(recording, members ?? []);
   find('#change', HTMLElement).hidden = !told.is_writable;
   // On failure, the next poll retries.
   showWarnings(told.warnings).catch(() => {});

@@ -10,6 +10,15 @@ const MODES = {
   '': 'looking for a leader',
 };
 
+/** The number of colors for members in the style sheet. Further members repeat them with dashed lines. */
+const MEMBER_COLORS = 7;
+
+/**
+ * Returns the CSS classes that color a member in the table and in the charts.
+ * @param {number} index in the member list
+ */
+const memberColor = (index) => `member-${index % MEMBER_COLORS}${index < MEMBER_COLORS ? '' : ' dashed'}`;
+
 /**
  * @param {Member} member
  * @returns {Cell}
@@ -22,42 +31,44 @@ function stateCell({ mode, problem, state }) {
 }
 
 /**
- * Returns a member's replication lag. Uses the leader's measurement if available, and otherwise compares with the highest zxid of
- * any member. Members are polled at slightly different times, so a difference of less than one second of writes is displayed as 0.
+ * Returns a member's replication lag. The leader has none.
  * @param {Member} member
  * @param {Member[]} members
  * @param {number} commits per second
  * @returns {Cell}
  */
-function behindCell(member, members, commits) {
+function behindCell({ mode, state, zxid, lag, lag_ms: lagMs, lag_zxids: lagZxids }, members, commits) {
   const number = (/** @type {string} */ text, warns = false) => ({ text, className: warns ? 'number warn' : 'number' });
-  if (member.lag_ms !== undefined && member.lag_zxids !== undefined && member.state !== 'down') {
-    return number(member.lag_zxids ? `${count(member.lag_zxids)}, ${duration(member.lag_ms * 1000)}` : '0', member.state === 'lagging');
+  if (lagMs !== undefined && lagZxids !== undefined && state !== 'down') {
+    return number(lagZxids ? `${count(lagZxids)}, ${millis(lagMs)}` : '0', state === 'lagging');
   }
-  if (!member.zxid) return number(NONE);
-  const [epoch, counter] = member.zxid;
-  const zxids = members.flatMap(({ zxid }) => (zxid ? [zxid] : []));
-  const lastEpoch = Math.max(...zxids.map(([other]) => other));
-  if (epoch < lastEpoch) return number('older epoch', true);
-  const most = Math.max(...zxids.filter(([other]) => other === epoch).map(([, other]) => other));
-  const isBehind = most - counter > Math.max(commits, 10);
-  return number(isBehind ? count(most - counter) : '0', isBehind);
+  // Members are read at slightly different times, so less than one second of writes is no reason to warn.
+  if (typeof lag === 'number') return number(count(lag), lag > Math.max(commits, 10));
+  const [epoch = 0, counter = 0] = members.find((member) => member.mode === 'leader')?.zxid ?? [];
+  const isOlder = mode !== 'leader' && Boolean(mode) && zxid !== undefined && zxid[0] < epoch && counter > 0;
+  return number(isOlder ? 'older epoch' : NONE, isOlder);
 }
+
+/**
+ * Formats the time at which a member took its role. The date is included after a day.
+ * @param {number} ms
+ * @param {number} now
+ */
+const roleSince = (ms, now) => (now - ms < 86_400_000 ? clock(ms) : date(ms));
 
 /**
  * @param {Told} told
  * @param {Recording} recording
  */
-function showMembers({ members }, recording) {
+function showMembers({ members, clock_ms: now }, recording) {
   const last = recording.rows.length - 1;
   const commits = recording.at(last, 'commits') ?? 0;
-  const here = (recording.at(last, 'reads') ?? 0) + (recording.at(last, 'writes') ?? 0);
-  const rows = (members ?? []).map((member) => [
-    { text: `${member.id ?? NONE}`, className: 'number', isHead: true },
+  const rows = (members ?? []).map((member, at) => [
+    { text: `${member.id ?? NONE}`, className: memberColor(at), isHead: true },
     stateCell(member),
-    { text: known(member.since_ms, clock), className: 'quiet' },
+    { text: known(member.since_ms, (ms) => roleSince(ms, now)), className: 'quiet' },
     behindCell(member, members ?? [], commits),
-    { text: known(member.is_here ? here : member.requests, count), className: 'number' },
+    { text: known(member.requests, count), className: 'number' },
     { text: known(member.outstanding, count), className: 'number' },
     { text: known(member.connections, count), className: 'number' },
     { text: member.address ?? NONE, className: 'code' },

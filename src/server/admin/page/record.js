@@ -9,8 +9,11 @@
  * @property {string} [mode] empty while the member is not serving clients
  * @property {string} [problem] why the last poll of the member failed
  * @property {boolean} [cannot_be_asked] the server list has no distinct client address for the member
- * @property {number} [since_ms]
+ * @property {number | null} [since_ms] when the member took its role, if known
  * @property {[number, number]} [zxid] epoch and counter
+ * @property {number | null} [lag] transactions behind the leader
+ * @property {boolean} [is_mntr_denied] the member's whitelist lacks `mntr`
+ * @property {boolean} [lacks_stages] the member's `mntr` has no write stages
  * @property {number | null} [requests]
  * @property {number} [outstanding]
  * @property {number} [connections]
@@ -44,7 +47,11 @@
  * @property {boolean} is_at_the_edge whether losing one more member could break the quorum
  * @property {string[]} names
  * @property {(number | null)[][]} rows
+ * @property {string[]} member_names
+ * @property {MemberRow[]} member_rows one for each of `rows`
  */
+
+/** @typedef {Record<number, (number | null)[]>} MemberRow the figures of each member, by id */
 
 /** Rows of metrics, ordered by time. They are kept when the server restarts and resets its row numbers. */
 class Recording {
@@ -52,17 +59,22 @@ class Recording {
   rows = [];
   /** @type {Map<string, number>} */
   columns = new Map();
-  keptMs = 0;
+  /** @type {MemberRow[]} */
+  memberRows = [];
+  /** @type {string[]} */
+  memberNames = [];
 
   /** @param {Told} told */
-  add({ names, rows, kept_ms: keptMs, clock_ms: now }) {
+  add({ names, rows, member_names: memberNames, member_rows: memberRows, kept_ms: keptMs, clock_ms: now }) {
     this.columns = new Map(names.map((name, column) => [name, column]));
-    this.keptMs = keptMs;
+    this.memberNames = memberNames;
     const newest = this.at(this.rows.length - 1, 'at_ms') ?? 0;
     const column = this.columns.get('at_ms') ?? 0;
-    this.rows.push(...rows.filter((row) => (row[column] ?? 0) > newest));
+    const isNew = (/** @type {unknown} */ _, /** @type {number} */ at) => (rows[at]?.[column] ?? 0) > newest;
+    this.rows.push(...rows.filter(isNew));
+    this.memberRows.push(...memberRows.filter(isNew));
     const first = this.rows.findIndex((row) => (row[column] ?? 0) >= now - keptMs);
-    this.rows.splice(0, first < 0 ? this.rows.length : first);
+    for (const all of [this.rows, this.memberRows]) all.splice(0, first < 0 ? all.length : first);
   }
 
   /** The number of the last row. The page sends it with each poll, and the server returns only newer rows. */
@@ -80,14 +92,20 @@ class Recording {
   }
 
   /**
-   * Returns the index of the row that covers the time `ms`, or of the last row if `ms` is null. Returns -1 if there is no such row.
-   * @param {number | null} ms
+   * Returns when this server took the role that it had in a row.
+   * @param {number} row
    */
-  find(ms) {
-    if (ms === null) return this.rows.length - 1;
-    return this.rows.findIndex((_, row) => {
-      const at = this.at(row, 'at_ms') ?? 0;
-      return at >= ms && at - (this.at(row, 'took_ms') ?? 0) <= ms;
-    });
+  roleBegan(row) {
+    return (this.at(row, 'at_ms') ?? 0) - (this.at(row, 'role_ms') ?? 0);
+  }
+
+  /**
+   * Returns a figure of one member.
+   * @param {number} row
+   * @param {Member} member
+   * @param {string} name
+   */
+  of(row, { id = 0 }, name) {
+    return this.memberRows[row]?.[id]?.[this.memberNames.indexOf(name)] ?? null;
   }
 }

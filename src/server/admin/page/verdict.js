@@ -3,7 +3,7 @@
 /** @typedef {{ level: '' | 'warn' | 'bad', text: string }} Remark */
 
 /** @param {Member} member */
-const nameOf = (member) => `server ${member.id}`;
+const nameOf = ({ id }) => (id === undefined ? 'this server' : `server ${id}`);
 
 /** @param {string} text */
 const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
@@ -61,8 +61,8 @@ function remarks(recording) {
   for (let row = last; row >= 0 && found.length < 5; row -= 1) {
     const unserved = recording.at(row, 'unserved_ms') ?? 0;
     if (unserved) {
-      const at = clock(recording.at(row, 'at_ms') ?? 0);
-      found.push({ level: '', text: `This server had no leader for ${duration(unserved * 1000)}, ending at ${at}.` });
+      const at = clock(recording.roleBegan(row));
+      found.push({ level: '', text: `This server had no leader for ${millis(unserved)}, ending at ${at}.` });
     }
   }
   return found;

@@ -77,7 +77,13 @@ const count = (value) => Math.round(value).toString().replace(/\B(?=(\d{3})+$)/g
 const short = (value) => (value >= 99.95 ? count(value) : value.toFixed(value >= 9.995 ? 1 : 2));
 
 /** @type {Format} Formats microseconds as µs, ms or s. */
-const duration = (us) => (us < 1000 ? `${Math.round(us)} µs` : us < 1e6 ? `${short(us / 1000)} ms` : `${short(us / 1e6)} s`);
+const duration = (us) => {
+  if (us < 1) return '< 1 µs';
+  return us < 999.5 ? `${Math.round(us)} µs` : us < 1e6 ? `${short(us / 1000)} ms` : `${short(us / 1e6)} s`;
+};
+
+/** @type {Format} Formats a duration that was measured in whole milliseconds. */
+const millis = (ms) => (ms < 1 ? '< 1 ms' : ms < 1000 ? `${ms} ms` : duration(ms * 1000));
 
 /** @type {Format} */
 const size = (bytes) => {

@@ -1,0 +1,121 @@
+//! The charts and the member table of the admin web page, in a real browser.
+
+use std::net::SocketAddr;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use support::browser::Browser;
+use support::client::Session;
+use support::server::Settings;
+
+use super::{LIMIT, open, prepare_three, start_one, wait_for_headline};
+use crate::admin::get;
+
+/// Returns the data that the page polls.
+pub(super) fn status(page: SocketAddr) -> Value {
+    serde_json::from_str(&get(page, "/page/now").1).expect("the response is JSON")
+}
+
+/// Writes and reads a znode until an expression is true in the page.
+fn load_until(browser: &mut Browser, server: SocketAddr, expression: &str) {
+    let (mut session, began) = (Session::open(server), Instant::now());
+    while browser.value(expression) != true {
+        assert!(began.elapsed() < LIMIT, "{expression}\n{}", browser.value("document.body.innerText"));
+        session.set("/", b"x", -1).expect("the root is writable");
+        session.get("/", false).expect("the root is readable");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Returns an expression for the number of series that a chart has drawn.
+fn drawn(chart: &str) -> String {
+    format!("document.querySelectorAll('#{chart} :is(.line, .area):not([d=\"\"])').length")
+}
+
+fn member_cell(browser: &mut Browser, member: usize, column: usize) -> Value {
+    browser.value(&format!("document.querySelector('#members tbody').rows[{member}].cells[{column}].textContent"))
+}
+
+/// Regressions: only this server was charted, the leader had a lag, and "since" was the time when the page was opened.
+#[test]
+fn every_member_is_charted_or_has_a_note() {
+    let mut ensemble = prepare_three();
+    ensemble.change_settings(2, |settings| settings.line("4lw.commands.whitelist", "srvr"));
+    (0..3).for_each(|index| ensemble.spawn(index));
+    let leader = ensemble.wait_for_agreement();
+    let (here, other) = if leader == 0 { (1, 0) } else { (0, 1) };
+    // The margin covers the rounding to ms.
+    let opened_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64 + 5;
+    let page = ensemble.admin_address(here);
+    let mut browser = open(ensemble.member(here), page, "");
+    wait_for_headline(&mut browser, &["All 3 members are serving."]);
+
+    let counts = ["requests", "commits", "stages"].map(drawn).join(", ");
+    load_until(&mut browser, ensemble.address(here), &format!("[{counts}].join() === '3,2,6'"));
+    let colors = "[...document.querySelectorAll('#requests .line')].map((line) => getComputedStyle(line).stroke)";
+    assert_eq!(browser.value(&format!("new Set({colors}).size")), 3);
+    browser.wait_for(
+        "document.querySelector('#gaps').innerText.startsWith('Server 3 reports no latencies or bytes: add mntr')",
+    );
+    assert_eq!(member_cell(&mut browser, leader, 3), "–");
+    ensemble.wait_for("a role that is older than the page", |_| {
+        status(page)["members"][other]["since_ms"].as_u64().filter(|since_ms| *since_ms <= opened_ms)
+    });
+
+    // The stages of another member can be chosen.
+    let menu = "document.querySelector('#stages select')";
+    browser.value(&format!("{menu}.value = '{}'", other + 1));
+    load_until(
+        &mut browser,
+        ensemble.address(here),
+        "/total [\\d.]+ .?s/.test(document.querySelector('#stages > .legend').textContent)",
+    );
+    browser.value(&format!("{menu}.value = '3'"));
+    browser.wait_for("document.querySelector('#stages .message').textContent.includes('Server 3')");
+    assert_eq!(browser.take_errors(), [""; 0]);
+}
+
+/// Regressions: a fresh server's charts were almost empty, reads took "0 µs", and the page scrolled sideways on a phone.
+#[test]
+fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
+    let (server, page) = start_one(Settings::new());
+    let mut browser = open(&server, page, "");
+    let width = |part: &str| format!("document.querySelector('#requests {part}')?.getBBox().width");
+    browser.wait_for(&format!("{} > 0.95 * {}", width(".line"), width(".grid")));
+    load_until(
+        &mut browser,
+        server.address(),
+        "/read p99 [1-9]/.test(document.querySelector('#latencies > .legend').textContent)",
+    );
+
+    // The pointer, the keyboard and a touch each select a time.
+    let tip = "document.querySelector('#requests .tip')";
+    let shown = format!("!{tip}.hidden && /^\\d\\d:\\d\\d:\\d\\d.*this server/.test({tip}.textContent)");
+    let plot = "document.querySelector('#requests .plot')";
+    let mut at =
+        browser.value(&format!("(({{ x, y }}) => ({{ x: x + 200, y: y + 100 }}))({plot}.getBoundingClientRect())"));
+    let touch = json!({ "type": "touchStart", "touchPoints": [at] });
+    at["type"] = json!("mouseMoved");
+    browser.call("Input.dispatchMouseEvent", at);
+    browser.wait_for(&shown);
+    browser.call("Input.dispatchMouseEvent", json!({ "type": "mouseMoved", "x": 1, "y": 1 }));
+    browser.wait_for(&format!("{tip}.hidden"));
+    browser.value(&format!("{plot}.focus({{ preventScroll: true }})"));
+    browser.press("ArrowLeft");
+    browser.wait_for(&shown);
+    browser.value(&format!("{plot}.blur()"));
+    browser.wait_for(&format!("{tip}.hidden"));
+    browser.call("Input.dispatchTouchEvent", touch);
+    browser.wait_for(&shown);
+    browser.call("Input.dispatchTouchEvent", json!({ "type": "touchEnd", "touchPoints": [] }));
+
+    // The lists are loaded when they become visible, so the window is high enough for all of them.
+    let phone = json!({ "width": 390, "height": 8000, "deviceScaleFactor": 1, "mobile": false });
+    browser.call("Emulation.setDeviceMetricsOverride", phone);
+    browser.value("document.querySelectorAll('details').forEach((list) => { list.open = true; })");
+    let lists = "['#clients', '#children', '#defaults'].every((id) => document.querySelector(`${id} tbody tr`))";
+    load_until(&mut browser, server.address(), lists);
+    browser.wait_for("document.documentElement.scrollWidth <= document.documentElement.clientWidth");
+    assert_eq!(browser.take_errors(), [""; 0]);
+}
