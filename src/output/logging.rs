@@ -7,8 +7,11 @@
 //! Invariant: standard output carries only the results of commands, so a log line never breaks a script. Logging never
 //! blocks or fails, even if standard error is full, closed or an unread pipe.
 //!
+//! In the systemd journal, each line has a priority, and text lines leave the time to the journal.
+//!
 //! Log files and rotation are left to whatever starts the process.
 
+mod journal;
 mod lines;
 pub mod recent;
 mod targets;
@@ -19,7 +22,7 @@ use std::panic::PanicHookInfo;
 use std::{fmt, panic, thread};
 
 use anstream::{AutoStream, ColorChoice};
-use tracing::Metadata;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
@@ -72,6 +75,9 @@ pub enum InitError {
 pub fn init(level: &str, format: Format) -> Result<(), InitError> {
     let builder = tracing_subscriber::fmt().with_env_filter(filter(level)?).with_writer(LineWriters(format));
     let done = match format {
+        Format::Text if journal::is_connected() => {
+            builder.with_ansi(false).without_time().finish().with(RecentLayer).try_init()
+        }
         Format::Text => builder.with_ansi(has_colours()).finish().with(RecentLayer).try_init(),
         Format::Json => {
             let builder = builder.json().flatten_event(true).with_current_span(false).with_span_list(false);
@@ -95,12 +101,22 @@ pub fn dropped() -> u64 {
 
 /// Writes `text` to standard error, in order with the log lines.
 pub fn write_line(text: fmt::Arguments<'_>) {
-    LINES.push(&escape_if(io::stderr().is_terminal(), format!("{text}\n").as_bytes()));
+    let text = format!("{text}\n");
+    push_message(journal::level_of(&text), &text);
 }
 
 /// Waits up to one second until all queued lines are written. Call this before the process exits.
 pub fn flush() {
     LINES.flush();
+}
+
+/// Queues a message that is not a log line.
+fn push_message(level: Level, text: &str) {
+    push(level, &escape_if(io::stderr().is_terminal(), text.as_bytes()));
+}
+
+fn push(level: Level, text: &[u8]) {
+    if journal::is_connected() { LINES.push(&journal::with_priority(level, text)) } else { LINES.push(text) }
 }
 
 /// Creates a writer for each log line.
@@ -110,25 +126,32 @@ impl MakeWriter<'_> for LineWriters {
     type Writer = LineWriter;
 
     fn make_writer(&self) -> LineWriter {
-        LineWriter(None)
+        LineWriter { level: Level::INFO, rename: None }
     }
 
     fn make_writer_for(&self, metadata: &Metadata<'_>) -> LineWriter {
         // In JSON the message comes before the target, and could contain the same text.
         let key = if self.0 == Format::Json { "\"target\":\"" } else { "" };
         let module = metadata.target();
-        LineWriter(targets::public_name(module).map(|public| (format!("{key}{module}"), format!("{key}{public}"))))
+        let rename = targets::public_name(module).map(|public| (format!("{key}{module}"), format!("{key}{public}")));
+        LineWriter { level: *metadata.level(), rename }
     }
 }
 
-/// The writer for the log formatter, which passes one whole line per call. Holds the line's target and its replacement.
-struct LineWriter(Option<(String, String)>);
+/// The writer for the log formatter, which passes one whole line per call.
+struct LineWriter {
+    level: Level,
+    /// The line's target and its replacement.
+    rename: Option<(String, String)>,
+}
 
 impl Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        match &self.0 {
-            Some((module, public)) => LINES.push(String::from_utf8_lossy(line).replacen(module, public, 1).as_bytes()),
-            None => LINES.push(line),
+        match &self.rename {
+            Some((module, public)) => {
+                push(self.level, String::from_utf8_lossy(line).replacen(module, public, 1).as_bytes())
+            }
+            None => push(self.level, line),
         }
         Ok(line.len())
     }
@@ -147,7 +170,7 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
         BacktraceStatus::Captured => format!("stack backtrace:\n{backtrace}"),
         _ => "note: set RUST_BACKTRACE=1 to get a backtrace".to_owned(),
     };
-    write_line(format_args!("\nthread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")));
+    push_message(Level::ERROR, &format!("\nthread '{}' {panic}\n{trace}\n", thread.name().unwrap_or("<unnamed>")));
     flush();
 }
 
