@@ -40,13 +40,13 @@ impl Host {
     /// # Errors
     /// If a system call fails.
     pub fn read(directory: Option<&Path>, rest: Duration) -> io::Result<Host> {
-        let info = fs::read_to_string("/proc/cpuinfo")?;
+        let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let cpu = info.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("unknown");
         Ok(Host {
             cpu: cpu.trim_start_matches([' ', '\t', ':']).to_owned(),
             cpus: thread::available_parallelism()?.get(),
-            kernel: fs::read_to_string("/proc/sys/kernel/osrelease")?.trim().to_owned(),
-            load_average: load_average()?,
+            kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
+            load_average: load_average().unwrap_or_else(|_| "unknown".to_owned()),
             round_trip_us: floor(probe::round_trip(rest)?),
             sync_us: directory.map(|directory| probe::sync(directory, 1, rest).map(floor)).transpose()?,
             rest_us: rest.as_micros() as u64,

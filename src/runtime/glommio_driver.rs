@@ -27,10 +27,15 @@ const PULSE: Duration = Duration::from_millis(25);
 
 /// Returns a builder for an executor of the layout plan.
 pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBuilder> {
+    let online = || {
+        CpuSet::online()
+            .map_err(|error| io::Error::other(format!("it cannot read /sys/devices/system: {}", into_io_error(error))))
+    };
     let placement = match &planned.pin {
-        Pin::To(cpu) => Placement::Fixed(*cpu),
+        // glommio reads the CPUs again for this placement, and panics if that fails.
+        Pin::To(cpu) => online().map(|_| Placement::Fixed(*cpu))?,
         Pin::Anywhere => Placement::Unbound,
-        Pin::Among(cpus) => Placement::Fenced(CpuSet::online()?.filter(|location| cpus.contains(&location.cpu))),
+        Pin::Among(cpus) => Placement::Fenced(online()?.filter(|location| cpus.contains(&location.cpu))),
     };
     let builder = LocalExecutorBuilder::new(placement)
         .name("ringkeeper")
