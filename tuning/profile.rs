@@ -20,11 +20,11 @@ use crate::topology::Machine;
 pub struct Service {
     /// The absolute path of the program.
     pub program: PathBuf,
-    /// Its arguments.
+    /// Its arguments, starting with `server`.
     pub arguments: Vec<String>,
     /// The working directory.
     pub folder: PathBuf,
-    /// The data directories.
+    /// The data directories, and any other path to which the server writes.
     pub directories: Vec<PathBuf>,
     /// The path of zoo.cfg. The server writes the results of `reconfig` next to it.
     pub configuration: Option<PathBuf>,
@@ -127,6 +127,7 @@ fn unit(service: &Service, affinity: &str) -> String {
         ("@directories@", list(&mut service.directories.iter().map(|path| systemd::path(path)))),
         ("@folder@", systemd::folder(&service.folder)),
         ("@command@", systemd::command(&service.program, &service.arguments)),
+        ("@reload@", reload(service)),
         ("@descriptors@", service.descriptors.to_string()),
         ("@affinity@", affinity.to_owned()),
         ("@writable@", list(&mut writable.iter().map(|path| systemd::optional_path(path)))),
@@ -134,6 +135,16 @@ fn unit(service: &Service, affinity: &str) -> String {
         ("@tmp@", if uses(&["/tmp", "/var/tmp"]) { "no" } else { "yes" }.to_owned()),
     ];
     filled(include_str!("profiles/ringkeeper.service"), &values)
+}
+
+/// Returns the `ExecReload=` line. A server without a zoo.cfg has none, because SIGHUP would stop it.
+fn reload(service: &Service) -> String {
+    if service.configuration.is_none() {
+        return "# There is no zoo.cfg to reload.".to_owned();
+    }
+    let mut arguments = vec!["check-config".to_owned()];
+    arguments.extend(service.arguments.iter().skip(1).cloned());
+    format!("ExecReload={} --reload $MAINPID", systemd::command(&service.program, &arguments))
 }
 
 fn affinity(cpus: &[usize]) -> String {

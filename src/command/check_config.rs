@@ -5,11 +5,12 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Args;
+use clap::{Args, value_parser};
 use cli::command::exit::Exit;
 use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
 use output::cause::with_cause;
 use output::errln;
+use rustix::process::{Pid, Signal, kill_process};
 use tuning::Plan;
 use tuning::host::Severity;
 
@@ -30,6 +31,10 @@ use super::preflight;
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
+    /// Make the server with this process id reload the file, and check only the settings, without printing them. If one is
+    /// invalid, the server keeps its current settings, and the exit code is 2.
+    #[arg(long, value_name = "PID", value_parser = value_parser!(i32).range(1..))]
+    reload: Option<i32>,
     /// Configuration file to check.
     #[arg(value_name = "zoo.cfg")]
     path: PathBuf,
@@ -39,6 +44,9 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
+    if let Some(pid) = arguments.reload.and_then(Pid::from_raw) {
+        return reload(pid, loaded.err()).into();
+    }
     match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok((plan, LoadedConfig { config, warnings, effective })) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
@@ -53,6 +61,18 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             Exit::Configuration.into()
         }
     }
+}
+
+/// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent in either case, because it also reopens
+/// the audit log.
+fn reload(pid: Pid, invalid: Option<LoadError>) -> Exit {
+    if let Err(error) = kill_process(pid, Signal::HUP) {
+        errln!("error: cannot send SIGHUP to process {pid}: {error}; check that the server runs, and as which user");
+        return Exit::Unexpected;
+    }
+    let Some(LoadError { problems, .. }) = invalid else { return Exit::Success };
+    problems.iter().for_each(|problem| errln!("error: {problem}"));
+    Exit::Configuration
 }
 
 /// Checks whether a server would start on this host, and prints the errors and warnings that it would log.

@@ -10,11 +10,12 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use clap::Args;
+use clap::{Args, value_parser};
 use cli::command::exit::Exit;
 use config::{Config, ConfigDiagnostic, EffectiveSetting, LoadError, LoadedConfig, LocalSettings};
 use output::cause::with_cause;
 use output::logging;
+use server::error::RunError;
 use server::process::reload::Reloader;
 use server::start::{self, Ended};
 use tuning::claim::{self, Claims};
@@ -36,6 +37,10 @@ use super::preflight;
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
+    /// Exit code to use instead of 1 after an error that a restart cannot fix, such as a damaged log. A service manager can
+    /// then stop restarting the server.
+    #[arg(long, value_name = "CODE", env = "RINGKEEPER_PERMANENT_ERROR_CODE", value_parser = value_parser!(u8).range(1..))]
+    permanent_error_code: Option<u8>,
     /// Configuration file, in ZooKeeper's format. By default, a standalone server runs with default settings.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
@@ -69,7 +74,13 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         let path = std::path::absolute(&path).unwrap_or(path);
         Reloader::new(&loaded, move || config::load(Some(&path), &defines))
     });
-    serve(loaded.config, loaded.effective, &plan, reloader)
+    serve(loaded.config, loaded.effective, &plan, reloader).unwrap_or_else(|error| {
+        tracing::error!("{}", with_cause(&error));
+        match (preflight::exit_for_error(&error), arguments.permanent_error_code) {
+            (Exit::Unexpected, Some(code)) if error.is_permanent() => code.into(),
+            (exit, _) => exit.into(),
+        }
+    })
 }
 
 /// Plans the executor layout for this machine, as if no other server ran on it. Nothing is claimed. An impossible layout
@@ -129,18 +140,19 @@ pub(super) fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     preflight::exit_for(&findings).map_or(Ok(()), Err)
 }
 
-fn serve(config: Config, settings: Vec<EffectiveSetting>, plan: &Plan, reloader: Option<Reloader>) -> ExitCode {
+fn serve(
+    config: Config,
+    settings: Vec<EffectiveSetting>,
+    plan: &Plan,
+    reloader: Option<Reloader>,
+) -> Result<ExitCode, RunError> {
     log_startup(&config.local);
     plan.to_string().lines().for_each(|line| tracing::info!("layout: {}", line.trim_start()));
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
-    match start::run(config, settings, plan, greeting, reloader) {
-        Ok(Ended::Stopped) => Exit::Success.into(),
-        Ok(Ended::Restored) => restart(),
-        Err(error) => {
-            tracing::error!("{}", with_cause(&error));
-            preflight::exit_for_error(&error).into()
-        }
-    }
+    Ok(match start::run(config, settings, plan, greeting, reloader)? {
+        Ended::Stopped => Exit::Success.into(),
+        Ended::Restored => restart(),
+    })
 }
 
 /// Restarts the server with `exec`, so that a service manager sees no exit.

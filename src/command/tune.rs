@@ -95,6 +95,18 @@ fn directories(config: &Config) -> Vec<PathBuf> {
     directories
 }
 
+/// Returns the audit log, unless it is a device such as /dev/stdout.
+fn audit_file(config: &Config) -> Option<&Path> {
+    let file = config.local.audit.as_ref()?.file.as_deref()?;
+    (!file.starts_with("/dev") && !file.starts_with("/proc")).then_some(file)
+}
+
+/// Returns the path that the unit must allow for writing a log file. That is its directory, because rotation replaces the file,
+/// but never the root directory.
+fn writable_for(file: &Path) -> PathBuf {
+    file.parent().filter(|folder| folder.parent().is_some()).unwrap_or(file).to_owned()
+}
+
 /// Checks the host, and returns the exit code and the report.
 pub(super) fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
@@ -113,7 +125,7 @@ pub(super) fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> 
 /// Writes the files and returns how to install them.
 fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) -> Result<String, String> {
     let service = service(arguments, config, plan)?;
-    let files = profile::files(&service, &Setup::read(&service.directories), &Machine::read());
+    let files = profile::files(&service, &Setup::read(&directories(config)), &Machine::read());
     let taken = files.iter().map(|file| directory.join(file.name)).find(|path| path.exists());
     if let Some(path) = taken.filter(|_| !arguments.overwrite) {
         return Err(format!("{} already exists; use --overwrite to replace it", path.display()));
@@ -122,6 +134,12 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     let mut said = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
     for place in preflight::host_requirements(config, plan).directories {
         said += &format!("  {}\n", place.give_to("ringkeeper"));
+    }
+    if let Some(file) = audit_file(config) {
+        said += &match file.parent().filter(|folder| !folder.exists()) {
+            Some(folder) => format!("  sudo install -d -o ringkeeper {}\n", quoted(folder)),
+            None => format!("  sudo touch {0} && sudo chown ringkeeper {0}\n", quoted(file)),
+        };
     }
     for ProfileFile { name, folder, text, activation } in files {
         let path = directory.join(name);
@@ -145,7 +163,7 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
         arguments: words,
         // Without a zoo.cfg, the data directory is relative to the working directory.
         folder: if local.file.is_none() { folder } else { PathBuf::from("/") },
-        directories: directories(config),
+        directories: directories(config).into_iter().chain(audit_file(config).map(writable_for)).collect(),
         configuration: local.file.clone(),
         descriptors: host::descriptors_wanted(&preflight::host_requirements(config, plan)),
         accept_queue: accept_queue(local),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::{error, io};
 
+use output::cause::with_cause;
 use runtime::RuntimeError;
 
 use crate::start::port;
@@ -43,6 +44,23 @@ pub enum RunError {
     Fatal(String),
 }
 
+impl RunError {
+    /// Returns whether every restart would fail in the same way until an operator acts.
+    pub fn is_permanent(&self) -> bool {
+        use io::ErrorKind::{NotFound, PermissionDenied, ReadOnlyFilesystem};
+        match self {
+            RunError::DataDirectory(_) => true,
+            // A system call can succeed later, but damaged data stays damaged. The text is searched because errors with advice
+            // keep their cause only as text.
+            RunError::Recovery(_) => !with_cause(self).contains("(os error "),
+            RunError::Listen { source, .. } | RunError::Audit { source, .. } => {
+                matches!(source.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem)
+            }
+            RunError::Runtime(_) | RunError::Fatal(_) => false,
+        }
+    }
+}
+
 impl From<RuntimeError> for RunError {
     fn from(error: RuntimeError) -> RunError {
         RunError::Runtime(error.into())
@@ -54,7 +72,6 @@ mod tests {
     use std::io;
     use std::path::PathBuf;
 
-    use output::cause::with_cause;
     use storage::{OpenError, TruncateError};
 
     use super::*;
