@@ -6,6 +6,8 @@
 #
 # An existing zoo.cfg is never modified. Variables that only fill in zoo.cfg are then ignored; ZOO_MY_ID and JVMFLAGS still apply.
 # If secureClientPort is set, a plaintext client port is opened only if the operator configures one.
+#
+# The image also links zkServer.sh and zkCli.sh to this script, because health checks and `docker exec` bypass the entry point.
 set -eu
 # Disable globbing: lists are split on whitespace, and a * in them is literal.
 set -f
@@ -13,6 +15,13 @@ set -f
 : "${ZOO_CONF_DIR:=/conf}" "${ZOO_DATA_DIR:=/data}" "${ZOO_DATA_LOG_DIR:=/datalog}" "${ZOO_USER:=zookeeper}"
 
 configuration=$ZOO_CONF_DIR/zoo.cfg
+
+case ${0##*/} in zkServer.sh | zkCli.sh) exec "$(readlink -f "$0")" "${0##*/}" "$@" ;; esac
+
+# zkServer.sh takes an optional configuration file after its command. A name without a slash is in the configuration directory.
+if [ "${1:-}" = zkServer.sh ] && [ $# -gt 2 ]; then
+    case $3 in */*) configuration=$3 ;; *) configuration=$ZOO_CONF_DIR/$3 ;; esac
+fi
 
 # Prints the JVM options that Ringkeeper accepts: -D sets a property, and -X is ignored.
 jvm_options() {
@@ -37,24 +46,79 @@ address() {
     esac
 }
 
+# Reads $settings, and sets $server to the plaintext client address, or to nothing if the server has only a TLS port.
+read_settings() {
+    # shellcheck disable=SC2046 # one word for each option
+    settings=$(ringkeeper check-config $(jvm_options 2>/dev/null) "$configuration" 2>/dev/null) || true
+    port=$(setting clientPort) host=$(address clientPortAddress) server=
+    case $host in *:*) host=[$host] ;; esac
+    [ "$port" = 0 ] || server=$host:${port:-2181}
+}
+
+has_plain_admin_port() {
+    [ "$(setting admin.enableServer)" = true ] && [ "$(setting admin.forceHttps)" != true ]
+}
+
+# Prints the admin port's response to a request for this path.
+admin_get() {
+    # shellcheck disable=SC2016 # bash expands the arguments
+    timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n" "$2" >&3 && cat <&3' \
+        "$(address admin.serverAddress)" "$(setting admin.serverPort)" "$1"
+}
+
 # Exits with 0 if the server is serving. The container may have no client certificate, so a TLS-only server is checked through its
 # admin port. If that port is disabled or requires HTTPS, the check only opens a TCP connection to the secure client port.
 healthcheck() {
     [ -z "${RINGKEEPER_CONNECT:-}" ] || exec ringkeeper status
-    # shellcheck disable=SC2046 # one word for each option
-    settings=$(ringkeeper check-config $(jvm_options 2>/dev/null) "$configuration" 2>/dev/null) || true
-    port=$(setting clientPort)
-    if [ "$port" != 0 ]; then
-        host=$(address clientPortAddress)
-        case $host in *:*) host=[$host] ;; esac
-        exec ringkeeper status --server "$host:${port:-2181}"
-    fi
-    if [ "$(setting admin.enableServer)" = true ] && [ "$(setting admin.forceHttps)" != true ]; then
-        exec bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "GET /ready HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3 &&
-            read -r _ status _ <&3 && echo "/ready: $status" && [ "$status" = 200 ]' \
-            "$(address admin.serverAddress)" "$(setting admin.serverPort)"
+    read_settings
+    [ -z "$server" ] || exec ringkeeper status --server "$server"
+    if has_plain_admin_port; then
+        status=$(admin_get /ready | sed -n '1s/^[^ ]* \([0-9]*\).*/\1/p')
+        echo "/ready: $status"
+        [ "$status" = 200 ] || exit 1
+        exit 0
     fi
     exec bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$(address secureClientPortAddress)" "$(setting secureClientPort)"
+}
+
+# Prints the server's state as JSON, from the same source as the health check.
+query_state() {
+    if [ -n "${RINGKEEPER_CONNECT:-}" ]; then
+        ringkeeper status --json
+    elif [ -n "$server" ]; then
+        ringkeeper status --json --server "$server"
+    elif has_plain_admin_port; then
+        prefix=$(setting admin.commandURL)
+        admin_get "${prefix%/}/srvr"
+    else
+        echo "zkServer.sh: the server has only TLS ports; set RINGKEEPER_CONNECT and RINGKEEPER_TLS" >&2
+    fi
+}
+
+# `zkServer.sh status`. Health checks rely on the exit code, or search the output for "Mode: " or "Error".
+print_status() {
+    echo "Using config: $configuration" >&2
+    read_settings
+    [ -z "$server" ] || echo "Client port found: ${server##*:}. Client address: ${server%:*}. Client SSL: false."
+    mode=$(query_state | sed -En 's/.*"(mode|server_state)" *: *"([a-z-]+)".*/\2/p' | head -n 1)
+    if [ -z "$mode" ]; then
+        echo "Error contacting service. It is probably not running."
+        exit 1
+    fi
+    echo "Mode: $mode"
+    exit 0
+}
+
+# Prints the configuration file among the arguments of `ringkeeper server`, if there is one.
+named_configuration() {
+    while [ $# -gt 0 ]; do
+        case $1 in
+        -D | -X | --log-level | --log-format | --permanent-error-code) [ $# = 1 ] || shift ;;
+        -*) ;;
+        *) printf '%s\n' "$1" ;;
+        esac
+        shift
+    done
 }
 
 # Succeeds if `ringkeeper import ...` names no directory to import, and does not ask for help.
@@ -72,7 +136,14 @@ has_only_options() {
 
 # Any other command, such as a shell or `ringkeeper status`, runs unchanged.
 case "${1:-} ${2:-}" in
-'ringkeeper server' | 'zkServer.sh start-foreground') action=server ;;
+'ringkeeper server') action=server ;;
+'zkServer.sh start-foreground')
+    action=server
+    set -- ringkeeper server ${3:+"$configuration"}
+    ;;
+'zkServer.sh status') print_status ;;
+'zkServer.sh version') exec ringkeeper version ;;
+'zkServer.sh '*) echo "Usage: zkServer.sh {start-foreground|status|version} [zoo.cfg]" >&2 && exit 2 ;;
 'ringkeeper import')
     action=import
     if has_only_options "$@"; then
@@ -139,8 +210,13 @@ END
     done
 }
 
+if [ "$action" = server ]; then
+    named=$(named_configuration "$@")
+    configuration=${named:-$configuration}
+fi
+
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
-if [ ! -f "$configuration" ]; then
+if [ "$configuration" = "$ZOO_CONF_DIR/zoo.cfg" ] && [ ! -f "$configuration" ]; then
     options=$*
     # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
     write_configuration >"$configuration.new"
@@ -152,5 +228,12 @@ fi
 
 # shellcheck disable=SC2046 # one word for each option
 [ "$action" = server ] || exec ringkeeper import $(jvm_options) "$@"
+# Probes come from outside the container, so the admin port listens on all addresses unless the operator has chosen one.
+case "$* ${SERVER_JVMFLAGS:-} ${JVMFLAGS:-}" in
+*admin.serverAddress=*) ;;
+*) grep -qs '^[[:space:]]*admin\.serverAddress' "$configuration" || set -- -Dzookeeper.admin.serverAddress=0.0.0.0 "$@" ;;
+esac
 # shellcheck disable=SC2046 # one word for each option
-exec ringkeeper server "$@" $(jvm_options) "$configuration"
+set -- "$@" $(jvm_options)
+[ -n "$named" ] || set -- "$@" "$configuration"
+exec ringkeeper server "$@"
