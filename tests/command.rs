@@ -12,9 +12,10 @@ const STOP_LIMIT: Duration = Duration::from_secs(120);
 
 /// Environment variables that affect logging, colours, locale, time zone, search paths or JVMs in the programs under
 /// test.
-const HOST_ENV_VARS: [&str; 17] = [
+const HOST_ENV_VARS: [&str; 18] = [
     "RINGKEEPER_LOG",
     "RINGKEEPER_LOG_FORMAT",
+    "JOURNAL_STREAM",
     "RUST_LOG",
     "RUST_BACKTRACE",
     "NO_COLOR",

@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::net::TcpStream;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -24,6 +25,11 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A user that exists on every Linux system.
 const USER: &str = "nobody";
 
+/// Returns the path of a file in `tuning/package`.
+pub fn package_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package").join(name)
+}
+
 /// A temporary directory with the directories that a container has.
 struct Container {
     folder: TempDir,
@@ -35,6 +41,11 @@ impl Container {
             Container { folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made") };
         run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");
         fs::create_dir(container.path("bin")).expect("the folder is ours");
+        let entry_point = container.path("docker-entrypoint.sh");
+        install(&package_file("docker-entrypoint.sh"), &entry_point);
+        for name in ["zkServer.sh", "zkCli.sh"] {
+            symlink(&entry_point, container.path("bin").join(name)).expect("the folder is ours");
+        }
         container
     }
 
@@ -44,8 +55,12 @@ impl Container {
 
     /// Returns the entry point with only these environment variables, and `words` as the container's command.
     fn command(&self, variables: &[(&str, &str)], words: &[&str]) -> Command {
-        let mut command =
-            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package/docker-entrypoint.sh"));
+        self.exec(&self.path("docker-entrypoint.sh"), variables, words)
+    }
+
+    /// Returns a command that bypasses the entry point, as `docker exec` and health checks do.
+    fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
+        let mut command = Command::new(program);
         command
             .args(words)
             .env_clear()
@@ -188,8 +203,65 @@ fn other_commands_are_just_run() {
     assert!(!container.path("conf").exists());
 }
 
+#[test]
+fn the_configuration_file_may_be_named() {
+    let container = Container::new();
+    let (zoo_cfg, other) = (container.path("conf/zoo.cfg"), container.path("conf/other.cfg"));
+    let (zoo_cfg, other) = (zoo_cfg.to_str().unwrap(), other.to_str().unwrap());
+    let started = |words: &[&str]| container.run_with_stub(&[], words).stdout.replace(&format!("{USER}\nserver "), "");
+    assert_eq!(started(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
+    assert_eq!(started(&["ringkeeper", "server", "--log-level", "warn"]), format!("--log-level warn {zoo_cfg}\n"));
+    let admin = "-Dzookeeper.admin.serverAddress";
+    assert_eq!(started(&["zkServer.sh", "start-foreground", "other.cfg"]), format!("{admin}=0.0.0.0 {other}\n"));
+    let chosen = format!("{admin}=127.0.0.1");
+    assert_eq!(started(&["ringkeeper", "server", &chosen, other]), format!("{chosen} {other}\n"));
+    assert!(!Path::new(other).exists(), "only the default file is generated");
+}
+
+#[test]
+fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
+    let (container, address, admin) = (Container::new(), free_address(), free_address());
+    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    let (zoo_cfg, data) = (container.path("conf/zoo.cfg"), container.path("data"));
+    fs::create_dir(container.path("conf")).unwrap();
+    let text =
+        format!("dataDir={}\nclientPort={}\nadmin.serverPort={}\n", data.display(), address.port(), admin.port());
+    fs::write(&zoo_cfg, text).unwrap();
+    let mut entry = container.command(&[], &["ringkeeper", "server", zoo_cfg.to_str().unwrap()]);
+    let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+    // A port that listens only on 127.0.0.1 refuses this address, like that of a pod.
+    let probed = ([127, 0, 0, 2], admin.port()).into();
+    until("it is ready", || TcpStream::connect(probed).is_ok() && crate::admin::get(probed, "/ready").0 == 200);
+
+    let exec = |name: &str, words: &[&str]| run(&mut container.exec(&container.path(name), &[], words), LIMIT);
+    let list = |path| exec("bin/zkCli.sh", &["-server", &address.to_string(), "ls", path]);
+    let found = format!("Client port found: {}. Client address: 127.0.0.1. Client SSL: false.\n", address.port());
+    assert_eq!(
+        exec("bin/zkServer.sh", &["status"]).expect_success("status").stdout,
+        format!("{found}Mode: standalone\n")
+    );
+    assert_eq!(list("/").expect_success("ls").stdout, "[zookeeper]\n");
+    assert_eq!(list("/missing").status.code(), Some(1));
+    assert_eq!(exec("bin/zkServer.sh", &["restart"]).status.code(), Some(2));
+
+    drop(running);
+    let down = exec("bin/zkServer.sh", &["status"]);
+    assert_eq!(down.stdout, format!("{found}Error contacting service. It is probably not running.\n"));
+    assert_eq!(down.status.code(), Some(1));
+}
+
+#[test]
+fn the_image_has_the_scripts_and_the_kerberos_library() {
+    let text = fs::read_to_string(package_file("Containerfile")).unwrap();
+    for part in
+        ["/docker-entrypoint.sh /usr/bin/zkServer.sh", "/docker-entrypoint.sh /usr/bin/zkCli.sh", "libgssapi-krb5-2"]
+    {
+        assert!(text.contains(part), "{part}");
+    }
+}
+
 /// A server process that is killed on drop.
-struct Running(Child);
+pub struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -219,7 +291,7 @@ fn start_confined(options: &[&str]) {
     let mut confined = Command::new(peers::python().get_program());
     // Start as root, which changes the directories' owner and then switches user. The profile must allow that too.
     confined.arg(peers::sources().join("confined.py")).args(options).args(["/", "root"]);
-    confined.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package/seccomp.json"));
+    confined.arg(package_file("seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
     confined.envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?)))).stdin(Stdio::null());
     let _running = Running(without_host_env(&mut confined).spawn().expect("python is there"));
@@ -251,6 +323,8 @@ fn the_health_check_follows_a_tls_only_server() {
         let check = || run(&mut container.command(&variables, &["healthcheck"]), LIMIT);
         until("it is healthy", || check().status.success());
         assert_eq!(check().stdout.contains("/ready: 200"), has_admin_port);
+        let status = run(&mut container.command(&variables, &["zkServer.sh", "status"]), LIMIT);
+        assert_eq!(status.stdout == "Mode: standalone\n", has_admin_port, "{status:?}");
         drop(running);
         until("it is unhealthy", || !check().status.success());
     }

@@ -76,15 +76,12 @@ impl Root {
         fs::write(self.path(ZOO_CFG), format!("{text}admin.enableServer=false\n")).expect("it is there");
     }
 
-    /// Starts the server as the unit does, and waits until it is ready.
-    fn start(&self) -> Service {
-        let unit = self.text(UNIT);
-        let value =
-            |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).expect("the unit has it").to_owned();
-        let socket = self.path("run/notify");
-        let _ = fs::remove_file(&socket);
-        let ready = UnixDatagram::bind(&socket).expect("the folder is ours");
-        run(Command::new("chmod").arg("777").arg(&socket), LIMIT).expect_success("chmod");
+    fn unit_value(&self, key: &str) -> String {
+        self.text(UNIT).lines().find_map(|line| line.strip_prefix(key)).expect("the unit has it").to_owned()
+    }
+
+    /// Returns a command that runs `line` with the unit's user and system call filter.
+    fn as_service(&self, line: &str) -> Command {
         let mut command = Command::new("unshare");
         // The mounts disappear with the namespace.
         command.args([
@@ -95,7 +92,17 @@ impl Root {
             "sh",
         ]);
         command.arg(self.0.path()).arg(peers::python().get_program()).arg(peers::sources().join("confined.py"));
-        command.arg(self.0.path()).arg(value("User=")).arg(self.path(UNIT)).args(value("ExecStart=").split(' '));
+        command.arg(self.0.path()).arg(self.unit_value("User=")).arg(self.path(UNIT)).args(line.split(' '));
+        command
+    }
+
+    /// Starts the server as the unit does, and waits until it is ready.
+    fn start(&self) -> Service {
+        let socket = self.path("run/notify");
+        let _ = fs::remove_file(&socket);
+        let ready = UnixDatagram::bind(&socket).expect("the folder is ours");
+        run(Command::new("chmod").arg("777").arg(&socket), LIMIT).expect_success("chmod");
+        let mut command = self.as_service(&self.unit_value("ExecStart="));
         command.env("NOTIFY_SOCKET", "/run/notify").stdin(Stdio::null());
         let service = Service(without_host_env(&mut command).spawn().expect("unshare is in util-linux"));
         ready.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
@@ -138,6 +145,9 @@ fn check_package_life_cycle(root: &Root, install: &str, again: &str, remove: &st
     root.configure();
     let service = root.start();
     root.session().create("/kept", b"", 0).expect("the server accepts clients once it is ready");
+    // The minimal root has no /bin/kill.
+    let reload = root.unit_value("ExecReload=").replace("$MAINPID", &service.0.id().to_string());
+    run(&mut root.as_service(&reload), LIMIT).expect_success("reload");
     service.stop();
 
     let configured = root.text(ZOO_CFG);

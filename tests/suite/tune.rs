@@ -80,6 +80,19 @@ fn tune_writes_its_profile_and_overwrites_only_on_request() {
 }
 
 #[test]
+fn the_unit_may_write_the_audit_log() {
+    let (folder, zoo_cfg) = configured();
+    let (target, logs) = (folder.path().join("profile"), folder.path().join("logs"));
+    let file = format!("-Dringkeeper.audit.file={}/audit.log", logs.display());
+    let words = ["-Dzookeeper.audit.enable=true", &file, "--write", target.to_str().unwrap()];
+    let said = tune(&words, &zoo_cfg).expect_success("tune --write").stdout;
+    assert!(said.contains(&format!("sudo install -d -o ringkeeper {}\n", logs.display())), "{said}");
+    let unit = fs::read_to_string(target.join("ringkeeper.service")).unwrap();
+    let writable = unit.lines().find_map(|line| line.strip_prefix("ReadWritePaths=")).unwrap();
+    assert!(writable.split(' ').any(|path| path == format!("-{}", logs.display())), "{writable}");
+}
+
+#[test]
 fn an_invalid_configuration_fails_before_the_host_is_checked() {
     let (_folder, zoo_cfg) = configured();
     fs::write(&zoo_cfg, "dataDir=/nowhere\nclientPort=2181\ntickTime=soon\n").expect("the folder is ours");
