@@ -139,7 +139,7 @@ impl Chart<'_> {
                 .position(SeriesLabelPosition::LowerRight)
                 .background_style(WHITE.mix(0.8))
                 .border_style(BLACK.mix(0.2))
-                .label_font(("sans-serif", 12))
+                .label_font(("sans-serif", 16))
                 .draw()?;
         }
         drop(chart);
