@@ -229,6 +229,8 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
         assert_eq!(found["isDark"], scheme == "dark");
         assert!(found["least"].as_f64().is_some_and(|least| least >= 4.5), "{scheme}: {found}");
     }
+    // The tree is loaded when it becomes visible.
+    browser.wait_for("document.querySelector('#tree').scrollIntoView({ behavior: 'instant' }), !document.querySelector('#node').hidden");
     // The Tab key must reach every control from the top of the page.
     let mut reached = Vec::new();
     for _ in 0..40 {

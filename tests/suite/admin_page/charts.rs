@@ -56,7 +56,7 @@ fn every_member_is_charted_or_has_a_note() {
     let colors = "[...document.querySelectorAll('#requests .line')].map((line) => getComputedStyle(line).stroke)";
     assert_eq!(browser.value(&format!("new Set({colors}).size")), 3);
     browser.wait_for(
-        "document.querySelector('#gaps').innerText.startsWith('Server 3 reports no latencies or bytes: add mntr')",
+        "document.querySelector('#gaps').innerText.startsWith('No latencies or bytes from server 3: add mntr')",
     );
     assert_eq!(member_cell(&mut browser, leader, 3), "–");
     ensemble.wait_for("a role that is older than the page", |_| {
@@ -72,7 +72,7 @@ fn every_member_is_charted_or_has_a_note() {
         "/total [\\d.]+ .?s/.test(document.querySelector('#stages > .legend').textContent)",
     );
     browser.value(&format!("{menu}.value = '3'"));
-    browser.wait_for("document.querySelector('#stages .message').textContent.includes('Server 3')");
+    browser.wait_for("document.querySelector('#stages .message').textContent.includes('server 3')");
     assert_eq!(browser.take_errors(), [""; 0]);
 }
 

@@ -53,7 +53,7 @@ function stagesView({ recording, members }, choice) {
     // Reads are decoded and flushed too, so the stages count only in an interval with a commit.
     value: (row) => (recording.of(row, member, 'sync') === null ? null : recording.of(row, member, stage) ?? 0),
   }));
-  return { series, format: duration, scale: 'stack', caption: 'Mean time.', empty: whyMissing(member) || NO_WRITES };
+  return { series, format: duration, scale: 'stack', caption: 'Mean time.', empty: whyMissing([member])[0] ?? NO_WRITES };
 }
 
 /**
@@ -112,17 +112,19 @@ const CHARTS = [
   },
 ];
 
+/** @type {[applies: (member: Member) => boolean | undefined, note: (names: string) => string][]} */
+const GAPS = [
+  [(member) => member.cannot_be_asked, (names) => `No data from ${names}: the server list has no distinct client address to query.`],
+  [(member) => member.problem !== undefined, (names) => `No current data from ${names}: not responding.`],
+  [(member) => member.is_mntr_denied, (names) => `No latencies or bytes from ${names}: add mntr to 4lw.commands.whitelist there.`],
+  [(member) => member.lacks_stages, (names) => `No latencies from ${names}: only Ringkeeper reports the stages of a write.`],
+];
+
 /**
- * Returns why some or all of a member's figures are missing, or '' if none is.
- * @param {Member} member
+ * Returns one note for each reason why figures of these members are missing.
+ * @param {Member[]} members
  */
-function whyMissing(member) {
-  const name = capital(nameOf(member));
-  if (member.cannot_be_asked) return `${name} cannot be queried: add its client port to the server list.`;
-  if (member.problem !== undefined) return `${name} is not responding: ${member.problem}.`;
-  if (member.is_mntr_denied) return `${name} reports no latencies or bytes: add mntr to its 4lw.commands.whitelist.`;
-  return member.lacks_stages ? `${name} reports no write stages, because it does not run Ringkeeper.` : '';
-}
+const whyMissing = (members) => GAPS.flatMap(([applies, note]) => (members.some(applies) ? note(list(members.filter(applies).map(nameOf))) : []));
 
 /**
  * Returns the rows of the last `lengthMs`, and the elections among them.
@@ -193,7 +195,7 @@ class Charts {
    */
   show(recording, members) {
     this.source = { recording, members };
-    find('#gaps', HTMLElement).replaceChildren(...members.map(whyMissing).filter(Boolean).map((text) => make('li', '', text)));
+    find('#gaps', HTMLElement).replaceChildren(...whyMissing(members).map((text) => make('li', '', text)));
     this.draw();
   }
 
