@@ -26,7 +26,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
 use benches::experiments::{
-    counts, failover, growth, idle, latency, million, pace, proxy, recipes, rejoin, saturate, soak, stall, tls,
+    counts, failover, growth, idle, latency, million, pace, proxy, recipes, rejoin, saturate, scrub, soak, stall, tls,
 };
 use benches::report::Report;
 use benches::server::Program;
@@ -125,13 +125,14 @@ enum Experiment {
     Recipes,
     Tls,
     Proxy,
+    Scrub,
 }
 
 impl Experiment {
     /// Returns whether the experiment is meaningful for an ensemble of this size.
     fn is_for(self, members: usize) -> bool {
         match self {
-            Self::Saturate | Self::Latency | Self::Pace | Self::Million => true,
+            Self::Saturate | Self::Latency | Self::Pace | Self::Million | Self::Scrub => true,
             Self::Counts | Self::Idle | Self::Stall | Self::Growth | Self::Recipes | Self::Tls | Self::Proxy => {
                 members == 1
             }
@@ -139,8 +140,13 @@ impl Experiment {
         }
     }
 
-    fn is_for_etcd(self) -> bool {
-        matches!(self, Self::Saturate | Self::Latency)
+    /// Returns whether `program` can take part in the experiment.
+    fn accepts(self, program: &Program) -> bool {
+        match program {
+            Program::Etcd => matches!(self, Self::Saturate | Self::Latency),
+            Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..) => true,
+            _ => self != Self::Scrub,
+        }
     }
 
     fn run(self, trial: &mut Trial<'_>) -> io::Result<()> {
@@ -159,6 +165,7 @@ impl Experiment {
             Self::Recipes => recipes::run(trial),
             Self::Tls => tls::run(trial),
             Self::Proxy => proxy::run(trial),
+            Self::Scrub => scrub::run(trial),
         }
     }
 }
@@ -253,12 +260,11 @@ fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: 
     let mut report = Report::default();
     for round in 1..=setup.rounds {
         eprintln!("{experiment:?}, {members} members, round {round}");
-        let speaks = |program: &&Program| **program != Program::Etcd || experiment.is_for_etcd();
         // Rotate the order. Otherwise the same program would always run after one that has used up the host's resource
         // quota.
         let first = round as usize - 1;
         let turns = programs.iter().cycle().skip(first % programs.len()).take(programs.len());
-        for program in turns.filter(speaks) {
+        for program in turns.filter(|program| experiment.accepts(program)) {
             experiment.run(&mut Trial { program, members, round: first, setup, report: &mut report })?;
         }
     }

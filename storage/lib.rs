@@ -7,6 +7,7 @@
 //! - [`repair`](mod@repair): truncates a damaged log on request.
 //! - [`inspect`]: identifies the log in a directory.
 //! - [`snapshot`]: writes chunked, checksummed snapshots atomically, and loads the newest readable one.
+//! - [`scrub`]: verifies snapshots and segments on the disk while the log is in use.
 //! - [`register`]: stores a small value that is replaced atomically.
 //! - [`generation`]: replaces one complete state with another.
 //! - [`disk`]: the disk interface. [`os`] implements it with real files, and [`mem`] in memory, with
@@ -35,6 +36,7 @@ pub mod record;
 pub mod recover;
 pub mod register;
 pub mod repair;
+pub mod scrub;
 pub mod segment;
 pub mod snapshot;
 mod sys;

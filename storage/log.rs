@@ -30,10 +30,11 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::disk::{BLOCK, Disk, DiskFile, FreeSpace, Strategy, Wait, block_up, join};
 use crate::error::{AppendError, OpenError, SyncError, VisitError};
-use crate::record::{self, BATCH_HEADER_LEN, Position};
+use crate::record::{self, BATCH_HEADER_LEN, Position, SegmentId};
 use crate::recover::{self, LogReader, LogScan, Recovered};
 use crate::segment::{self, BATCHES_AT, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 
@@ -262,6 +263,25 @@ impl<D: Disk> Log<D> {
         false
     }
 
+    /// Closes the segment `id` early if it is the active one. The next [`sync`](Log::sync) makes that durable.
+    ///
+    /// If the next segment is not prepared yet, this only [hurries](Log::hurry) it, and the caller must try again.
+    ///
+    /// # Panics
+    /// If a sync or a truncation is in progress.
+    pub fn close_segment(&self, id: SegmentId) {
+        assert!(!self.syncing.get() && !self.truncating.get(), "a segment is closed between other operations");
+        let state = &mut *self.state.borrow_mut();
+        if state.failed.is_none() && state.active.home == id && !state.roll(self.next_len.get()) {
+            self.hurry();
+        }
+    }
+
+    /// Keeps the file of segment `id` from being reused after its purge, for as long as the returned handle exists.
+    pub fn prevent_reuse(&self, id: SegmentId) -> Arc<()> {
+        self.state.borrow_mut().pin(id.index)
+    }
+
     /// Writes all pending records as one batch per segment, makes them durable, and returns the highest durable seq.
     ///
     /// Records that are appended in the meantime are written by the next sync. Returns immediately if nothing is
@@ -293,12 +313,10 @@ impl<D: Disk> Log<D> {
     pub async fn sync_by(&self, wait: Wait) -> Result<u64, SyncError> {
         assert!(!self.syncing.replace(true), "one sync at a time");
         let guard = SyncGuard { log: self };
-        let sealed = self.state.borrow().sealed_count();
-        for _ in 0..sealed {
+        // The limit on pending bytes ends this loop, because the open chunk is not written in the meantime.
+        while self.state.borrow().sealed_count() > 0 {
             self.write_chunk(ChunkKind::Sealed, wait).await?;
         }
-        // At most half a segment can be pending, so the open chunk cannot have filled its segment in the meantime.
-        assert_eq!(self.state.borrow().sealed_count(), 0, "sealed chunks are written before the open one");
         self.write_chunk(ChunkKind::Open, wait).await?;
         std::mem::forget(guard);
         self.syncing.set(false);

@@ -181,7 +181,11 @@ pub enum Next<'a> {
 /// checked and returned.
 pub fn next<'a>(home: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
-    let Some(rest) = bytes.get(at..) else { return Next::Nothing };
+    bytes.get(at..).map_or(Next::Nothing, |rest| next_in(home, rest, cursor, cut_at))
+}
+
+/// Like [`next`], but `rest` holds only the bytes from `cursor` on.
+pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let Some(batch) = Batch::decode(cursor.offset, rest).filter(|batch| batch.home == home) else {
         return Next::Nothing;
     };
@@ -190,7 +194,7 @@ pub fn next<'a>(home: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Optio
     let whole_end = begin + u64::from(batch.len);
     let end = cut_at.map_or(whole_end, |cut_at| whole_end.min(cut_at.max(begin)));
     let Some(records) = body.get(..(end - begin) as usize) else {
-        return Next::Broken { bad_offset: begin, end: bytes.len() as u64 };
+        return Next::Broken { bad_offset: begin, end: cursor.offset + rest.len() as u64 };
     };
     if batch.chain != cursor.chain {
         return Next::Broken { bad_offset: cursor.offset, end };

@@ -12,6 +12,7 @@ pub mod proxy;
 pub mod recipes;
 pub mod rejoin;
 pub mod saturate;
+pub mod scrub;
 pub mod soak;
 pub mod stall;
 pub mod tls;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 use crate::settings::Settings;
-use crate::storage::{LogStrategy, Purge, Retention, Storage};
+use crate::storage::{LogStrategy, Purge, Retention, Scrub, Storage};
 use crate::{Audit, Config, EnsembleSettings, LocalSettings, members};
 
 mod admin;
@@ -272,6 +272,10 @@ fn storage(settings: &mut Settings) -> Storage {
         },
         segment_size_kib: segment::size_kib(settings),
         backup_log_max_mib: settings.u32("ringkeeper.backup.retainLogMb"),
+        scrub: Scrub {
+            rate_kib_per_s: settings.u32("ringkeeper.scrub.rateKb"),
+            pause_ms: settings.u32("ringkeeper.scrub.pauseMs"),
+        },
         retention: Retention {
             snapshots: settings.u32("autopurge.snapRetainCount"),
             purge: match settings.int_if_set("autopurge.purgeInterval").map(u32::try_from) {

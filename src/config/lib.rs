@@ -48,7 +48,7 @@ pub use origin::{ConfigDiagnostic, Origin};
 pub use proxy_protocol::ProxyProtocol;
 pub use rewrite::rewrite;
 pub use settings::{Define, EffectiveSetting};
-pub use storage::{LogStrategy, Purge, Retention, Storage};
+pub use storage::{LogStrategy, Purge, Retention, Scrub, Storage};
 pub use tls::{ClientTls, MemberTls, ReverseDns, Revocation, StoreFileBytes, TlsStores};
 
 /// The complete, validated configuration of a server.

@@ -29,6 +29,18 @@ pub struct Storage {
     pub backup_log_max_mib: u32,
     /// How many snapshots are kept, and when old files are purged.
     pub retention: Retention,
+    /// How fast and how often the files are verified on the disk.
+    pub scrub: Scrub,
+}
+
+/// Settings for the scrubber. It is disabled if either is 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scrub {
+    /// `ringkeeper.scrub.rateKb`: the read rate, in KiB per second. Default 1024, which is 16 reads per second, so that
+    /// far fewer than one sync in a hundred waits for a read on an SSD.
+    pub rate_kib_per_s: u32,
+    /// `ringkeeper.scrub.pauseMs`: the pause before each pass, in ms. The default is one hour.
+    pub pause_ms: u32,
 }
 
 /// How an append becomes durable. The fastest strategy depends on the device; `benches/log_append` compares them.

@@ -34,6 +34,7 @@ use crate::link::links::Links;
 use crate::log::member_store::MemberStore;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::log::recovery::{self, Recovery};
+use crate::log::scrub::Scrubber;
 use crate::log::server_log::ServerLog;
 use crate::log::wait::{RecentLoad, WaitRule};
 use crate::log::{LogTasks, ThisExecutor};
@@ -156,6 +157,7 @@ impl ExecutorState {
         runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
         let (positions, held_mib) = (self.common.copies.positions.clone(), config.local.storage.backup_log_max_mib);
         runtime::spawn(retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
+        Scrubber::start(config.local.storage.scrub, Rc::clone(&pipeline.keeper), Arc::clone(&self.common.shared));
         runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
         self.log = Some(LogRole { log, ended, _locks: locks });
         Ok(())

@@ -15,6 +15,7 @@
 mod commands;
 pub mod member_store;
 pub mod recovery;
+pub(crate) mod scrub;
 pub mod server_log;
 pub mod wait;
 

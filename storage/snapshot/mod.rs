@@ -1,4 +1,4 @@
-//! Snapshots: one file per state, named after its seq. A snapshot is written while the server runs, and read once at
+//! Snapshots: one file per state, named after its seq. A snapshot is written while the server runs, and loaded at
 //! startup.
 //!
 //! ```text
@@ -20,6 +20,7 @@ mod read;
 mod store;
 mod write;
 
+pub(crate) use read::{ChunkScan, OTHER_SEQ, TAIL_LEN_MAX};
 pub use read::{SnapshotReader, fuzz_snapshot};
 pub use store::{LoadError, Loaded, Snapshots};
 pub use write::SnapshotWriter;
@@ -59,7 +60,7 @@ pub(crate) fn is_left_over(name: &str) -> bool {
 }
 
 /// Returns the number of blocks of a trailer with this much metadata.
-fn trailer_blocks(metadata_len: usize) -> usize {
+const fn trailer_blocks(metadata_len: usize) -> usize {
     (TRAILER_HEADER_LEN + metadata_len + FOOTER_LEN).div_ceil(BLOCK)
 }
 

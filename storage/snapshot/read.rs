@@ -1,6 +1,7 @@
 //! Reads a snapshot. The header, trailer and footer are verified on opening, and each chunk before it is returned.
 //! After each step the map is checked for unreadable pages (see `DiskMap`).
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::{
@@ -11,11 +12,24 @@ use crate::disk::{BLOCK, Disk, DiskMap, UNREADABLE, block_up};
 use crate::error::SnapshotError;
 use crate::record::{u32_at, u64_at};
 
+/// The most bytes that the trailer and the footer take.
+pub(crate) const TAIL_LEN_MAX: usize = trailer_blocks(METADATA_LEN_MAX) * BLOCK;
+
+/// The damage of a snapshot that has another one's name.
+pub(crate) const OTHER_SEQ: DamageAt =
+    (16, "the seq in its header differs from its name: files were swapped or renamed");
+
 /// Reads a snapshot from the bytes of its file.
 #[derive(Debug)]
 pub struct SnapshotReader<M> {
     path: PathBuf,
     bytes: M,
+    scan: ChunkScan,
+}
+
+/// Verifies the chunks of a snapshot in order. The caller provides their bytes, so it need not have the whole file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChunkScan {
     frame: Frame,
     /// The number of the next chunk. `chain` is the CRC of the previous one.
     chunk: u32,
@@ -37,7 +51,7 @@ struct Frame {
 }
 
 /// The offset and description of some damage.
-type DamageAt = (usize, &'static str);
+pub(crate) type DamageAt = (usize, &'static str);
 
 impl<M: DiskMap> SnapshotReader<M> {
     /// Opens the snapshot at `path`, and verifies its header, trailer and footer.
@@ -54,32 +68,31 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// # Errors
     /// If the header, trailer or footer is damaged.
     pub fn new(bytes: M, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
-        let frame = frame(&bytes);
+        let scan = ChunkScan::new(&bytes, &bytes, bytes.len());
         check_readable(&bytes, path)?;
-        let frame = frame.map_err(|wrong| damaged(path, wrong))?;
-        let (path, chain) = (path.to_owned(), frame.header_crc);
-        Ok(SnapshotReader { path, bytes, frame, chunk: 0, chain, payload_read: 0, finished: false })
+        let scan = scan.map_err(|wrong| damaged(path, wrong))?;
+        Ok(SnapshotReader { path: path.to_owned(), bytes, scan })
     }
 
     /// Returns the seq of the stored state.
     pub fn seq(&self) -> u64 {
-        self.frame.seq
+        self.scan.seq()
     }
 
     /// Returns the metadata that the writer attached.
     pub fn metadata(&self) -> &[u8] {
-        let at = self.frame.trailer_at + TRAILER_HEADER_LEN;
-        &self.bytes[at..at + self.frame.metadata_len]
+        let at = self.scan.frame.trailer_at + TRAILER_HEADER_LEN;
+        &self.bytes[at..at + self.scan.frame.metadata_len]
     }
 
     /// Returns the total number of bytes that [`next_chunk`](SnapshotReader::next_chunk) yields.
     pub fn payload_len(&self) -> u64 {
-        self.frame.payload_len
+        self.scan.frame.payload_len
     }
 
     /// Returns the number of payload bytes read so far.
     pub fn payload_read(&self) -> u64 {
-        self.payload_read
+        self.scan.payload_read
     }
 
     /// Returns the next piece of the payload, or `None` after the last. Pieces may end at any byte.
@@ -89,17 +102,13 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// # Errors
     /// The chunk is damaged. Anything derived from earlier pieces must be discarded.
     pub fn next_chunk(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
-        if self.finished {
-            return Ok(None);
-        }
-        let checked = self.check_chunk();
+        let Some(range) = self.scan.next_range() else { return Ok(None) };
+        let mut scan = self.scan;
+        let payload = scan.check(&self.bytes[range]);
         self.confirm()?;
-        let (begin, end, chain, last) = checked.map_err(|wrong| damaged(&self.path, wrong))?;
-        self.chain = chain;
-        self.chunk += 1;
-        self.payload_read += (end - begin) as u64;
-        self.finished = last;
-        Ok(Some(&self.bytes[begin..end]))
+        let payload = payload.map_err(|wrong| damaged(&self.path, wrong))?;
+        self.scan = scan;
+        Ok(Some(payload))
     }
 
     /// Checks that the last piece stayed readable while it was used. The disk may lose a page at any time.
@@ -109,35 +118,56 @@ impl<M: DiskMap> SnapshotReader<M> {
     pub fn confirm(&self) -> Result<(), SnapshotError> {
         check_readable(&self.bytes, &self.path)
     }
+}
 
-    /// Verifies the next chunk. Returns the start and end of its payload, its CRC, and whether it is the last.
-    fn check_chunk(&self) -> Result<(usize, usize, u32, bool), DamageAt> {
-        let at = BLOCK + self.chunk as usize * CHUNK_LEN;
-        let limit = self.frame.trailer_at.min(at.saturating_add(CHUNK_LEN));
-        let chunk = self.bytes.get(at..limit).filter(|chunk| chunk.len() >= CHUNK_HEADER_LEN);
-        let chunk = chunk.ok_or((at, "a chunk is missing"))?;
-        let (len, number, flags) = (u32_at(chunk, 4) as usize, u32_at(chunk, 8), u32_at(chunk, 12));
-        let payload = chunk[CHUNK_HEADER_LEN..].get(..len).ok_or((at, "a chunk's length is wrong"))?;
-        let crc = chunk_crc(self.chain, &chunk[4..CHUNK_HEADER_LEN], payload);
-        if crc != u32_at(chunk, 0) || number != self.chunk {
+impl ChunkScan {
+    /// Verifies the header, trailer and footer of a file of `len` bytes. `head` holds at least its first block and `tail`
+    /// at least its last [`TAIL_LEN_MAX`] bytes, or all of a shorter file.
+    pub fn new(head: &[u8], tail: &[u8], len: usize) -> Result<ChunkScan, DamageAt> {
+        let frame = frame(head, tail, len)?;
+        Ok(ChunkScan { frame, chunk: 0, chain: frame.header_crc, payload_read: 0, finished: false })
+    }
+
+    /// Returns the seq in the header.
+    pub fn seq(&self) -> u64 {
+        self.frame.seq
+    }
+
+    /// Returns where the next chunk is stored in the file, or `None` after the last.
+    pub fn next_range(&self) -> Option<Range<usize>> {
+        let end = self.frame.trailer_at.min(self.next_at().saturating_add(CHUNK_LEN));
+        (!self.finished).then_some(self.next_at().min(end)..end)
+    }
+
+    /// Verifies the bytes in [`next_range`](ChunkScan::next_range), moves past them, and returns their payload.
+    pub fn check<'a>(&mut self, chunk: &'a [u8]) -> Result<&'a [u8], DamageAt> {
+        let at = self.next_at();
+        let (header, body) = chunk.split_at_checked(CHUNK_HEADER_LEN).ok_or((at, "a chunk is missing"))?;
+        let (len, number, flags) = (u32_at(header, 4) as usize, u32_at(header, 8), u32_at(header, 12));
+        let (payload, padding) = body.split_at_checked(len).ok_or((at, "a chunk's length is wrong"))?;
+        let crc = chunk_crc(self.chain, &header[4..], payload);
+        if crc != u32_at(header, 0) || number != self.chunk {
             return Err((at, "a chunk's checksum is wrong"));
         }
-        let end = at + CHUNK_HEADER_LEN + len;
-        let last = flags & CHUNK_LAST != 0;
-        let full = CHUNK_HEADER_LEN + len == CHUNK_LEN;
-        if !last {
-            return if full { Ok((at + CHUNK_HEADER_LEN, end, crc, false)) } else { Err((at, "a chunk is too short")) };
+        let (finished, payload_read) = (flags & CHUNK_LAST != 0, self.payload_read + len as u64);
+        if finished {
+            let matches = block_up((at + CHUNK_HEADER_LEN + len) as u64) as usize == self.frame.trailer_at
+                && u64::from(number) + 1 == self.frame.chunks
+                && payload_read == self.frame.payload_len
+                && crc == self.frame.chain
+                && padding.iter().all(|&byte| byte == 0);
+            if !matches {
+                return Err((at, "the chunks do not match the trailer"));
+            }
+        } else if CHUNK_HEADER_LEN + len != CHUNK_LEN {
+            return Err((at, "a chunk is too short"));
         }
-        let whole = block_up(end as u64) as usize == self.frame.trailer_at
-            && u64::from(number) + 1 == self.frame.chunks
-            && self.payload_read + len as u64 == self.frame.payload_len
-            && crc == self.frame.chain
-            && self.bytes[end..self.frame.trailer_at].iter().all(|&byte| byte == 0);
-        if whole {
-            Ok((at + CHUNK_HEADER_LEN, end, crc, true))
-        } else {
-            Err((at, "the chunks do not match the trailer"))
-        }
+        *self = ChunkScan { frame: self.frame, chunk: self.chunk + 1, chain: crc, payload_read, finished };
+        Ok(payload)
+    }
+
+    fn next_at(&self) -> usize {
+        BLOCK + self.chunk as usize * CHUNK_LEN
     }
 }
 
@@ -153,21 +183,22 @@ fn damaged(path: &Path, (offset, reason): DamageAt) -> SnapshotError {
 }
 
 /// Reads header, footer and trailer. No length is used before it is checked against the file's.
-fn frame(bytes: &[u8]) -> Result<Frame, DamageAt> {
-    let (seq, header_crc) = header(bytes)?;
-    let footer_at = bytes.len().checked_sub(FOOTER_LEN).filter(|_| bytes.len() >= 2 * BLOCK);
-    let footer_at = footer_at.ok_or((bytes.len(), "the file is too short"))?;
-    let footer = &bytes[footer_at..];
+fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
+    let (seq, header_crc) = header(head)?;
+    let footer_at = len.checked_sub(FOOTER_LEN).filter(|_| len >= 2 * BLOCK);
+    let footer_at = footer_at.ok_or((len, "the file is too short"))?;
+    let tail_at = len - tail.len();
+    let footer = &tail[footer_at - tail_at..];
     if &footer[0..8] != FOOTER_MAGIC || u32_at(footer, 12) != crc32fast::hash(&footer[..12]) {
         return Err((footer_at, "the footer is damaged, or the file was truncated"));
     }
     let blocks = u32_at(footer, 8) as usize;
-    if blocks == 0 || blocks > trailer_blocks(METADATA_LEN_MAX) || !bytes.len().is_multiple_of(BLOCK) {
+    if blocks == 0 || blocks > trailer_blocks(METADATA_LEN_MAX) || !len.is_multiple_of(BLOCK) {
         return Err((footer_at, "the footer has an invalid length"));
     }
-    let trailer_at = (bytes.len() - BLOCK).checked_sub(blocks * BLOCK).map(|at| at + BLOCK);
+    let trailer_at = (len - BLOCK).checked_sub(blocks * BLOCK).map(|at| at + BLOCK);
     let trailer_at = trailer_at.ok_or((footer_at, "the trailer is longer than the file"))?;
-    let trailer = &bytes[trailer_at..footer_at];
+    let trailer = &tail[trailer_at - tail_at..footer_at - tail_at];
     let metadata_len = u32_at(trailer, 32) as usize;
     let end = TRAILER_HEADER_LEN + metadata_len;
     if &trailer[0..8] != TRAILER_MAGIC || metadata_len > METADATA_LEN_MAX || trailer_blocks(metadata_len) != blocks {

@@ -13,7 +13,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{SnapshotReader, is_left_over, name, seq_of};
+use super::{OTHER_SEQ, SnapshotReader, is_left_over, name, seq_of};
 use crate::disk::{Disk, ignore_not_found, join};
 use crate::error::{PurgeError, SnapshotError, VisitError};
 
@@ -96,8 +96,8 @@ impl<D: Disk> Snapshots<D> {
         let path = self.path(seq);
         let mut reader = SnapshotReader::open(&self.disk, &path)?;
         if reader.seq() != seq {
-            let reason = "the seq in its header differs from its name: files were swapped or renamed";
-            return Err(SnapshotError::Damaged { path, offset: 16, reason });
+            let (offset, reason) = OTHER_SEQ;
+            return Err(SnapshotError::Damaged { path, offset: offset as u64, reason });
         }
         let state = load(&mut reader).map_err(|error| match error {
             LoadError::Read(error) => error,

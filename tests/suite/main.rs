@@ -91,6 +91,7 @@ mod revoked;
 mod sandboxed;
 mod sasl;
 mod saved;
+mod scrubbing;
 mod self_recovery;
 mod service;
 mod shared_config;

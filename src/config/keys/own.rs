@@ -32,6 +32,10 @@ pub(super) const KEYS: &[Key] = &[
         .about("The size of a log segment; if not set, 64 MiB, or 1/32 of a volume smaller than 2 GiB."),
     key("ringkeeper.backup.retainLogMb", Own, int(0, 16_777_216, "MiB"), "1024")
         .about("How much of the transaction log is kept for backups after no snapshot needs it."),
+    key("ringkeeper.scrub.rateKb", Own, int(0, 4_194_304, "KiB per second"), "1024")
+        .about("How fast the scrubber reads snapshots and the transaction log to find damage; 0 disables it."),
+    key("ringkeeper.scrub.pauseMs", Own, int(0, 2_000_000_000, "ms"), "3600000")
+        .about("The pause before each pass of the scrubber; 0 disables the scrubber."),
     key("ringkeeper.connectionMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto")
         .about("The memory limit for all client connections; `auto` is about an eighth of the available memory."),
     key("ringkeeper.resultBufferMb", Own, int(0, 65_536, "MiB"), "32")

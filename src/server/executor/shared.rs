@@ -5,6 +5,7 @@
 //!
 //! An ordinary request costs at most one relaxed load here.
 
+pub(crate) mod scrubbing;
 pub(crate) mod shedding;
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize,
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::metrics::{Counter, Metrics};
+use scrubbing::Scrubbing;
 use shedding::Shedding;
 
 /// Whether the log can take the next write.
@@ -39,6 +41,8 @@ pub struct Shared {
     /// it.
     held_bytes: AtomicUsize,
     counts: Mutex<ConnectionCounts>,
+    /// The scrubber's metrics, requests and findings.
+    pub(crate) scrubbing: Scrubbing,
     /// TLS handshakes in progress.
     handshakes: AtomicUsize,
     /// Failed client authentications.
@@ -108,6 +112,7 @@ impl Shared {
                 per_core: vec![0; serve_cores],
                 total: 0,
             }),
+            scrubbing: Scrubbing::default(),
             handshakes: AtomicUsize::new(0),
             failed_auths: AtomicU64::new(0),
             plain: Default::default(),
@@ -162,11 +167,12 @@ impl Shared {
         self.admin_counters[place].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns metrics that contain only the admin counters.
+    /// Returns metrics that contain only the counters of the admin thread and the scrubber.
     pub fn admin_metrics(&self) -> Metrics {
         let mut metrics = Metrics::new();
         let counts = ADMIN_COUNTERS.iter().zip(&self.admin_counters);
         counts.for_each(|(counter, count)| metrics.count(*counter, count.load(Ordering::Relaxed)));
+        self.scrubbing.count_into(&mut metrics);
         metrics
     }
 

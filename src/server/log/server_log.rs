@@ -8,6 +8,7 @@ use std::rc::Rc;
 use futures_lite::future;
 use ids::Zxid;
 use output::cause::with_cause;
+use storage::record::SegmentId;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 
 use crate::executor::shared::LogRoom;
@@ -211,6 +212,19 @@ impl<D: Disk> ServerLog<D> {
         let (log, taken) = (self.log(), self.taken.get());
         log.mark().await?;
         self.note_synced(&log, Zxid::from_u64(log.durable_seq()), taken);
+        Ok(())
+    }
+
+    /// Continues the log in the next segment if `id` is the active one, and syncs. See [`Log::close_segment`].
+    ///
+    /// # Errors
+    /// As [`sync`](ServerLog::sync).
+    pub async fn close_segment(&self, id: SegmentId) -> Result<(), SyncError> {
+        let pass = self.syncing.lock().await;
+        self.log().close_segment(id);
+        self.sync_locked(&pass).await?;
+        // The sync task reports the entries that this sync included.
+        self.work.notify();
         Ok(())
     }
 

@@ -53,6 +53,7 @@ pub const SERVER: &[Gauge] = &[
     number("draining", "1 if the server is being drained and refuses clients, otherwise 0."),
     number("longest_turn_ms", "The longest turn of any executor since the start or `srst`, in milliseconds."),
     number("log_messages_dropped", "Lines of log output that were dropped."),
+    number("scrub_last_pass_time_seconds", "When the scrubber completed its last pass, since the Unix epoch, or 0."),
     number("connection_drop_probability", "The probability that the connection throttle drops a handshake."),
 ];
 

@@ -55,6 +55,12 @@ names! {
         RestoreErrors = "restore_error_count",
         /// Restore requests rejected by the rate limit, or because another restore was running.
         RestoresLimited = "restore_rate_limited_count",
+        /// Bytes that the scrubber has read.
+        ScrubBytes = "scrub_bytes_count",
+        /// Passes over all snapshots and log segments that the scrubber has completed.
+        ScrubPasses = "scrub_passes_count",
+        /// Snapshots and log segments in which the scrubber has found damage.
+        ScrubDamagedFiles = "scrub_damaged_files_count",
         /// Transactions submitted to the log.
         SyncQueued = "sync_processor_request_queued",
         /// Log syncs that blocked the whole thread.

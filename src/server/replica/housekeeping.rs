@@ -3,7 +3,7 @@
 //! They expire sessions, delete expired containers and TTL nodes, write snapshots, purge old files, and save
 //! configuration changes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,8 +22,10 @@ use zab::config::EnsembleConfig;
 use super::log_port::LogPort;
 use super::member::Member;
 use super::snapshots::{self, SnapshotControl};
+use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
 use crate::log::recovery::data_paths::DataPaths;
+use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::member_list;
 use crate::metrics::Summary;
 use crate::process::reload::Reloads;
@@ -61,6 +63,10 @@ pub struct Housekeeping {
     recovered_records: u64,
     /// Requests that wait for the next snapshot to begin and complete.
     wanted: RefCell<Vec<oneshot::Sender<Option<PathBuf>>>>,
+    /// Whether the last attempt wrote a snapshot. The newest snapshot is then known to be intact.
+    has_written: Cell<bool>,
+    /// Holds the scrubber's requests and findings.
+    shared: Arc<Shared>,
 }
 
 impl Housekeeping {
@@ -82,12 +88,15 @@ impl Housekeeping {
             snapshot_control: Rc::clone(&replica.snapshot_control),
             recovered_records,
             wanted: RefCell::default(),
+            has_written: Cell::new(false),
+            shared: Arc::clone(&replica.shared),
         });
         drop(replica);
         runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
         runtime::spawn(Rc::clone(&this).reap()).detach();
         runtime::spawn(Rc::clone(&this).save_config_changes()).detach();
         runtime::spawn(Rc::clone(&this).serve_snapshot_requests(desk)).detach();
+        runtime::spawn(Rc::clone(&this).serve_scrubber()).detach();
         runtime::spawn(Rc::clone(&this).receive_reloads(reloads)).detach();
         runtime::spawn(this.take_snapshots()).detach();
     }
@@ -202,18 +211,31 @@ impl Housekeeping {
 
     /// Triggers a snapshot for each request on the channel.
     async fn serve_snapshot_requests(self: Rc<Self>, desk: RequestChannel<(), Option<PathBuf>>) {
-        let due = Rc::clone(&self.roles.replica().snapshot_due);
         loop {
-            let question = desk.next().await;
-            self.wanted.borrow_mut().push(question.answer);
-            due.notify();
+            self.request_snapshot(desk.next().await.answer);
         }
+    }
+
+    /// Triggers the snapshots that heal damage. A member's tree may be behind its log, until a leader commits the rest.
+    async fn serve_scrubber(self: Rc<Self>) {
+        loop {
+            let question = self.shared.scrubbing.snapshots.next().await;
+            if self.tree.borrow().last_zxid() >= question.asked {
+                self.request_snapshot(question.answer);
+            }
+        }
+    }
+
+    fn request_snapshot(&self, answer: oneshot::Sender<Option<PathBuf>>) {
+        self.wanted.borrow_mut().push(answer);
+        self.roles.replica().snapshot_due.notify();
     }
 
     async fn take_snapshot(&self) -> bool {
         let work = self.snapshot_control.begin().await;
         // If the snapshot fails, these senders are dropped, which tells the requesters.
         let wanted = self.wanted.take();
+        self.has_written.set(false);
         let started = Instant::now();
         self.roles.replica().snapshot_begins();
         let dir = self.snapshot_dir.borrow().clone();
@@ -238,8 +260,9 @@ impl Housekeeping {
         };
         let took = started.elapsed();
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, ?took, "snapshot written");
-        let mut replica = self.roles.replica();
-        replica.metrics.record(Summary::Snapshot, took.as_millis() as u64);
+        self.roles.replica().metrics.record(Summary::Snapshot, took.as_millis() as u64);
+        self.has_written.set(true);
+        set_aside_damaged(&self.shared.scrubbing).await;
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
         wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
@@ -255,7 +278,12 @@ impl Housekeeping {
         }
         let _work = self.snapshot_control.begin().await;
         let dir = self.snapshot_dir.borrow().clone();
-        snapshots::purge(OsDisk::new(), &dir, retention.snapshots as usize, &self.log).await;
+        let kept = retention.snapshots as usize;
+        if self.has_written.get() || is_purge_safe(&dir, kept).await {
+            snapshots::purge(OsDisk::new(), &dir, kept, &self.log).await;
+        } else {
+            tracing::warn!("nothing is purged until the next snapshot, because the newest {kept} cannot be read");
+        }
     }
 }
 

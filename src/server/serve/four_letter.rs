@@ -293,6 +293,7 @@ impl Frontend {
         if let Some(ensemble) = &replica.ensemble {
             mntr::ensemble(&mut out, ensemble, metrics.proposals);
         }
+        self.shared.scrubbing.write_gauges(&mut out);
         mntr::certificates(&mut out);
         mntr::quotas(&mut out, &tree);
         out

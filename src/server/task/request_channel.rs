@@ -5,6 +5,7 @@
 //! timeout.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -34,6 +35,12 @@ struct State<Q, A> {
 impl<Q, A> Clone for RequestChannel<Q, A> {
     fn clone(&self) -> RequestChannel<Q, A> {
         RequestChannel(Arc::clone(&self.0))
+    }
+}
+
+impl<Q, A> fmt::Debug for RequestChannel<Q, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RequestChannel").finish_non_exhaustive()
     }
 }
 

@@ -1,0 +1,70 @@
+//! The scrubber's effect on writes: the latency at 2,000 sets per second with the scrubber off, and while it reads without
+//! a pause at its default rate. The two take turns on new servers, and each round reports their ratio.
+//!
+//! One iteration is one set. Sets follow a Poisson process over 16 sessions and are timed from their intended send time.
+
+use std::cell::RefCell;
+use std::io;
+use std::time::{Duration, Instant};
+
+use load::outcome::MixResult;
+use load::plan::Load;
+use load::workload::Pace;
+use support::four_letter;
+
+use crate::server::{LIMIT, Server};
+use crate::trial::Trial;
+
+/// Sets per second.
+const RATE: f64 = 2_000.0;
+const SESSIONS: usize = 16;
+const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99)];
+
+/// Runs one round for one Ringkeeper program.
+///
+/// # Errors
+/// Returns I/O errors and error codes from the server. Fails if the scrubber never reads.
+pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
+    let (off, on) = if trial.round.is_multiple_of(2) {
+        (measure(trial, false)?, measure(trial, true)?)
+    } else {
+        let on = measure(trial, true)?;
+        (measure(trial, false)?, on)
+    };
+    for (label, quantile) in QUANTILES {
+        trial.add(&format!("on / off: {label}"), on.quantile(*quantile).div_duration_f64(off.quantile(*quantile)));
+    }
+    Ok(())
+}
+
+/// Measures new servers, and reports how fast the slowest of their scrubbers read during the measurement.
+fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
+    let (name, pause_ms) = if is_on { ("scrubber on", 1) } else { ("scrubber off", 0) };
+    let servers = trial.start(&format!("ringkeeper.scrub.pauseMs={pause_ms}\n"))?;
+    let deadline = Instant::now() + LIMIT;
+    while is_on && bytes_read(&servers)?.contains(&0.0) {
+        if Instant::now() > deadline {
+            return Err(io::Error::other("the scrubber does not read"));
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let load = Load { sessions: SESSIONS, pace: Pace::Random(RATE), keep: true, ..trial.load(&servers, "set") };
+    // The last phase is the measurement, because the znodes are kept.
+    let before = RefCell::new((Instant::now(), Ok(Vec::new())));
+    let outcome = trial.run(&load, &|| _ = before.replace((Instant::now(), bytes_read(&servers))))?.remove(0);
+    let (after, (began, before)) = (bytes_read(&servers)?, before.into_inner());
+    let least = after.iter().zip(before?).map(|(after, before)| after - before).fold(f64::INFINITY, f64::min);
+    trial.add_latencies(name, &outcome, QUANTILES);
+    trial.add(&format!("{name}: KiB/s read"), least / 1024.0 / began.elapsed().as_secs_f64());
+    Ok(outcome)
+}
+
+/// Returns the bytes that each server's scrubber has read.
+fn bytes_read(servers: &[Server]) -> io::Result<Vec<f64>> {
+    let of = |server: &Server| {
+        let report = four_letter::ask(server.address(), "mntr")?;
+        let count = report.lines().find_map(|line| line.strip_prefix("zk_scrub_bytes_count\t")?.parse().ok());
+        count.ok_or_else(|| io::Error::other(format!("{} reports no scrubber metrics", server.address())))
+    };
+    servers.iter().map(of).collect()
+}

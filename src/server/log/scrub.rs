@@ -1,0 +1,220 @@
+//! The scrubber: finds damage in snapshots and log segments while the tree in memory can still replace them.
+//!
+//! Two tasks run on the log's executor:
+//!
+//! - One makes passes over the files. Each file is verified by `storage::scrub` on another thread, which sleeps between
+//!   reads to keep to the configured rate.
+//! - The other heals. It closes the open segment if that is damaged, and requests a snapshot that covers every damaged
+//!   segment. The replica writes it, and then sets the damaged snapshots aside (`retention`).
+//!
+//! Invariant: a file is reported only if it is still in use after it was read, and only once until the next start.
+//!
+//! A damaged segment is not removed. Its intact records may still serve a learner or a backup until it is purged.
+
+pub mod retention;
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::Duration;
+
+use config::Scrub;
+use ids::Zxid;
+use runtime::blocking::ThreadPool;
+use runtime::sleep;
+use storage::OsDisk;
+use storage::record::SegmentId;
+use storage::scrub::{DurableSegment, VerifyError, verify_snapshot};
+
+use crate::executor::shared::Shared;
+use crate::executor::shared::scrubbing::SnapshotFile;
+use crate::log::member_store::MemberStore;
+use crate::task::clock::Now;
+use crate::task::notify::Notify;
+
+/// The delay between attempts to heal. An attempt costs no I/O while the log has no next segment or the tree is behind,
+/// and the replica spaces out snapshots that fail.
+const HEAL_RETRY: Duration = Duration::from_secs(1);
+
+/// The state of the scrubber's tasks.
+pub struct Scrubber {
+    settings: Scrub,
+    store: Rc<MemberStore<OsDisk>>,
+    shared: Arc<Shared>,
+    pool: ThreadPool,
+    /// The damaged segments that have been reported and may still be in the log. The handles prevent the reuse of their
+    /// files, which may have bad sectors.
+    damaged_segments: RefCell<Vec<(SegmentId, Arc<()>)>>,
+    healing_wanted: Notify,
+    is_healing: Cell<bool>,
+}
+
+impl Scrubber {
+    /// Spawns the scrubber's tasks, unless the settings disable it. They end with the executor.
+    pub fn start(settings: Scrub, store: Rc<MemberStore<OsDisk>>, shared: Arc<Shared>) {
+        if settings.rate_kib_per_s == 0 || settings.pause_ms == 0 {
+            return;
+        }
+        let this = Rc::new(Scrubber {
+            settings,
+            store,
+            shared,
+            pool: ThreadPool::serial("scrub"),
+            damaged_segments: RefCell::default(),
+            healing_wanted: Notify::default(),
+            is_healing: Cell::new(false),
+        });
+        runtime::spawn(Rc::clone(&this).heal()).detach();
+        runtime::spawn(this.make_passes()).detach();
+    }
+
+    /// Starts with a pause, because recovery has just read the files that matter most.
+    async fn make_passes(self: Rc<Self>) {
+        loop {
+            let was_open = self.segments().pop().map(|segment| segment.id);
+            sleep(Duration::from_millis(self.settings.pause_ms.into())).await;
+            match self.pass(was_open).await {
+                Ok(()) => {
+                    let scrubbing = &self.shared.scrubbing;
+                    scrubbing.last_pass_s.store(Now::read().wall.to_i64() / 1000, Ordering::Relaxed);
+                    scrubbing.passes.fetch_add(1, Ordering::Relaxed);
+                }
+                Err(error) => tracing::warn!("the scrubber's pass is incomplete: {error}; the next pass tries again"),
+            }
+        }
+    }
+
+    /// Verifies every file once. Returns the first error that kept a file from being verified.
+    async fn pass(&self, was_open: Option<SegmentId>) -> io::Result<()> {
+        let was_healing = self.is_healing.get();
+        let snapshots = retention::list(&self.store.paths().snapshots()).await?;
+        // A truncation may have removed the snapshot that covered a damaged segment.
+        let newest = snapshots.first().map(|(seq, _)| *seq);
+        let is_needed = |segment: DurableSegment| segment.is_open() || newest < Some(segment.last_seq);
+        if !was_healing && self.last_damaged_segment().is_some_and(is_needed) {
+            self.healing_wanted.notify();
+        }
+        let mut result = Ok(());
+        for (seq, path) in snapshots {
+            result = result.and(self.scrub_snapshot(seq, path).await);
+        }
+        result.and(self.scrub_segments(was_open).await)
+    }
+
+    async fn scrub_snapshot(&self, seq: u64, path: PathBuf) -> io::Result<()> {
+        let known = self.shared.scrubbing.damaged_snapshots().clone();
+        let verify = move |on_read: &mut dyn FnMut(u64)| {
+            let file = match SnapshotFile::at(path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+                file => file?,
+            };
+            let error = if known.contains(&file) { None } else { verify_snapshot(&file.path, seq, on_read).err() };
+            io::Result::Ok(error.filter(|_| file.is_in_place()).map(|error| (file, error)))
+        };
+        if let Some((file, error)) = self.run_paced(verify).await?? {
+            self.report(error)?;
+            self.shared.scrubbing.damaged_snapshots().push(file);
+        }
+        Ok(())
+    }
+
+    async fn scrub_segments(&self, was_open: Option<SegmentId>) -> io::Result<()> {
+        let segments = self.segments();
+        if !segments.is_empty() {
+            self.damaged_segments.borrow_mut().retain(|(id, _)| segments.iter().any(|segment| segment.id == *id));
+        }
+        let (mut result, mut previous_end) = (Ok(()), None);
+        for segment in segments {
+            let (id, previous) = (segment.id, previous_end.take());
+            // A read delays appends to the same file. A log that fills a segment within a pause soon closes this one too.
+            let is_busy = segment.is_open() && was_open != Some(id);
+            if is_busy || self.is_damaged(id) {
+                continue;
+            }
+            match self.run_paced(move |on_read| segment.verify(previous, on_read)).await? {
+                Ok(end) => previous_end = Some(end),
+                Err(_) if self.segments().iter().all(|current| current.id != id) => {}
+                Err(error) => match self.report(error) {
+                    Ok(()) => self.damaged_segments.borrow_mut().push((id, self.store.log().log().prevent_reuse(id))),
+                    Err(error) => result = result.and(Err(error)),
+                },
+            }
+        }
+        result
+    }
+
+    /// Runs `verify` on the scrubber's thread. It receives a callback that counts each read and keeps to the rate.
+    async fn run_paced<T: Send + 'static>(
+        &self,
+        verify: impl FnOnce(&mut dyn FnMut(u64)) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (shared, bytes_per_s) = (Arc::clone(&self.shared), u64::from(self.settings.rate_kib_per_s) * 1024);
+        let mut on_read = move |len: u64| {
+            shared.scrubbing.bytes.fetch_add(len, Ordering::Relaxed);
+            thread::sleep(Duration::from_nanos(len * 1_000_000_000 / bytes_per_s));
+        };
+        self.pool.run(move || verify(&mut on_read)).await.map_err(io::Error::other)
+    }
+
+    /// Logs and counts damage, and starts healing. Returns any other error.
+    fn report(&self, error: VerifyError) -> io::Result<()> {
+        if !matches!(error, VerifyError::Damaged { .. }) {
+            return Err(io::Error::other(error));
+        }
+        tracing::error!("the scrubber found that {error}; writing a new snapshot from memory. Check the disk");
+        self.shared.scrubbing.damaged_files.fetch_add(1, Ordering::Relaxed);
+        self.is_healing.set(true);
+        self.healing_wanted.notify();
+        Ok(())
+    }
+
+    async fn heal(self: Rc<Self>) {
+        loop {
+            self.healing_wanted.wait().await;
+            self.is_healing.set(true);
+            // More damage may be reported during an attempt.
+            while !self.try_heal().await || self.healing_wanted.take() {
+                sleep(HEAL_RETRY).await;
+            }
+            self.is_healing.set(false);
+            tracing::info!("the damage is healed: a restart does not need the damaged files");
+        }
+    }
+
+    /// Returns whether a restart is independent of the damaged files afterwards.
+    async fn try_heal(&self) -> bool {
+        if let Some(open) = self.last_damaged_segment().filter(DurableSegment::is_open) {
+            // If the sync fails, the log's own tasks get the same error and stop the server.
+            let _ = self.store.log().close_segment(open.id).await;
+        }
+        // This attempt covers everything that has been reported so far.
+        self.healing_wanted.take();
+        let covered = match self.last_damaged_segment() {
+            Some(segment) if segment.is_open() => return false,
+            Some(segment) => Zxid::from_u64(segment.last_seq),
+            None => Zxid::ZERO,
+        };
+        let Some(path) = self.shared.scrubbing.snapshots.request(covered).await.flatten() else { return false };
+        // The tree may have been replaced by an older one while the request waited.
+        let seq = path.file_name().and_then(|name| storage::snapshot::seq_of(name.to_str()?));
+        seq >= Some(covered.to_u64())
+    }
+
+    fn last_damaged_segment(&self) -> Option<DurableSegment> {
+        self.segments().into_iter().rfind(|segment| self.is_damaged(segment.id))
+    }
+
+    fn is_damaged(&self, id: SegmentId) -> bool {
+        self.damaged_segments.borrow().iter().any(|(damaged, _)| *damaged == id)
+    }
+
+    /// Returns the segments of the current generation, or none while the log writes to a staged one.
+    fn segments(&self) -> Vec<DurableSegment> {
+        let log = self.store.log().log();
+        if log.options().dir == self.store.paths().log() { log.durable_segments() } else { Vec::new() }
+    }
+}

@@ -1,0 +1,137 @@
+//! Verifies snapshots and log segments as they are on the disk, while the log is in use.
+//!
+//! The checks are those of recovery, and run in the same code. Only the source of the bytes differs: recovery maps a
+//! file, and this module reads it in small pieces past the page cache (`direct`).
+//!
+//! The calls block, and take no lock. A file that is purged during a call may be shortened or reused, and then looks
+//! damaged. Every file leaves the log's table or its directory before that happens, so the caller must check afterwards
+//! that the file is still in use.
+//!
+//! The schedule, and the response to damage, are left to the caller.
+
+mod direct;
+mod error;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use crate::disk::{BLOCK, Disk};
+use crate::log::Log;
+use crate::record::{BATCH_HEADER_LEN, Batch, FLAG_CLOSES, SegmentId};
+use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
+use crate::snapshot::{self, ChunkScan, TAIL_LEN_MAX};
+use direct::DirectReader;
+pub use error::VerifyError;
+use error::damaged;
+
+/// The durable part of a segment, as the log has it in memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DurableSegment {
+    /// The segment's file.
+    pub path: PathBuf,
+    /// The log's salt and the segment's index.
+    pub id: SegmentId,
+    /// The highest seq up to its end. Once the segment is closed, recovery from a snapshot at this seq does not read it.
+    pub last_seq: u64,
+    /// The durable end, if no later segment is durable yet.
+    open_end: Option<u64>,
+    cut_at: Option<u64>,
+}
+
+impl<D: Disk> Log<D> {
+    /// Returns the segments that have durable data, oldest first.
+    pub fn durable_segments(&self) -> Vec<DurableSegment> {
+        let state = self.state.borrow();
+        let mut last_seqs = state.readable().skip(1).map(|next| next.prev_seq);
+        let durable = state.readable().take_while(|part| part.index <= state.durable.index).map(|part| {
+            let open_end = (part.index == state.durable.index).then_some(state.durable.offset);
+            DurableSegment {
+                path: self.segment_path(part.index),
+                id: SegmentId { index: part.index, ..state.active.home },
+                last_seq: last_seqs.next().filter(|_| open_end.is_none()).unwrap_or(state.durable_seq),
+                open_end,
+                cut_at: part.cut_at,
+            }
+        });
+        durable.collect()
+    }
+}
+
+impl DurableSegment {
+    /// Returns whether this is the last durable segment, which recovery always reads.
+    pub fn is_open(&self) -> bool {
+        self.open_end.is_some()
+    }
+
+    /// Verifies the segment, and returns its end. `previous` is the end of the segment before it, if that is known.
+    ///
+    /// `on_read` is called with the length of each read, and may sleep. One batch at a time is held in memory.
+    ///
+    /// # Errors
+    /// See [`VerifyError`].
+    pub fn verify(&self, previous: Option<Cursor>, on_read: &mut dyn FnMut(u64)) -> Result<Cursor, VerifyError> {
+        let end = self.cut_at.or(self.open_end);
+        let mut file = DirectReader::open(&self.path, end, on_read)?;
+        let header = self.verify_header(&mut file, previous)?;
+        let (mut cursor, limit) = (Cursor::start(&header), end.unwrap_or(header.segment_len));
+        while end.is_none_or(|end| cursor.offset < end) {
+            let records_at = cursor.offset + BATCH_HEADER_LEN as u64;
+            let batch = Batch::decode(cursor.offset, file.read(cursor.offset..limit.min(records_at))?);
+            let batch_end =
+                records_at + batch.filter(|batch| batch.home == self.id).map_or(0, |batch| batch.len.into());
+            let bytes = file.read(cursor.offset..limit.min(batch_end))?;
+            match segment::next_in(self.id, bytes, &cursor, self.cut_at) {
+                Next::Batch { batch, behind, .. } => {
+                    cursor = behind;
+                    if batch.flags & FLAG_CLOSES != 0 {
+                        break;
+                    }
+                }
+                Next::Nothing => return Err(damaged(&self.path, cursor.offset, "corrupt batch")),
+                Next::Broken { bad_offset, .. } => return Err(damaged(&self.path, bad_offset, "corrupt record")),
+            }
+        }
+        if cursor.last_seq != self.last_seq {
+            return Err(damaged(&self.path, cursor.offset, "it ends with other records than were written"));
+        }
+        Ok(cursor)
+    }
+
+    fn verify_header(&self, file: &mut DirectReader<'_>, previous: Option<Cursor>) -> Result<Header, VerifyError> {
+        let header = match segment::header(file.read(0..BLOCK as u64)?) {
+            HeaderStatus::Header(header) if header.home == self.id => header,
+            _ => return Err(damaged(&self.path, 0, "the segment header is missing or corrupt")),
+        };
+        if file.file_len() < header.segment_len {
+            return Err(damaged(&self.path, file.file_len(), direct::TOO_SHORT));
+        }
+        let expected = Cursor { offset: header.prev_end, chain: header.link, last_seq: header.prev_seq };
+        if previous.is_some_and(|previous| previous != expected) {
+            return Err(damaged(&self.path, 0, "it does not follow the segment before it"));
+        }
+        Ok(header)
+    }
+}
+
+/// Verifies every byte of the snapshot at `seq`, which is stored in `path`. The payload is not decoded.
+///
+/// `on_read` is called with the length of each read, and may sleep. One chunk at a time is held in memory.
+///
+/// # Errors
+/// See [`VerifyError`].
+pub fn verify_snapshot(path: &Path, seq: u64, on_read: &mut dyn FnMut(u64)) -> Result<(), VerifyError> {
+    let at = |(offset, reason): (usize, &str)| damaged(path, offset as u64, reason);
+    let mut file = DirectReader::open(path, None, on_read)?;
+    let len = file.file_len();
+    let head = file.read(0..len.min(BLOCK as u64))?.to_vec();
+    let tail = file.read(len.saturating_sub(TAIL_LEN_MAX as u64)..len)?;
+    let mut scan = ChunkScan::new(&head, tail, len as usize).map_err(at)?;
+    if scan.seq() != seq {
+        return Err(at(snapshot::OTHER_SEQ));
+    }
+    while let Some(chunk) = scan.next_range() {
+        scan.check(file.read(chunk.start as u64..chunk.end as u64)?).map_err(at)?;
+    }
+    Ok(())
+}

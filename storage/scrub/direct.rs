@@ -1,0 +1,121 @@
+//! Reads a file in small pieces from the disk instead of the page cache, where a good copy could hide damage.
+//!
+//! If the file system rejects O_DIRECT, each piece is evicted from the page cache before and after it is read. The kernel
+//! then reads it from the disk too, unless a process has it mapped.
+
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
+
+use super::error::{VerifyError, damaged, failed};
+use crate::disk::{BLOCK, block_down, block_up};
+
+/// The most bytes in one read. A sync of the log may have to wait for this much.
+const READ_LEN_MAX: usize = 64 * 1024;
+
+pub(super) const TOO_SHORT: &str = "the file is shorter than expected";
+
+/// A file that is open for verification.
+pub(super) struct DirectReader<'a> {
+    path: &'a Path,
+    file: File,
+    file_len: u64,
+    /// The offset at which reading ahead stops, so that no block is read that the log has yet to write.
+    read_end: u64,
+    is_direct: bool,
+    /// Contains an aligned buffer for one read.
+    memory: Vec<u8>,
+    /// The bytes from the offset `window_at` on: the last requested range, and at most two reads around it.
+    window: Vec<u8>,
+    window_at: u64,
+    on_read: &'a mut dyn FnMut(u64),
+}
+
+impl<'a> DirectReader<'a> {
+    /// Opens a file, of which nothing after `end` will be requested.
+    pub fn open(
+        path: &'a Path,
+        end: Option<u64>,
+        on_read: &'a mut dyn FnMut(u64),
+    ) -> Result<DirectReader<'a>, VerifyError> {
+        let file = File::open(path).map_err(|source| failed(path, 0, source))?;
+        let file_len = file.metadata().map_err(|source| failed(path, 0, source))?.len();
+        let is_direct = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+        // Without O_DIRECT, the kernel must not read ahead into the page cache. It is only advice, and may fail.
+        let _ = fadvise(&file, 0, None, Advice::Random);
+        let (read_end, memory) = (block_up(end.unwrap_or(file_len)), vec![0; READ_LEN_MAX + BLOCK]);
+        Ok(DirectReader {
+            path,
+            file,
+            file_len,
+            read_end,
+            is_direct,
+            memory,
+            window: Vec::new(),
+            window_at: 0,
+            on_read,
+        })
+    }
+
+    /// Returns the length that the file had when it was opened.
+    pub fn file_len(&self) -> u64 {
+        self.file_len
+    }
+
+    /// Returns the bytes in `range`. Consecutive ranges are read from the disk only once.
+    pub fn read(&mut self, range: Range<u64>) -> Result<&[u8], VerifyError> {
+        if !(self.window_at..=self.window_end()).contains(&range.start) {
+            self.window.clear();
+            self.window_at = block_down(range.start);
+        }
+        while self.window_end() < range.end {
+            let unused = range.start.min(self.window_end()) - self.window_at;
+            self.window.drain(..unused as usize);
+            self.window_at += unused;
+            self.extend_window()?;
+        }
+        let [start, end] = [range.start, range.end].map(|offset| offset.saturating_sub(self.window_at) as usize);
+        Ok(self.window.get(start..end).unwrap_or_default())
+    }
+
+    fn window_end(&self) -> u64 {
+        self.window_at + self.window.len() as u64
+    }
+
+    fn extend_window(&mut self) -> Result<(), VerifyError> {
+        let offset = self.window_end();
+        let mut read = self.read_piece(offset);
+        // Some file systems accept the flag, but reject the read.
+        if self.is_direct && read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+            self.is_direct = false;
+            read = fcntl_setfl(&self.file, OFlags::empty()).map_err(Into::into).and_then(|()| self.read_piece(offset));
+        }
+        match read.map_err(|source| failed(self.path, offset, source))? {
+            0 => return Err(damaged(self.path, offset, TOO_SHORT)),
+            len => (self.on_read)(len as u64),
+        }
+        Ok(())
+    }
+
+    /// Appends one read to the window, and returns its length.
+    fn read_piece(&mut self, offset: u64) -> io::Result<usize> {
+        let wanted = self.read_end.saturating_sub(offset).min(READ_LEN_MAX as u64);
+        let evict = || {
+            if !self.is_direct {
+                let _ = fadvise(&self.file, offset, NonZeroU64::new(wanted), Advice::DontNeed);
+            }
+        };
+        let aligned = self.memory.as_ptr().align_offset(BLOCK);
+        let buffer = &mut self.memory[aligned..aligned + wanted as usize];
+        evict();
+        let len = self.file.read_at(buffer, offset)?;
+        evict();
+        self.window.extend_from_slice(&buffer[..len]);
+        Ok(len)
+    }
+}

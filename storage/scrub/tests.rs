@@ -1,0 +1,110 @@
+//! Compares verification with recovery. The files are written on a disk in memory, and copied to real files.
+
+use std::fs;
+
+use futures_lite::future::block_on;
+use tempfile::TempDir;
+
+use super::*;
+use crate::log::tests::{expected, open, open_from, write};
+use crate::mem::MemDisk;
+use crate::snapshot::{CHUNK_LEN, SnapshotWriter};
+
+/// Copies a segment to `dir` after `change`, and returns its description there.
+fn copy(disk: &MemDisk, segment: &DurableSegment, dir: &TempDir, change: impl FnOnce(&mut Vec<u8>)) -> DurableSegment {
+    let mut bytes = disk.map(&segment.path).expect("the segment exists").to_vec();
+    change(&mut bytes);
+    let path = dir.path().join("segment");
+    fs::write(&path, bytes).expect("the directory is writable");
+    DurableSegment { path, ..segment.clone() }
+}
+
+fn damage_offset<T: std::fmt::Debug>(result: Result<T, VerifyError>) -> u64 {
+    match result {
+        Err(VerifyError::Damaged { offset, .. }) => offset,
+        other => panic!("the damage was not found: {other:?}"),
+    }
+}
+
+/// Verifies all segments in order, and returns their ends.
+fn verify_all(disk: &MemDisk, log: &Log<MemDisk>, dir: &TempDir) -> Vec<Cursor> {
+    let mut ends = Vec::new();
+    for segment in log.durable_segments() {
+        let end = copy(disk, &segment, dir, |_| ()).verify(ends.last().copied(), &mut |_| ());
+        ends.push(end.expect("the segment is intact"));
+    }
+    ends
+}
+
+#[test]
+fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_not() {
+    let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
+    let (log, ..) = open(&disk);
+    write(&log, 1..=300);
+    block_on(log.truncate_after(180)).unwrap();
+    write(&log, 400..=450);
+    log.append(451, b"not durable").unwrap();
+    let ends = verify_all(&disk, &log, &dir);
+    assert_eq!(ends.iter().map(|end| end.last_seq).skip(1).collect::<Vec<_>>(), [180, 450]);
+    for (segment, end) in log.durable_segments().iter().zip(&ends) {
+        for at in (20..end.offset).step_by(BLOCK).chain([end.offset - 1]) {
+            let changed = copy(&disk, segment, &dir, |bytes| bytes[at as usize] ^= 1);
+            let offset = damage_offset(changed.verify(None, &mut |_| ()));
+            assert!((at.saturating_sub(1024)..=at).contains(&offset), "{offset} for {at}");
+        }
+        let shortened = copy(&disk, segment, &dir, |bytes| bytes.truncate(bytes.len() - 1));
+        damage_offset(shortened.verify(None, &mut |_| ()));
+        assert_eq!(damage_offset(copy(&disk, segment, &dir, |_| ()).verify(Some(*end), &mut |_| ())), 0);
+    }
+}
+
+#[test]
+fn recovery_does_not_read_a_segment_that_was_closed_early() {
+    let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
+    let (log, ..) = open(&disk);
+    write(&log, 1..=10);
+    let damaged = log.durable_segments().remove(0);
+    log.close_segment(damaged.id);
+    block_on(log.sync()).unwrap();
+    log.close_segment(damaged.id);
+    assert_eq!(verify_all(&disk, &log, &dir).len(), 2);
+    disk.corrupt(&damaged.path, |bytes| bytes.fill(7));
+    drop(log);
+    let (log, ..) = open_from(&disk, damaged.last_seq).unwrap();
+    write(&log, 11..=12);
+    drop(log);
+    assert_eq!(open_from(&disk, damaged.last_seq).unwrap().2, expected(11..=12));
+}
+
+#[test]
+fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
+    let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
+    block_on(async {
+        disk.create_dir(Path::new("/snapshots")).await.unwrap();
+        let mut writer = SnapshotWriter::create(disk.clone(), Path::new("/snapshots"), 7).await.unwrap();
+        writer.write(&vec![1; CHUNK_LEN + 5000]).await.unwrap();
+        writer.finish(b"metadata").await.unwrap();
+    });
+    let (intact, path) = (disk.map(&disk.paths()[0]).unwrap().to_vec(), dir.path().join("snapshot"));
+    let verify = |bytes: &[u8], seq| {
+        fs::write(&path, bytes).unwrap();
+        verify_snapshot(&path, seq, &mut |len| assert!(len <= 64 << 10))
+    };
+    verify(&intact, 7).unwrap();
+    assert_eq!(damage_offset(verify(&intact, 8)), 16);
+    for at in (BLOCK - 1..intact.len()).step_by(BLOCK) {
+        let mut changed = intact.clone();
+        changed[at] ^= 1;
+        assert!(damage_offset(verify(&changed, 7)) <= at as u64);
+    }
+    for len in [0, 1, BLOCK, 2 * BLOCK, intact.len() - 1] {
+        damage_offset(verify(&intact[..len], 7));
+    }
+}
+
+#[test]
+fn a_lack_of_resources_is_not_damage() {
+    let error = |errno: rustix::io::Errno| error::failed(Path::new("file"), 0, errno.into());
+    assert!(matches!(error(rustix::io::Errno::MFILE), VerifyError::Io { .. }));
+    assert!(matches!(error(rustix::io::Errno::IO), VerifyError::Damaged { .. }));
+}
