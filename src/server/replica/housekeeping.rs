@@ -114,16 +114,24 @@ impl Housekeeping {
 
     /// Saves each new ensemble configuration for the next start. If the member restarts before that, it starts with the
     /// old configuration and learns the new one from its peers.
+    ///
+    /// A server that has not been added yet keeps its own list, because it could not start with one that lacks it.
     async fn save_config_changes(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else { return };
         let changed = Rc::clone(&self.roles.replica().members_changed);
         let pool = ThreadPool::serial("members");
+        let Some(membership) = self.config().membership.clone() else { return };
+        let mut has_joined = membership.version != 0;
         loop {
             changed.wait().await;
             let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else { return };
+            let list = EnsembleConfig::parse(&text).expect("it was written from a configuration");
+            has_joined |= list.member(membership.my_id).is_some();
+            if !has_joined {
+                continue;
+            }
             let (path, paths) = (file.clone(), DataPaths::new(&self.config()));
             let save = move || {
-                let list = EnsembleConfig::parse(&text).expect("it was written from a configuration");
                 if let Err(error) = member_list::record(&paths, list, 0) {
                     tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
                 }
