@@ -168,9 +168,8 @@ fn a_snapshot_with_a_lost_page_falls_back_to_the_previous_one() {
     }
 }
 
-/// The unreadable slot may hold the newest value.
 #[test]
-fn a_register_with_a_lost_slot_does_not_open_with_the_other() {
+fn a_register_opens_unless_both_slots_are_lost() {
     let (disk, path) = (MemDisk::new(), Path::new("/register"));
     block_on(disk.create_dir(Path::new("/"))).unwrap();
     let (register, _) = block_on(Register::open(&disk, path)).unwrap();
@@ -180,9 +179,11 @@ fn a_register_with_a_lost_slot_does_not_open_with_the_other() {
     for offset in [0, BLOCK as u64] {
         let disk = disk.copy();
         disk.lose_page(path, offset);
+        assert_eq!(block_on(Register::open(&disk, path)).unwrap().1.as_deref(), Some(&b"two"[..]));
+        disk.lose_page(path, BLOCK as u64 - offset);
         let error = block_on(Register::open(&disk, path)).err().unwrap();
-        assert!(matches!(error, RegisterError::Damaged { unreadable: Some(found), .. } if found == offset), "{error}");
-        assert!(error.to_string().contains(&format!("/register is damaged at byte {offset}")), "{error}");
+        assert!(matches!(error, RegisterError::Damaged { unreadable: Some(0), .. }), "{error}");
+        assert!(error.to_string().contains("/register is damaged at byte 0"), "{error}");
     }
 }
 

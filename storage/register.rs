@@ -8,13 +8,11 @@
 //!
 //! Numbers are little-endian. The CRC covers bytes 8..12 and 16..512. A slot fits into one 512-byte sector.
 //!
-//! A save writes the value with the next number into the slot that does not hold the newest value. It takes one write
-//! and one sync.
+//! A save writes and syncs the value twice, with the next two numbers: first in the slot that does not hold the newest
+//! value, and then in the other one.
 //!
-//! Invariant: the newest durable value is never overwritten. Even numbers are in slot 0, and odd numbers in slot 1.
-//!
-//! Only two values are kept. If the newest slot is corrupted later, that looks like a torn save, and the older value is
-//! used. An unreadable slot may be the newest, so in that case the register does not open.
+//! Invariant: the newest durable value is never overwritten, and a value whose save has returned is in both slots. Damage
+//! to one slot therefore loses nothing. Even numbers are in slot 0, and odd numbers in slot 1.
 //!
 //! The file is created under a temporary name, with number 0 meaning that nothing was saved. A save changes neither its
 //! length nor its name, so the directory is synced only when the register is opened.
@@ -48,6 +46,8 @@ pub struct Register<D: Disk> {
     closed: Cell<bool>,
     /// A cached copy of the newest value.
     value: RefCell<Option<Vec<u8>>>,
+    /// Whether both slots hold that value.
+    is_redundant: Cell<bool>,
 }
 
 impl<D: Disk> Register<D> {
@@ -68,6 +68,8 @@ impl<D: Disk> Register<D> {
         };
         let map = found.map_err(RegisterError::io("map", path))?;
         let slot = newest(&map, path)?;
+        let holds_value = |place| matches!(decode(&map, place), SlotStatus::Slot(other) if other.value == slot.value);
+        let is_redundant = holds_value(0) && holds_value(1);
         drop(map);
         let file =
             disk.open(path, OpenMode::Existing, Strategy::Buffered).await.map_err(RegisterError::io("open", path))?;
@@ -81,11 +83,12 @@ impl<D: Disk> Register<D> {
             saving: Cell::new(false),
             closed: Cell::new(false),
             value: RefCell::new(slot.value.clone()),
+            is_redundant: Cell::new(is_redundant),
         };
         Ok((register, slot.value))
     }
 
-    /// Saves `value` durably, with one write and one sync.
+    /// Saves `value` durably in both slots, with two writes and two syncs.
     ///
     /// # Errors
     /// The register is permanently closed. When reopened, it holds this value or the previous one.
@@ -103,15 +106,29 @@ impl<D: Disk> Register<D> {
             return Err(RegisterError::Closed);
         }
         // The register stays closed unless the save completes, so an error or a cancellation leaves it closed.
-        let number = self.number.get() + 1;
-        let mut buffer = self.file.buffer(BLOCK);
-        encode(number, Some(value), &mut buffer.as_mut()[..BLOCK]);
-        let written = self.file.write_durable(buffer, BLOCK, offset_of(number), Wait::Async).await;
-        written.map_err(RegisterError::io("write and sync", &self.path))?;
-        self.number.set(number);
+        for _ in 0..2 {
+            let number = self.number.get() + 1;
+            let mut buffer = self.file.buffer(BLOCK);
+            encode(number, Some(value), &mut buffer.as_mut()[..BLOCK]);
+            let written = self.file.write_durable(buffer, BLOCK, offset_of(number), Wait::Async).await;
+            written.map_err(RegisterError::io("write and sync", &self.path))?;
+            self.number.set(number);
+        }
+        self.is_redundant.set(true);
         self.value.replace(Some(value.to_vec()));
         self.closed.set(false);
         Ok(())
+    }
+
+    /// Saves the value again if only one slot holds it, because the other is damaged or a save was interrupted.
+    ///
+    /// # Errors
+    /// As [`save`](Register::save).
+    pub async fn restore_redundancy(&self) -> Result<(), RegisterError> {
+        match self.value().filter(|_| !self.is_redundant.get()) {
+            Some(value) => self.save(&value).await,
+            None => Ok(()),
+        }
     }
 
     /// Returns the last saved value, or `None` if there is none.
@@ -213,21 +230,17 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
     SlotStatus::Slot(Slot { number, value: (number > 0).then(|| value.to_vec()) })
 }
 
-/// Returns the valid slot with the highest number.
+/// Returns the valid slot with the highest number. An unreadable slot reads as zeros, which are invalid.
 fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     let mut best: Option<Slot> = None;
-    let slots = [0, 1].map(|place| decode(bytes, place));
-    if let Some(offset) = bytes.lost() {
-        return Err(RegisterError::Damaged { path: path.to_owned(), unreadable: Some(offset) });
-    }
-    for slot in slots {
+    for slot in [0, 1].map(|place| decode(bytes, place)) {
         match slot {
             SlotStatus::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
             SlotStatus::Slot(_) | SlotStatus::Nothing => {}
             SlotStatus::Version(version) => return Err(RegisterError::Version { path: path.to_owned(), version }),
         }
     }
-    best.ok_or_else(|| RegisterError::Damaged { path: path.to_owned(), unreadable: None })
+    best.ok_or_else(|| RegisterError::Damaged { path: path.to_owned(), unreadable: bytes.lost() })
 }
 
 /// Fuzz entry point: parses arbitrary bytes as a register, both unchanged and with corrected CRCs. It must terminate

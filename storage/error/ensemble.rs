@@ -85,8 +85,7 @@ impl GenerationError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// The file exists, but neither slot is valid, or one is unreadable. The member's promised epochs are unknown, so
-    /// it must not vote.
+    /// The file exists, but neither slot is valid. The member's promised epochs are unknown, so it must not vote.
     Damaged {
         /// The file.
         path: PathBuf,

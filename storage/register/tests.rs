@@ -49,13 +49,13 @@ fn saved_value_survives_a_crash() {
 }
 
 #[test]
-fn save_is_one_write_and_one_sync() {
+fn save_is_two_writes_and_two_syncs() {
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
     for number in 1..=5 {
         let before = disk.recorded();
         block_on(register.save(&value(number))).unwrap();
-        assert_eq!(disk.recorded() - before, 2);
+        assert_eq!(disk.recorded() - before, 4);
     }
 }
 
@@ -102,38 +102,39 @@ fn unsynced_value_is_synced_before_it_is_returned() {
 }
 
 #[test]
-fn save_torn_at_any_byte_leaves_the_previous_value() {
-    let disk = disk();
+fn a_save_whose_first_write_is_torn_at_any_byte_leaves_the_previous_value() {
+    let (disk, path) = (disk(), Path::new(PATH));
     let (register, _) = open(&disk).unwrap();
     for number in 1..=3 {
-        let before = disk.bytes(Path::new(PATH)).unwrap();
+        let before = disk.copy();
         block_on(register.save(&value(number))).unwrap();
-        let after = disk.bytes(Path::new(PATH)).unwrap();
-        let at = offset_of(number) as usize;
+        let after = disk.bytes(path).unwrap();
         for len in 0..SLOT_LEN {
-            let torn = disk.copy();
-            torn.corrupt(Path::new(PATH), |bytes| {
-                bytes[at + len..at + BLOCK].copy_from_slice(&before[at + len..at + BLOCK])
-            });
-            let whole = torn.bytes(Path::new(PATH)).unwrap() == after;
+            let torn = before.copy();
+            torn.corrupt(path, |bytes| bytes[BLOCK..][..len].copy_from_slice(&after[BLOCK..][..len]));
+            let whole = torn.bytes(path).unwrap()[BLOCK..] == after[BLOCK..];
             let expected = if whole { Some(value(number)) } else { (number > 1).then(|| value(number - 1)) };
             assert_eq!(open(&torn).unwrap().1, expected, "{len} bytes of number {number}");
         }
     }
 }
 
+/// Regression: damage to the newest slot brought back the previous epochs, and with them the previous generation.
 #[test]
-fn every_bit_flip_is_detected() {
-    let disk = disk();
+fn damage_to_one_slot_loses_nothing_and_is_repaired() {
+    let (disk, path) = (disk(), Path::new(PATH));
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
     block_on(register.save(&value(2))).unwrap();
     for place in 0..2 {
         for bit in 0..8 * SLOT_LEN {
             let damaged = disk.copy();
-            damaged.corrupt(Path::new(PATH), |bytes| bytes[place * BLOCK + bit / 8] ^= 1 << (bit % 8));
-            let expected = if place == 0 { value(1) } else { value(2) };
-            assert_eq!(open(&damaged).unwrap().1, Some(expected), "bit {bit} of slot {place}");
+            damaged.corrupt(path, |bytes| bytes[place * BLOCK + bit / 8] ^= 1 << (bit % 8));
+            let (register, found) = open(&damaged).unwrap();
+            assert_eq!(found, Some(value(2)), "bit {bit} of slot {place}");
+            block_on(register.restore_redundancy()).unwrap();
+            damaged.corrupt(path, |bytes| bytes[(1 - place) * BLOCK] ^= 1);
+            assert_eq!(open(&damaged).unwrap().1, Some(value(2)), "bit {bit} of slot {place}, and then the other");
         }
     }
 }

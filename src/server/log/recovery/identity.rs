@@ -105,12 +105,18 @@ impl<D: Disk> IdentityFile<D> {
         Ok(IdentityFile { path, register: Some(register), identity })
     }
 
-    /// Saves the identity durably. Does nothing if it is unchanged.
+    /// Saves the identity durably. If it is unchanged, only repairs a damaged slot.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
         if self.identity.as_ref().is_some_and(|known| known.encode() == identity.encode()) {
+            // A server must also start on a full disk.
+            if let Some(register) = &self.register
+                && let Err(error) = register.restore_redundancy().await
+            {
+                tracing::warn!("{error}; the file has only one intact copy of its value");
+            }
             return Ok(());
         }
         let register = match self.register.take() {
