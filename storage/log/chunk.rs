@@ -28,6 +28,8 @@ pub(super) struct Chunk<F: DiskFile> {
     chain_before: u32,
     pub chain: u32,
     pub last_seq: u64,
+    /// Whether the write also covers the next block, for a copy of this empty batch.
+    pub has_witness: bool,
 }
 
 impl<F: DiskFile> Chunk<F> {
@@ -54,6 +56,7 @@ impl<F: DiskFile> Chunk<F> {
             chain_before: active.cursor.chain,
             chain: active.cursor.chain,
             last_seq: active.cursor.last_seq,
+            has_witness: false,
         }
     }
 
@@ -96,10 +99,15 @@ impl<F: DiskFile> Chunk<F> {
             end_chain: self.chain,
         };
         let (used, at) = (self.used, self.batch_at);
-        let len = block_up(used as u64) as usize;
+        let len = block_up(used as u64) as usize + if self.has_witness { BLOCK } else { 0 };
         let bytes = self.buffer.as_mut();
         batch.encode(self.file_offset + at as u64, &mut bytes[at..]);
         bytes[used..len].fill(0);
+        if self.has_witness {
+            // At the end of its block, the copy is overwritten before the log reaches it.
+            let at = len - BATCH_HEADER_LEN;
+            batch.encode(self.file_offset + at as u64, &mut bytes[at..]);
+        }
         len
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use super::chunk::Chunk;
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, block_up};
 use crate::error::SyncError;
 use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
 use crate::segment::{Cursor, Header};
@@ -117,9 +117,13 @@ impl<F: DiskFile> State<F> {
 
     /// Opens an empty batch if the last batch holds records that are not yet proven durable, and nothing else is
     /// pending.
+    ///
+    /// The batch usually shares a block with those records. It is therefore repeated in the next block, as a witness that
+    /// survives the loss of that block.
     pub(super) fn begin_mark(&mut self) {
         if self.open.is_none() && self.sealed.is_empty() && self.unproven && self.fits(0) {
-            let chunk = Chunk::open(&self.active, None, 0);
+            let mut chunk = Chunk::open(&self.active, None, 0);
+            chunk.has_witness = block_up(chunk.end()) < self.active.segment_len;
             self.active.cursor.offset = chunk.end();
             self.open = Some(chunk);
         }

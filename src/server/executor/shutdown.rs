@@ -97,6 +97,10 @@ impl ExecutorState {
             let reason = "stopped before the log was synced: timed out waiting for the disk";
             return Err(RunError::Fatal(reason.to_owned()));
         }
+        // Without the mark, later damage to the last writes would look like a write that a crash interrupted.
+        if let Some(Err(error)) = timeout(drain_max, log.log.mark()).await {
+            return Err(RunError::Fatal(error.to_string()));
+        }
         Ok(())
     }
 
