@@ -284,6 +284,10 @@ pub enum ZabEvent {
         /// A member known to have data. `None` if none is known, and this member is not allowed to start empty.
         because: Option<Sid>,
     },
+    /// This member is damaged, and has had no leader for a while. Repeated periodically.
+    WaitsToHeal,
+    /// This member has replaced its damaged state with the leader's.
+    Healed,
     /// This empty member's grace period has ended without an answer from a voter. It may now form a new ensemble.
     StartsWithout {
         /// The first such voter.

@@ -8,6 +8,7 @@
 //! Inputs are the `on_*` methods, and outputs are `Action`s. The caller passes a packet only while `takes_packets` is
 //! true. It also handles clients, sessions, encoding and election connections (`election_conns`).
 
+mod damage;
 mod early_learners;
 mod founding;
 mod newcomer;
@@ -88,14 +89,17 @@ pub struct Peer {
     history: History,
     election: Election,
     mode: PeerMode,
-    /// This and the next three fields track pending disk operations other than appends.
+    /// This and the next four fields track pending disk operations other than appends.
     saving: Option<Epochs>,
+    /// Whether that save adopts a snapshot.
+    is_adopting: bool,
     is_truncating: bool,
     is_loading: bool,
     is_reloading: bool,
     /// The in-memory state comes from a snapshot that was not adopted.
     must_reload: bool,
     wants_snapshot: bool,
+    is_damaged: bool,
     /// The latest epoch that a voter is known to have promised.
     promised_elsewhere: Epoch,
     /// The successor that the last leader named.
@@ -129,11 +133,13 @@ impl Peer {
             election,
             mode: PeerMode::Settling,
             saving: None,
+            is_adopting: false,
             is_truncating: false,
             is_loading: false,
             is_reloading: false,
             must_reload: false,
             wants_snapshot: false,
+            is_damaged: false,
             promised_elsewhere: Epoch::default(),
             successor: None,
             first_counter,
@@ -289,6 +295,9 @@ impl Peer {
     pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
         let before = self.epochs;
         self.epochs = self.saving.take().expect("an epoch save was requested");
+        if self.is_adopting && core::mem::take(&mut self.is_damaged) {
+            out.push(Action::Tell(ZabEvent::Healed));
+        }
         match &mut self.mode {
             PeerMode::Leading(leader) => leader.on_saved(&mut self.history, now, out),
             PeerMode::Learning(learner) => learner.on_saved(&self.history, before, now, out),
@@ -462,7 +471,7 @@ impl Peer {
     fn note_saves(&mut self, out: &Outbox) {
         for action in out {
             match action {
-                Action::SaveEpochs { epochs, .. } => self.saving = Some(*epochs),
+                Action::SaveEpochs { epochs, adopt } => (self.saving, self.is_adopting) = (Some(*epochs), *adopt),
                 Action::Truncate { .. } => self.is_truncating = true,
                 Action::ReceiveSnapshot { .. } => self.is_loading = true,
                 _ => {}

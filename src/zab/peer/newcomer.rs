@@ -53,12 +53,21 @@ impl Newcomer {
             late: None,
         }
     }
+
+    /// Gives a member that has just begun to abstain time to find a leader before it logs a warning.
+    pub fn restart_warning_timer(&mut self) {
+        self.warn_at = None;
+    }
 }
 
 impl Peer {
     /// Returns what this member reports about its data.
     pub(super) fn holds(&self) -> HeldData {
-        self.epochs.holds(self.history.last())
+        match self.epochs.holds(self.history.last()) {
+            // Empty members must not create a new ensemble next to it.
+            HeldData::Nothing if self.is_damaged => HeldData::Data,
+            held => held,
+        }
     }
 
     /// Returns whether this member has no saved state and is not a founder.
@@ -68,7 +77,7 @@ impl Peer {
 
     /// Returns whether this member abstains from elections.
     pub(super) fn abstains(&self) -> bool {
-        self.is_new() && (!self.newcomer.may_begin || self.newcomer.data_holder.is_some())
+        self.is_damaged || (self.is_new() && (!self.newcomer.may_begin || self.newcomer.data_holder.is_some()))
     }
 
     /// Returns what this member votes with.
@@ -133,7 +142,7 @@ impl Peer {
         is_late(theirs, ours).then_some(other).or(is_late(ours, theirs).then_some(self.me))
     }
 
-    /// Reports why there is no leader, if the cause may be a member that has no data or was restored late.
+    /// Reports why there is no leader, if the cause may be a member that has no data, is damaged or was restored late.
     pub(super) fn warn_if_leaderless(&mut self, now: Millis, out: &mut Outbox) {
         self.newcomer.late.take_if(|_| !matches!(self.mode, PeerMode::Looking));
         if let Some((late, at)) = self.newcomer.late.as_mut().filter(|(_, at)| now >= *at) {
@@ -143,7 +152,8 @@ impl Peer {
         let at = *self.newcomer.warn_at.get_or_insert(now.plus(WARN_AFTER_MS));
         if now >= at && matches!(self.mode, PeerMode::Looking) && self.abstains() {
             self.newcomer.warn_at = Some(now.plus(WARN_INTERVAL_MS));
-            out.push(Action::Tell(ZabEvent::Abstains { because: self.newcomer.data_holder }));
+            let abstains = ZabEvent::Abstains { because: self.newcomer.data_holder };
+            out.push(Action::Tell(if self.is_damaged { ZabEvent::WaitsToHeal } else { abstains }));
         }
     }
 }

@@ -144,7 +144,8 @@ impl Peer {
         }
     }
 
-    fn abandon_term(&mut self, event: ZabEvent, now: Millis, out: &mut Outbox) {
+    /// Ends the term, and logs `event` as the reason.
+    pub(super) fn abandon_term(&mut self, event: ZabEvent, now: Millis, out: &mut Outbox) {
         out.push(Action::Tell(event));
         self.end_term(None, out);
         self.after_input(now, out);

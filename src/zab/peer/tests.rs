@@ -8,6 +8,7 @@ use std::{format, vec};
 use super::*;
 use crate::origin::DataOrigin;
 
+mod damage;
 mod defects;
 mod handover;
 mod lag;

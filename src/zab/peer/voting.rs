@@ -77,7 +77,7 @@ impl Peer {
             electorate: self.electorate.clone(),
             leader,
             link: self.new_link(),
-            wants_all: self.wants_snapshot,
+            wants_all: self.wants_snapshot || self.is_damaged,
             first_counter: self.first_counter,
             is_new: self.is_new(),
             abstains: self.abstains(),

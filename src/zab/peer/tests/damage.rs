@@ -1,0 +1,50 @@
+//! Tests of members whose state is damaged.
+
+use super::*;
+
+/// Restarts a member that keeps its epochs, and cannot read its log.
+fn restart_damaged(world: &mut World, sid: u64) {
+    let epochs = world.nodes[&sid].peer.epochs();
+    world.kill(sid);
+    world.down.remove(&sid);
+    world.add(sid, config(3), None, epochs, Vec::new());
+    world.nodes.get_mut(&sid).unwrap().peer.start_damaged();
+}
+
+/// The damaged member and the one that lags are a quorum, and neither has the write.
+#[test]
+fn a_damaged_member_waits_for_a_quorum_without_it() {
+    let mut world = started(3);
+    world.kill(1);
+    let acknowledged = world.propose(1);
+    world.settle();
+    world.kill(3);
+    restart_damaged(&mut world, 2);
+    world.restart(1);
+    world.run(20_000);
+    assert!([1, 2].iter().all(|sid| world.nodes[sid].serving == ServingState::Idle));
+    assert!(world.nodes[&2].events.contains(&ZabEvent::WaitsToHeal));
+
+    world.restart(3);
+    world.run(5000);
+    assert!((1..=3).all(|sid| world.nodes[&sid].log.last() == Some(&acknowledged)));
+    assert!(world.nodes[&2].events.contains(&ZabEvent::Healed));
+    world.kill(3);
+    world.run(3000);
+    assert_eq!(world.leader(), 2, "it votes again");
+}
+
+#[test]
+fn a_follower_or_leader_that_finds_damage_fetches_the_state_of_the_others() {
+    for (damaged, leader) in [(1, 3), (3, 2)] {
+        let mut world = started(3);
+        world.propose(1);
+        let last = world.propose(2);
+        world.settle();
+        world.act(damaged, Peer::on_damage);
+        world.run(3000);
+        let node = &world.nodes[&damaged];
+        assert_eq!((world.leader(), node.peer.is_damaged()), (leader, false));
+        assert_eq!(node.log, [last], "a snapshot has replaced its log");
+    }
+}
