@@ -66,6 +66,22 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
     }
 }
 
+/// Durably moves the segments and snapshots in `dir` to the existing directory `to`, on the same file system.
+///
+/// # Errors
+/// If a system call fails. Some files may have been moved.
+pub async fn move_generation<D: Disk>(disk: &D, dir: &Path, to: &Path) -> Result<(), GenerationError> {
+    let entries = match disk.list(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(GenerationError::at("list", dir))?,
+    };
+    for entry in entries.iter().filter(|entry| is_state(&entry.name)) {
+        let path = join(dir, &entry.name);
+        disk.rename(&path, &join(to, &entry.name)).await.map_err(GenerationError::at("move", &path))?;
+    }
+    disk.sync_dir(to).await.map_err(GenerationError::at("sync the directory", to))
+}
+
 /// Returns whether a file with this name belongs to a log or its snapshots.
 fn is_state(name: &str) -> bool {
     let is_log = segment::index_of(name).or(segment::new_number_of(name)).or(segment::spare_number_of(name));

@@ -46,7 +46,7 @@ pub use error::{
     AppendError, GenerationError, LockError, OpenError, PrepareError, PurgeError, ReadError, RegisterError,
     RepairError, SnapshotError, SyncError, TruncateError,
 };
-pub use generation::{generation_dir, prepare_generation, remove_generation};
+pub use generation::{generation_dir, move_generation, prepare_generation, remove_generation};
 pub use inspect::{LogPresence, LogSummary};
 pub use lock::DirLock;
 pub use log::{Located, Log, LogCursor, LogOptions, Truncated};

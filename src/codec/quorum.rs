@@ -18,8 +18,12 @@ use proto::quorum::payload::{self, Capabilities, LeaderInfo, LearnerInfo, PROTOC
 use proto::quorum::{RawPacket, encode_head, encode_tail, kind};
 use proto::record::ControlEnvelope;
 use tree::acl::Identity;
+use tree::digest::DigestCheck;
 use zab::message::{Hello, Packet};
 use zab::origin::{DataOrigin, EnsembleId};
+
+/// The optional packets that this build understands.
+const EXTENSIONS: u32 = Capabilities::RELAYS_CONTROL | Capabilities::COMPARES_DIGESTS;
 
 /// The zxid of packets that do not refer to a transaction.
 const NO_ZXID: i64 = -1;
@@ -95,8 +99,15 @@ pub enum PeerPacket {
         /// The session.
         session: SessionId,
     },
-    /// An operator's request or its reply. Sent only to a member that [relays them](relays_control).
+    /// An operator's request or its reply. Sent only to a member that announces [`Capabilities::RELAYS_CONTROL`].
     Control(Box<ControlEnvelope>),
+    /// The leader asks for a `DigestReport`. This and the next two are sent only to a member that announces
+    /// [`Capabilities::COMPARES_DIGESTS`].
+    DigestQuery,
+    /// A learner reports how its tree's digest compares with the leader's.
+    DigestReport(DigestCheck),
+    /// The leader reports that the learner's tree differs from a quorum's.
+    Diverged,
 }
 
 /// Why a packet is invalid. Each message names the packet, so that the log shows what the peer sent.
@@ -160,14 +171,14 @@ pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, Pack
     packet?.ok_or(PacketError::Misdirected(name))
 }
 
-/// Returns whether `raw` is the first packet of a member that handles [`PeerPacket::Control`].
-pub fn relays_control(raw: &RawPacket) -> bool {
-    let capabilities = raw.data.as_deref().and_then(|data| match raw.kind {
+/// Returns the extensions that a Ringkeeper member announces, if `raw` is its first packet.
+pub fn announced_capabilities(raw: &RawPacket) -> Option<Capabilities> {
+    let data = raw.data.as_deref()?;
+    match raw.kind {
         kind::FOLLOWER_INFO | kind::OBSERVER_INFO => LearnerInfo::decode(data).ok()?.capabilities,
         kind::LEADER_INFO => LeaderInfo::decode(data).ok()?.capabilities,
         _ => None,
-    });
-    capabilities.is_some_and(|bits| bits.has(Capabilities::RELAYS_CONTROL))
+    }
 }
 
 /// The fields that all packets have.
@@ -238,6 +249,11 @@ fn from_learner(
         }
         kind::ACK => PeerPacket::Zab(Packet::Ack { zxid: parts.zxid }),
         kind::PAUSE => PeerPacket::Zab(Packet::Paused),
+        kind::DIGEST => {
+            let (difference, since) = parts.read(|data| payload::decode_digest(data))?;
+            let (difference, since) = (difference.cast_unsigned(), Zxid::from_wire(since));
+            PeerPacket::DigestReport(DigestCheck { zxid: parts.zxid, difference, since })
+        }
         kind::PING => {
             let touched = parts.read(|data| payload::decode_touched(data))?;
             let touched = touched.into_iter().map(|(id, timeout_ms)| (SessionId::new(id), timeout_ms)).collect();
@@ -287,6 +303,8 @@ fn from_leader(kind: i32, parts: PacketParts) -> Result<Option<PeerPacket>, Pack
             return Ok(Some(PeerPacket::Revalidated { session: SessionId::new(session), is_valid }));
         }
         kind::SYNC => return Ok(Some(PeerPacket::Sync)),
+        kind::DIGEST => return Ok(Some(PeerPacket::DigestQuery)),
+        kind::DIVERGED => return Ok(Some(PeerPacket::Diverged)),
         kind::PAUSE => Packet::Pause,
         kind::HAND_OVER => Packet::HandOver { successor: parts.designated()?.0 },
         kind::ENSEMBLE => {
@@ -320,7 +338,7 @@ fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
         let decided = if origin.decided().is_some() { Capabilities::IS_DECIDED } else { 0 };
         Capabilities::KEEPS_ENSEMBLE | named | decided
     };
-    hello.is_ringkeeper.then(|| Capabilities(Capabilities::RELAYS_CONTROL | hello.origin.map_or(0, origin_bits)))
+    hello.is_ringkeeper.then(|| Capabilities(EXTENSIONS | hello.origin.map_or(0, origin_bits)))
 }
 
 /// Returns the configuration text. As in ZooKeeper, one byte or less means that there is none.
@@ -431,6 +449,10 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
             let session = session.to_i64().to_be_bytes();
             Outgoing::bare(kind::DISMISS, NO_ZXID).with(|data| data.extend_from_slice(&session))
         }
+        PeerPacket::DigestQuery => Outgoing::bare(kind::DIGEST, NO_ZXID),
+        PeerPacket::DigestReport(check) => Outgoing::bare(kind::DIGEST, check.zxid.to_wire())
+            .with(|data| data.extend([check.difference, check.since.to_u64()].map(u64::to_be_bytes).as_flattened())),
+        PeerPacket::Diverged => Outgoing::bare(kind::DIVERGED, NO_ZXID),
     }
 }
 
@@ -448,7 +470,7 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
             Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with(|data| info.encode(data))
         }
         Packet::LeaderInfo { epoch, is_ringkeeper } => {
-            let capabilities = is_ringkeeper.then_some(Capabilities(Capabilities::RELAYS_CONTROL));
+            let capabilities = is_ringkeeper.then_some(Capabilities(EXTENSIONS));
             let info = LeaderInfo { protocol_version: PROTOCOL_VERSION, capabilities };
             Outgoing::bare(kind::LEADER_INFO, epoch_start(*epoch)).with(|data| info.encode(data))
         }

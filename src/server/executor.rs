@@ -138,11 +138,16 @@ impl ExecutorState {
         recovery::refuse_foreign_data(config, &self.paths)?;
         let locks = recovery::lock(&self.paths, config)?;
         let strategy = recovery::strategy(config.local.storage.strategy);
-        let Recovery { mut tree, epochs, keeper, cost } = recovery::recover(config, &self.paths, strategy).await?;
-        tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
+        let Recovery { mut tree, epochs, keeper, cost } =
+            recovery::recover_or_heal(config, &self.paths, strategy).await?;
         let epochs = founder::take_marker(config, &keeper, epochs).await?;
-        let superseded = member_list::apply_edits(config, &self.paths, &mut tree)?;
-        self.common.shared.superseded_config.store(superseded, Ordering::Relaxed);
+        if keeper.is_damaged() {
+            self.common.shared.starts_damaged.store(true, Ordering::Relaxed);
+        } else {
+            tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
+            let superseded = member_list::apply_edits(config, &self.paths, &mut tree)?;
+            self.common.shared.superseded_config.store(superseded, Ordering::Relaxed);
+        }
         let record_len_max = keeper.log().log().options().record_len_max;
         let (tree, snapshot_dir) = (Arc::new(tree), keeper.paths().snapshots());
         for delivery in ends.deliveries {

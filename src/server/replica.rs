@@ -210,6 +210,7 @@ impl Replica {
                 sessions.track(session, timeout_ms, now);
             }
         }
+        let member = member.map(|parts| Box::new(Member::new(parts, last, seen, now).with_state_of(&shared)));
         Replica {
             tree,
             applies,
@@ -240,7 +241,7 @@ impl Replica {
             tick_ms,
             snapshot_dir: Rc::new(RefCell::new(snapshot_dir)),
             snapshot_control,
-            member: member.map(|parts| Box::new(Member::new(parts, last, seen, now))),
+            member,
             members_changed: Rc::new(Notify::default()),
             accepting: true,
             java_warning_at: None,

@@ -187,6 +187,8 @@ pub struct Frontend {
     digests: VecDeque<(Zxid, u64)>,
     /// How often the tree has been replaced.
     tree_replacements: u64,
+    /// This frontend's part of `Shared::digest_difference`.
+    digest_difference: u64,
 }
 
 impl Frontend {
@@ -251,6 +253,7 @@ impl Frontend {
             sampler: RequestSampler::new(),
             digests: VecDeque::new(),
             tree_replacements: 0,
+            digest_difference: 0,
         }
     }
 

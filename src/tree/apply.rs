@@ -118,9 +118,12 @@ impl Tree {
         self.last_zxid = self.last_zxid.max(txn.zxid);
         if let Some(expected) = txn.digest
             && self.options.digest
-            && expected != self.digest()
         {
-            effects.set_digest_mismatch(expected, self.digest());
+            let actual = self.digest();
+            self.digest_check.record(txn.zxid, actual.wrapping_sub(expected));
+            if actual != expected {
+                effects.set_digest_mismatch(expected, actual);
+            }
         }
         result
     }

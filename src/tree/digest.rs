@@ -4,11 +4,35 @@
 //! stat. Nodes below /zookeeper contribute 0. The tree's digest is the sum over all nodes, modulo 2^64. As in
 //! ZooKeeper, ACLs and child lists are not covered.
 
+use ids::Zxid;
+
 use crate::path;
 use crate::stat::StatPersisted;
 
 /// The digest version stored with each digest in transactions and snapshots.
 pub const VERSION: i32 = 2;
+
+/// The result of the latest comparison of a tree's digest with the one in a transaction, which is the leader's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DigestCheck {
+    /// The transaction's zxid, or zero if there has been no comparison.
+    pub zxid: Zxid,
+    /// The tree's digest minus the transaction's, modulo 2^64. The digest is a sum, so trees that differ from the
+    /// leader's in the same nodes keep the same difference while other nodes change.
+    pub difference: u64,
+    /// The zxid since which the difference has had this value.
+    pub since: Zxid,
+}
+
+impl DigestCheck {
+    /// Records the comparison for the transaction `zxid`.
+    pub(crate) fn record(&mut self, zxid: Zxid, difference: u64) {
+        if difference != self.difference {
+            (self.difference, self.since) = (difference, zxid);
+        }
+        self.zxid = zxid;
+    }
+}
 
 /// Returns the CRC of path and data, which is unaffected by changes to the stat.
 pub(crate) fn content_crc(node_path: &str, data: Option<&[u8]>) -> u32 {

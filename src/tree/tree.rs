@@ -69,6 +69,7 @@ pub struct Tree {
     pending_counts: PendingCounts,
     pub(crate) seed: u64,
     digest: u64,
+    pub(crate) digest_check: digest::DigestCheck,
     pub(crate) ephemeral_count: usize,
     pub(crate) size_bytes: u64,
 }
@@ -115,6 +116,7 @@ impl Tree {
             pending_counts: PendingCounts::default(),
             seed,
             digest: 0,
+            digest_check: digest::DigestCheck::default(),
             ephemeral_count: 0,
             size_bytes: 0,
         };
@@ -179,6 +181,11 @@ impl Tree {
     /// Returns the tree digest, or 0 if digests are disabled.
     pub fn digest(&self) -> u64 {
         self.digest
+    }
+
+    /// Returns the result of the latest comparison with a transaction's digest.
+    pub fn digest_check(&self) -> digest::DigestCheck {
+        self.digest_check
     }
 
     /// Returns whether any node from a leader's snapshot still lacks its ACL list. Such a node is inaccessible until

@@ -43,6 +43,7 @@ mod failed_sync;
 mod file_systems;
 mod four_letter;
 mod growing;
+mod healing;
 mod heartbeats;
 mod import;
 mod interrupted;

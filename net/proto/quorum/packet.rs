@@ -58,6 +58,10 @@ pub mod kind {
     pub const ENSEMBLE: i32 = 0x103;
     /// Ringkeeper extension, in both directions: an operator's control request, or its reply.
     pub const CONTROL: i32 = 0x104;
+    /// Ringkeeper extension, leader to learner: report how the tree's digest compares. Also used for the report.
+    pub const DIGEST: i32 = 0x105;
+    /// Ringkeeper extension, leader to learner: the learner's tree differs from a quorum's, and must be replaced.
+    pub const DIVERGED: i32 = 0x106;
 
     /// Returns the name of a packet type, as ZooKeeper spells it where it defines one.
     pub const fn name(kind: i32) -> Option<&'static str> {
@@ -86,6 +90,8 @@ pub mod kind {
             DISMISS => "DISMISS",
             ENSEMBLE => "ENSEMBLE",
             CONTROL => "CONTROL",
+            DIGEST => "DIGEST",
+            DIVERGED => "DIVERGED",
             _ => return None,
         })
     }

@@ -13,6 +13,7 @@
 //! HANDOVER                     the next leader i64
 //! DISMISS                      session i64
 //! ENSEMBLE                     empty, or: decided u8, ensemble id i64
+//! DIGEST, from a learner       difference i64, since zxid i64
 //! ```
 //!
 //! Invariant: ZooKeeper ignores everything after the first 20 bytes of FOLLOWERINFO and OBSERVERINFO, so a Ringkeeper
@@ -55,6 +56,8 @@ impl Capabilities {
     pub const IS_DECIDED: u32 = 4;
     /// The member handles CONTROL packets.
     pub const RELAYS_CONTROL: u32 = 8;
+    /// The member understands DIGEST and DIVERGED.
+    pub const COMPARES_DIGESTS: u32 = 16;
 
     /// Whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {
@@ -156,6 +159,15 @@ impl LeaderInfo {
 /// If the data is truncated.
 pub fn decode_epoch(data: &[u8]) -> Result<i32, DecodeError> {
     Reader::new(data).i32()
+}
+
+/// Decodes a learner's DIGEST: the difference from the leader's digest, and the zxid since which it exists.
+///
+/// # Errors
+/// If the data is truncated.
+pub fn decode_digest(data: &[u8]) -> Result<(i64, i64), DecodeError> {
+    let mut reader = Reader::new(data);
+    Ok((reader.i64()?, reader.i64()?))
 }
 
 /// Decodes the sessions in a PING response, each with its timeout in ms.

@@ -97,12 +97,26 @@ fn extension_packets_round_trip() {
         PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Tentative(EnsembleId::new(9)) }),
         PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Decided(EnsembleId::new(u64::MAX)) }),
         PeerPacket::Dismiss { session },
+        PeerPacket::DigestQuery,
+        PeerPacket::Diverged,
     ];
     for packet in from_leader {
         assert_eq!(from_raw(raw(&encoded(&packet)), FromLeader), Ok(packet));
     }
-    let paused = PeerPacket::Zab(Packet::Paused);
-    assert_eq!(from_raw(raw(&encoded(&paused)), FromLearner), Ok(paused));
+    let check = DigestCheck { zxid: Zxid::from_u64(9), difference: u64::MAX, since: Zxid::from_u64(7) };
+    for packet in [PeerPacket::Zab(Packet::Paused), PeerPacket::DigestReport(check)] {
+        assert_eq!(from_raw(raw(&encoded(&packet)), FromLearner), Ok(packet));
+    }
+}
+
+/// A peer disconnects a member that sends it a packet of an unknown type.
+#[test]
+fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
+    let leader = |is_ringkeeper| encoded(&PeerPacket::Zab(Packet::LeaderInfo { epoch: Epoch::new(7), is_ringkeeper }));
+    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(Capabilities(8 | 16)));
+    assert_eq!(announced_capabilities(&raw(&leader(false))), None);
+    let earlier_build = RawPacket { data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")), ..raw(&leader(true)) };
+    assert_eq!(announced_capabilities(&earlier_build), Some(Capabilities(0)));
 }
 
 #[test]

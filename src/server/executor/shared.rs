@@ -54,6 +54,10 @@ pub struct Shared {
     /// The newest version of the member list in the data that an edited configuration file has replaced, or 0. It is set
     /// before the replica starts.
     pub(crate) superseded_config: AtomicU64,
+    /// Whether this member could not load its state. It is set before the replica starts.
+    pub(crate) starts_damaged: AtomicBool,
+    /// The sum of the differences between each frontend's digest and the leader's, modulo 2^64.
+    pub(crate) digest_difference: AtomicU64,
     /// The state of draining and rebalancing.
     pub(crate) shedding: Shedding,
 }
@@ -118,6 +122,8 @@ impl Shared {
             plain: Default::default(),
             admin_counters: Default::default(),
             superseded_config: AtomicU64::new(0),
+            starts_damaged: AtomicBool::new(false),
+            digest_difference: AtomicU64::new(0),
             shedding: Shedding::new(serve_cores),
         }
     }

@@ -53,6 +53,7 @@ where
                 let tree = Box::new(keeper.reload().await?);
                 self.report(FromLog::Reloaded { tree });
             }
+            ToLog::Damaged => keeper.mark_damaged(),
             ToLog::Locate { link, zxid } => {
                 let this = self.clone();
                 let locate = async move { FromLog::Located { link, located: this.keeper.locate(zxid).await } };

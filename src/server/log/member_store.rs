@@ -12,6 +12,7 @@
 //! Appending and syncing belong to `ServerLog` and continue between these operations. An operation that needs exclusive
 //! access locks the mutexes of `ServerLog`.
 
+mod damaged;
 mod reading;
 mod stage;
 #[cfg(test)]
@@ -29,7 +30,7 @@ use storage::{Disk, Log, Register, RegisterError, SyncError, remove_generation};
 use tree::tree::Tree;
 use zab::outbox::Epochs;
 
-use super::recovery::data_paths::DataPaths;
+use super::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
 use super::recovery::epochs::{EpochRecord, open_register};
 use super::recovery::generation::{self, RecoveryStats, StoreOptions};
 use super::server_log::ServerLog;
@@ -47,18 +48,19 @@ const YIELD_PAUSE: Duration = Duration::from_micros(1);
 /// A member's durable state: its log, snapshots and epochs. Runs one operation at a time, except for reads.
 pub struct MemberStore<D: Disk> {
     disk: D,
-    /// The paths of the current generation.
+    /// The paths of the state in use: the current generation, or the empty one if that cannot be read.
     paths: RefCell<DataPaths>,
     options: StoreOptions,
     log: Rc<ServerLog<D>>,
     /// `None` until there are epochs to save.
     register: RefCell<Option<Rc<Register<D>>>>,
     record: Cell<EpochRecord>,
+    is_damaged: Cell<bool>,
     /// A state received from another member, stored next to the current one.
     staged: RefCell<Option<Staged<D>>>,
     /// The current state's log while entries go to the staged state. It is not written to.
     parked: RefCell<Option<Rc<Log<D>>>>,
-    /// Generations that still have to be removed: at most one, unless removal fails.
+    /// Generations that still have to be removed: at most one and the empty one, unless removal fails.
     stale: RefCell<Vec<u64>>,
     /// Held while stale generations are removed.
     removing: Mutex,
@@ -93,17 +95,31 @@ where
         paths: DataPaths,
         recipe: StoreOptions,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+        MemberStore::open_generation(disk, paths, recipe, None).await
+    }
+
+    /// Loads the epochs, and the state of the generation that they name or of `substitute`.
+    async fn open_generation(
+        disk: D,
+        paths: DataPaths,
+        recipe: StoreOptions,
+        substitute: Option<u64>,
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
         let remembered = open_register(&disk, &paths).await.map_err(|error| RunError::Recovery(error.into()))?;
         let (register, record) = remembered.unzip();
+        if let Some(register) = &register {
+            register.restore_redundancy().await.map_err(|error| RunError::Recovery(error.into()))?;
+        }
         let record = record.flatten();
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
         let mut stale = Vec::new();
-        for generation in paths.generation.checked_sub(1).into_iter().chain([paths.generation + 1]) {
+        for generation in paths.generation.checked_sub(1).into_iter().chain([paths.generation + 1, EMPTY_GENERATION]) {
             if let Err(error) = remove(&disk, &paths.with_generation(generation)).await {
                 tracing::warn!(generation, "cannot remove a leftover generation: {}", with_cause(&error));
                 stale.push(generation);
             }
         }
+        let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
         let (tree, log, cost) = generation::read(&disk, &paths, &recipe).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
         let keeper = MemberStore {
@@ -113,6 +129,7 @@ where
             log: Rc::new(ServerLog::new(log)),
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
+            is_damaged: Cell::new(false),
             staged: RefCell::default(),
             parked: RefCell::default(),
             stale: RefCell::new(stale),
@@ -159,9 +176,12 @@ where
         }
         self.staged.take();
         self.parked.take();
-        self.stale.borrow_mut().push(before);
-        self.paths.borrow_mut().generation = record.generation;
+        let used = std::mem::replace(&mut self.paths.borrow_mut().generation, record.generation);
         tracing::info!(generation = record.generation, "adopted the leader's state");
+        if self.is_damaged.take() {
+            self.set_aside(before).await;
+        }
+        self.stale.borrow_mut().extend([before].into_iter().chain((used != before).then_some(used)));
         Ok(Some(self.paths.borrow().snapshots()))
     }
 

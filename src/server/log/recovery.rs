@@ -10,10 +10,11 @@
 //! Recovery runs on the log role's executor, because the files that it opens belong to that executor.
 //!
 //! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
-//! register is read.
+//! register is read. The exception is a member that heals (`damage`), which starts with an empty state.
 
 mod advice;
 mod copy;
+pub(super) mod damage;
 pub mod data_paths;
 pub mod detach;
 mod dir_check;
@@ -101,7 +102,7 @@ async fn check_directories(disk: &OsDisk, config: &Config, paths: &DataPaths) ->
 
 /// The state recovered from disk.
 pub struct Recovery {
-    /// The tree, including every acknowledged transaction.
+    /// The tree, including every acknowledged transaction. It is empty if the store is damaged.
     pub tree: Tree,
     /// The saved epochs.
     pub epochs: Epochs,
@@ -116,6 +117,31 @@ pub struct Recovery {
 /// # Errors
 /// If the directories do not belong together, no tree can be built from them, or the epochs cannot be read.
 pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> Result<Recovery, RunError> {
+    recover_with(config, paths, strategy, OnDamage::Fail).await
+}
+
+/// Like [`recover`], but a member that can fetch the state from its ensemble gets an empty one if its files are damaged.
+/// It must not vote or serve until a leader has replaced that.
+pub(crate) async fn recover_or_heal(
+    config: &Config,
+    paths: &DataPaths,
+    strategy: Strategy,
+) -> Result<Recovery, RunError> {
+    recover_with(config, paths, strategy, OnDamage::Heal).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnDamage {
+    Fail,
+    Heal,
+}
+
+async fn recover_with(
+    config: &Config,
+    paths: &DataPaths,
+    strategy: Strategy,
+    on_damage: OnDamage,
+) -> Result<Recovery, RunError> {
     let disk = OsDisk::new();
     let dir_check::DirCheck { paths, mut kept, is_new, .. } = check_directories(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
@@ -123,7 +149,15 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         kept.save(&disk, Identity::default()).await?;
     }
-    let (keeper, mut tree, cost) = open(&disk, advice, &mut kept, strategy).await?;
+    let (keeper, mut tree, cost) = match open(&disk, advice, &mut kept, strategy).await {
+        Ok(opened) => opened,
+        Err(error) => match damage::describe(&error) {
+            Some(damage) if on_damage == OnDamage::Heal && damage::can_heal(config, &paths) => {
+                return start_empty(disk, advice, strategy, &damage).await;
+            }
+            _ => return Err(with_repair_advice(error, advice)),
+        },
+    };
     let known = kept.identity.clone().unwrap_or_default();
     let is_alone = config.membership.is_none();
     if is_alone {
@@ -181,7 +215,23 @@ async fn open(
             opened = open_unchanged(disk, advice, kept, strategy).await;
         }
     }
-    opened.map_err(|error| with_repair_advice(error, advice))
+    opened
+}
+
+/// Opens the store of a damaged member.
+async fn start_empty(
+    disk: OsDisk,
+    advice: DirAdvice<'_>,
+    strategy: Strategy,
+    damage: &str,
+) -> Result<Recovery, RunError> {
+    tracing::error!(
+        "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and does \
+         not vote or serve until then"
+    );
+    let (paths, options) = (advice.paths.with_generation(0), StoreOptions::new(advice.config, strategy));
+    let (keeper, tree, cost) = MemberStore::open_damaged(disk, paths, options).await?;
+    Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
 }
 
 /// Loads the state and opens its log, without any repair.

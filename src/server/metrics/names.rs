@@ -115,6 +115,8 @@ names! {
         LargeRequestsRejected = "large_requests_rejected",
         /// Transactions whose digest did not match the tree's.
         DigestMismatches = "digest_mismatches_count",
+        /// Times that this member has replaced its damaged data with the leader's state.
+        Heals = "self_heal_count",
         /// Writes rejected because the disk is full.
         WritesRefusedNoSpace = "writes_refused_no_space_count",
         /// Errors from which the server cannot recover.

@@ -124,6 +124,7 @@ impl Frontend {
 
     fn on_tree_replaced(&mut self) {
         self.digests.clear();
+        self.publish_digest_difference();
         self.results.on_tree_replaced();
         self.tree_replacements += 1;
     }

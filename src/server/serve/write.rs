@@ -2,6 +2,7 @@
 //! committed transaction, changes this frontend's tree, notifies watchers and replies to the client.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ids::{SessionId, Xid};
 use net::buffer::Frame;
@@ -73,7 +74,12 @@ impl Frontend {
         // While a member catches up, it may apply transactions that a Java leader's snapshot already partly contains.
         if let Some(mismatch) = effects.digest_mismatch().filter(|_| self.mode != Mode::Idle || self.is_suspended) {
             self.metrics.count(Counter::DigestMismatches, 1);
-            tracing::error!(zxid = %txn.zxid, ?mismatch, "the tree's digest does not match the transaction's: memory or the log is corrupt");
+            if self.digest_difference == 0 {
+                tracing::error!(zxid = %txn.zxid, ?mismatch, "the tree's digest does not match the transaction's: memory or the log is corrupt");
+            }
+            self.publish_digest_difference();
+        } else if self.digest_difference != 0 {
+            self.publish_digest_difference();
         }
         if txn.zxid.to_u64().is_multiple_of(DIGEST_EVERY) {
             if self.digests.len() == DIGESTS_MAX {
@@ -98,6 +104,13 @@ impl Frontend {
         if let TxnOp::CloseSession { .. } = txn.op {
             self.session_closed(txn.session);
         }
+    }
+
+    /// Lets the replica know by how much this frontend's digest differs from the leader's.
+    pub(super) fn publish_digest_difference(&mut self) {
+        let difference = self.tree.borrow().digest_check().difference;
+        let change = difference.wrapping_sub(std::mem::replace(&mut self.digest_difference, difference));
+        self.shared.digest_difference.fetch_add(change, Ordering::Relaxed);
     }
 
     /// Answers a write and the requests that waited for it. If an earlier listing is incomplete, stores the reply

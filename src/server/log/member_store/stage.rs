@@ -136,8 +136,7 @@ where
     }
 
     fn next_paths(&self) -> DataPaths {
-        let paths = self.paths();
-        paths.with_generation(paths.generation + 1)
+        self.paths().with_generation(self.record.get().generation + 1)
     }
 
     /// Removes the staged files. Any that remain are removed when another state is staged, or at the next start.

@@ -3,6 +3,7 @@
 //! A state is identified by its sessions: transaction z creates session z.
 
 mod crash;
+mod damage;
 
 use std::io;
 use std::path::PathBuf;

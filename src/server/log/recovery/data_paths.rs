@@ -10,6 +10,8 @@
 //! <base>.importing                  an import that is in progress or was interrupted
 //! <base>/history-<n>                generation n: snapshots, and the log if both bases are the same
 //! <log base>/history-<n>            generation n: the log, if the bases differ
+//! <both bases>/history-empty        the empty state of a member that waits to replace a damaged one
+//! <both bases>/damaged              the files of the last damaged state that was replaced
 //! ```
 
 use std::os::unix::fs::MetadataExt;
@@ -17,6 +19,9 @@ use std::path::{Path, PathBuf};
 
 use config::Config;
 use storage::generation_dir;
+
+/// The generation of the empty state that a damaged member runs on. The register never names it.
+pub const EMPTY_GENERATION: u64 = u64::MAX;
 
 /// The paths of one generation. They are under ZooKeeper's `version-2`, in a subdirectory that ZooKeeper ignores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +66,7 @@ impl DataPaths {
     pub fn snapshots(&self) -> PathBuf {
         match self.generation {
             0 => self.base.join("snapshots"),
+            EMPTY_GENERATION => self.base.join("history-empty"),
             number => generation_dir(&self.base, number),
         }
     }
@@ -69,8 +75,14 @@ impl DataPaths {
     pub fn log(&self) -> PathBuf {
         match self.generation {
             0 => self.log_base.join("log"),
+            EMPTY_GENERATION => self.log_base.join("history-empty"),
             number => generation_dir(&self.log_base, number),
         }
+    }
+
+    /// Returns the directories to which damaged snapshots and a damaged log are moved.
+    pub fn set_aside(&self) -> [PathBuf; 2] {
+        [self.base.join("damaged"), self.log_base.join("damaged")]
     }
 
     /// Returns the register file with the epochs and the generation number. All generations share it.

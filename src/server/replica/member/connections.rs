@@ -17,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use codec::quorum::{self, Direction, PeerPacket};
 use ids::{Millis, Sid};
 use output::cause::with_cause;
+use proto::quorum::payload::Capabilities;
 use proto::quorum::{Decoder, Limits};
 use zab::message::LinkId;
 
@@ -48,8 +49,8 @@ pub struct QuorumConnection {
     pub vouched_at: Millis,
     /// Whether the incoming bytes are currently a snapshot stream instead of packets.
     pub is_raw: bool,
-    /// Whether the peer has announced that it handles control requests.
-    pub relays_control: bool,
+    /// The extensions that the peer has announced.
+    pub capabilities: Capabilities,
     /// Which stalls excuse this connection's silence, by the protocol's clock.
     pub stalls: StallFilter,
     decoder: Decoder,
@@ -106,7 +107,7 @@ impl QuorumConnections {
             has_stood: false,
             vouched_at: Millis::default(),
             is_raw: false,
-            relays_control: false,
+            capabilities: Capabilities::default(),
             decoder: Decoder::new(self.limits),
             fresh: BytesMut::new(),
             current: Bytes::new(),
@@ -132,6 +133,11 @@ impl QuorumConnections {
     /// Returns the socket of a link.
     pub fn of(&self, link: LinkId) -> Option<SocketId> {
         self.by_link.get(&link).copied()
+    }
+
+    /// Returns whether the peer on `link` has announced `capability`.
+    pub fn supports(&self, link: LinkId, capability: u32) -> bool {
+        self.of(link).is_some_and(|socket| self.by_socket[&socket].capabilities.has(capability))
     }
 
     /// Returns the connection with this socket id.
@@ -217,7 +223,7 @@ impl QuorumConnection {
                 if let Some((raw, len)) = found {
                     self.current = self.current.slice(len..);
                     work::charge(work::units_of_item(len));
-                    self.relays_control |= quorum::relays_control(&raw);
+                    self.capabilities = quorum::announced_capabilities(&raw).unwrap_or(self.capabilities);
                     return quorum::from_raw(raw, self.direction).map(Some).map_err(|error| with_cause(&error));
                 }
             }

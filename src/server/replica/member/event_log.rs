@@ -77,6 +77,12 @@ pub(super) fn log_event(news: &ZabEvent) {
             "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty file called \
              initialize in this member's dataDir and restart it"
         ),
+        ZabEvent::WaitsToHeal => tracing::error!(
+            "this member's data is damaged, and the other members have not elected a leader from which it could fetch the \
+             state. Start them. If too few of them have intact data, stop all members and run `ringkeeper recover` on the \
+             intact one that is furthest ahead; if none is intact, restore a backup or run `ringkeeper repair`"
+        ),
+        ZabEvent::Healed => tracing::warn!("healed: the leader's state has replaced this member's damaged data"),
         ZabEvent::StartsWithout { member } => tracing::warn!(
             member = member.to_u64(),
             "this member has no data, and a voter has not answered: a quorum of empty members may now create a new ensemble \

@@ -341,6 +341,9 @@ impl Replica {
             PeerPacket::Sync => self.on_synced(),
             PeerPacket::Dismiss { session } => self.evict_owner(session),
             PeerPacket::Control(envelope) => self.on_control_packet(link, *envelope, now),
+            PeerPacket::DigestQuery => self.report_digest(link),
+            PeerPacket::DigestReport(check) => self.on_digest_report(link, check, now),
+            PeerPacket::Diverged => self.replace_diverged_tree(now),
         }
     }
 

@@ -11,6 +11,7 @@
 
 mod clients;
 mod connections;
+mod digests;
 mod election_port;
 mod event_log;
 pub(super) mod fence;
@@ -34,6 +35,7 @@ mod transfer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -52,7 +54,7 @@ use zab::peer::{Peer, PeerInit};
 use zab::settings::ZabLimits;
 
 use super::Replica;
-use crate::executor::shared::LogRoom;
+use crate::executor::shared::{LogRoom, Shared};
 use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Committed, FromLog, Mode, ToLog, ToServe};
@@ -164,6 +166,7 @@ pub struct Member {
     left_behind: u64,
     /// When the warning about too many concurrent observer syncs was last logged.
     sync_limit_logged_at: Option<Millis>,
+    digests: digests::DigestPoll,
     stats: stats::MemberStats,
 }
 
@@ -231,8 +234,17 @@ impl Member {
             suspicions: 0,
             left_behind: 0,
             sync_limit_logged_at: None,
+            digests: digests::DigestPoll::default(),
             stats: stats::MemberStats::default(),
         }
+    }
+
+    /// Applies what recovery has published about the stored state.
+    pub(super) fn with_state_of(mut self, shared: &Shared) -> Member {
+        if shared.starts_damaged.load(Ordering::Relaxed) {
+            self.peer.start_damaged();
+        }
+        self
     }
 
     /// Returns the mailbox to the link role.
@@ -402,6 +414,7 @@ impl Replica {
         self.advance_transfers(now);
         self.retry_blocked(now);
         self.log_member_changes(now);
+        self.check_digest(now);
         self.hand_over_if_draining(now);
         if self.leads() && !self.is_paused() && self.prepared.counter() >= ROLL_OVER_AT {
             tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
@@ -434,7 +447,8 @@ impl Replica {
             ServingState::Idle => {
                 member.opens_at = None;
                 let has_led = matches!(before, ServingState::Leading { .. }) && member.suspension.is_none();
-                if has_led || member.is_stopping || member.config.member(member.me).is_none() {
+                let leaves = member.is_stopping || member.config.member(member.me).is_none();
+                if has_led || leaves || member.peer.is_damaged() {
                     self.drop_clients();
                 } else {
                     self.suspend_clients(now);

@@ -45,10 +45,11 @@ impl Replica {
         self.member.as_ref().is_some_and(|member| member.read_only.is_serving)
     }
 
-    /// Starts read-only mode if there has been no leader for long enough.
+    /// Starts read-only mode if there has been no leader for long enough, unless this member's state is damaged.
     pub(super) fn start_read_only_if_due(&mut self) {
         let member = self.member_mut();
-        if member.peer.is_looking() && member.read_only.is_due(member.clock) && !member.is_stopping {
+        let has_state = !member.peer.is_damaged();
+        if has_state && member.peer.is_looking() && member.read_only.is_due(member.clock) && !member.is_stopping {
             self.abandon_suspension("read-only mode is starting");
             self.member_mut().read_only.is_serving = true;
             tracing::warn!("no leader found; serving the last known state to read-only clients");

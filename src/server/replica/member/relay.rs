@@ -8,6 +8,7 @@
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Sid, Xid};
 use proto::opcode::OpCode;
+use proto::quorum::payload::Capabilities;
 use proto::record::{ControlEnvelope, ControlMessage};
 use zab::message::LinkId;
 use zab::outbox::ServingState;
@@ -84,8 +85,7 @@ impl Member {
                 None => return Err(format!("member {id} is down")),
             },
         };
-        let socket = self.connections.of(link);
-        if socket.and_then(|socket| self.connections.get_mut(socket)).is_some_and(|next| next.relays_control) {
+        if self.connections.supports(link, Capabilities::RELAYS_CONTROL) {
             return Ok(link);
         }
         let program = if is_ringkeeper { "an older version of Ringkeeper" } else { "ZooKeeper" };

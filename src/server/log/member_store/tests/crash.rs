@@ -19,7 +19,7 @@ fn start(disk: &MemDisk, is_one_disk: bool) -> RecoveredState {
 }
 
 /// Returns a copy of `disk` on which all existing files are durable and all further operations are recorded.
-fn recorded(disk: &MemDisk) -> MemDisk {
+pub(super) fn recorded(disk: &MemDisk) -> MemDisk {
     let recorded = MemDisk::default();
     block_on(async {
         for path in disk.paths() {

@@ -1,0 +1,95 @@
+//! A copy of a stopped member's files, which a test writes back with one block damaged.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use support::random::Random;
+
+const BLOCK: usize = 4096;
+
+/// What happens to a block.
+#[derive(Clone, Copy, Debug)]
+pub enum Fault {
+    Zeros,
+    Garbage,
+    /// One bit changes, in a byte that is not zero if there is one.
+    BitFlip,
+}
+
+/// A block, by the position of its file among the sorted paths. Members have the same kinds of files, under other names.
+#[derive(Clone, Copy, Debug)]
+pub struct Block {
+    file: usize,
+    offset: usize,
+    /// Whether it is one of the first two of its file, or next to the end of what was written.
+    pub is_at_edge: bool,
+}
+
+/// The files below a directory, with their contents.
+pub struct Image {
+    dir: PathBuf,
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+impl Image {
+    pub fn of(dir: PathBuf) -> Image {
+        let read = |path: PathBuf| (path.clone(), fs::read(path).expect("the member has stopped"));
+        Image { files: files_below(&dir).into_iter().map(read).collect(), dir }
+    }
+
+    /// Returns every block of every file.
+    pub fn blocks(&self) -> Vec<Block> {
+        let blocks = self.files.values().enumerate().flat_map(|(file, bytes)| {
+            let last = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK;
+            let block = move |number: usize| Block {
+                file,
+                offset: number * BLOCK,
+                is_at_edge: number < 2 || number.abs_diff(last) <= 1,
+            };
+            (0..bytes.len().div_ceil(BLOCK)).map(block)
+        });
+        blocks.collect()
+    }
+
+    /// Returns the name of a block's file up to the first dot, such as `segment`.
+    pub fn kind(&self, block: Block) -> &str {
+        let path = self.files.keys().nth(block.file).expect("the block is from this image");
+        path.file_stem().and_then(|stem| stem.to_str()).expect("the server chooses the names")
+    }
+
+    /// Writes the files back. Existing ones are overwritten in place, so that the directory is not taken for a copy.
+    pub fn restore(&self) {
+        for path in files_below(&self.dir).into_iter().filter(|path| !self.files.contains_key(path)) {
+            fs::remove_file(path).expect("the file is ours");
+        }
+        for (path, bytes) in &self.files {
+            fs::create_dir_all(path.parent().expect("it is below a directory")).expect("the directory is ours");
+            fs::write(path, bytes).expect("the file is ours");
+        }
+    }
+
+    /// Damages a block of the restored files. Returns false if that changes nothing.
+    pub fn damage(&self, block: Block, fault: Fault) -> bool {
+        let Some((path, original)) = self.files.iter().nth(block.file) else { return false };
+        let mut bytes = original.clone();
+        let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else { return false };
+        let mut random = Random::new((block.offset + block.file) as u64);
+        match fault {
+            Fault::Zeros => target.fill(0),
+            Fault::Garbage => target.fill_with(|| random.bits() as u8),
+            Fault::BitFlip => {
+                let written: Vec<usize> = (0..target.len()).filter(|at| target[*at] != 0).collect();
+                let at = if written.is_empty() { random.below(target.len()) } else { random.pick(&written) };
+                target[at] ^= 1 << random.below(8);
+            }
+        }
+        fs::write(path, &bytes).expect("the file is ours");
+        bytes != *original
+    }
+}
+
+fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).expect("the member has run").map(|entry| entry.expect("it is listed").path());
+    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
+}

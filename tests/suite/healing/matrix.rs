@@ -1,0 +1,160 @@
+//! Damages the blocks of a member's files in turn, as in "Protocol-Aware Recovery for Consensus-Based Storage"
+//! (Alagappan et al., FAST 2018).
+//!
+//! By default the tests take the blocks at the edges of each file and a sample of the others, each with one fault.
+//! `RINGKEEPER_DAMAGE_STEP=1` takes every block with every fault. The tests print their counts.
+
+use std::collections::BTreeMap;
+
+use support::ensemble::Ensemble;
+
+use super::image::{Block, Fault, Image};
+use super::{DAMAGED, HEALED, assert_not_serving, base, damage_log, settings, three};
+use crate::number;
+
+const FAULTS: [Fault; 3] = [Fault::Zeros, Fault::Garbage, Fault::BitFlip];
+const NODES: usize = 10;
+/// Enough writes of [`value`] to fill more than a segment.
+const WRITES: usize = 220;
+
+/// The number of cases for each kind of file and each outcome.
+type Counts = BTreeMap<(String, &'static str), usize>;
+
+fn print(counts: &Counts) {
+    counts.iter().for_each(|((kind, outcome), count)| println!("{count:6} {kind}: {outcome}"));
+}
+
+fn value(write: usize) -> Vec<u8> {
+    vec![write as u8 + 1; 6000]
+}
+
+fn write(ensemble: &Ensemble, writes: std::ops::Range<usize>) {
+    let mut session = ensemble.session(0);
+    for write in writes {
+        let path = format!("/{}", write % NODES);
+        match write < NODES {
+            true => drop(session.create(&path, &value(write), 0).expect("it serves")),
+            false => drop(session.set(&path, &value(write), -1).expect("it serves")),
+        }
+    }
+    session.close();
+}
+
+fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
+    let mut session = ensemble.session(index);
+    for write in WRITES - NODES..WRITES {
+        let found = session.get(&format!("/{}", write % NODES), false).map(|(data, _)| data);
+        assert!(found == Ok(Some(value(write))), "{case}: write {write} is lost\n{}", ensemble.logs());
+    }
+    session.close();
+}
+
+/// Returns three members of which the last has missed the final write. All have stopped. The others have snapshots, and
+/// need both a closed and an open segment to recover.
+fn filled() -> Ensemble {
+    let mut ensemble = Ensemble::start(&three(), settings().line("snapCount", 40));
+    write(&ensemble, 0..WRITES / 3);
+    for index in 0..3 {
+        ensemble.member(index).wait_for_log("snapshot written");
+        ensemble.kill(index);
+        ensemble.change_settings(index, |settings| settings.line("snapCount", 1_000_000));
+    }
+    (0..3).for_each(|index| ensemble.spawn(index));
+    ensemble.wait_until_all_serve();
+    write(&ensemble, WRITES / 3..WRITES - 1);
+    ensemble.kill(2);
+    ensemble.wait_for_leader();
+    write(&ensemble, WRITES - 1..WRITES);
+    [0, 1].into_iter().for_each(|index| ensemble.terminate(index));
+    ensemble
+}
+
+fn cases(image: &Image) -> Vec<(Block, Fault)> {
+    let step = number("RINGKEEPER_DAMAGE_STEP", 97) as usize;
+    let blocks = image.blocks().into_iter().enumerate().filter(|(at, block)| block.is_at_edge || at % step == 0);
+    let faults = |at: usize| FAULTS.into_iter().cycle().skip(at).take(if step == 1 { FAULTS.len() } else { 1 });
+    blocks.flat_map(|(at, block)| faults(at).map(move |fault| (block, fault))).collect()
+}
+
+/// Starts a member, and returns the zxid and epoch with which it votes, or `None` if it has found damage.
+fn start(ensemble: &mut Ensemble, index: usize) -> Option<String> {
+    let before = ensemble.member(index).log().len();
+    ensemble.spawn(index);
+    ensemble.wait_for("election", |ensemble| {
+        let log = &ensemble.member(index).log()[before..];
+        let (history, _) = log.split_once("looking for a leader")?.1.split_once('\n')?;
+        Some((!log.contains(DAMAGED)).then(|| history.to_owned()))
+    })
+}
+
+/// Damages the first member in every way, while the others run.
+fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
+    let image = Image::of(base(ensemble, 0));
+    let intact = start(ensemble, 0).expect("nothing is damaged yet");
+    for (block, fault) in cases(&image) {
+        ensemble.kill(0);
+        image.restore();
+        if !image.damage(block, fault) {
+            continue;
+        }
+        let case = format!("{fault:?} in {block:?} of {}", image.kind(block));
+        let history = start(ensemble, 0);
+        assert!(history.as_ref().is_none_or(|history| *history == intact), "{case}: {history:?} instead of {intact}");
+        ensemble.wait_until_serving(0);
+        assert_has_all_writes(ensemble, 0, &case);
+        let outcome = if history.is_some() { "started with all its data" } else { "fetched the state" };
+        *counts.entry((image.kind(block).to_owned(), outcome)).or_default() += 1;
+    }
+    ensemble.kill(0);
+    image.restore();
+}
+
+#[test]
+fn damage_to_any_block_of_one_member_heals_without_loss() {
+    let (mut ensemble, mut counts) = (filled(), Counts::new());
+    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    [1, 2].into_iter().for_each(|index| ensemble.wait_until_serving(index));
+    damage_one_member(&mut ensemble, &mut counts);
+
+    // A member that has fetched the state has other files, and no second snapshot to fall back to.
+    std::fs::remove_dir_all(base(&ensemble, 0).join("snapshots")).unwrap();
+    damage_log(&ensemble, 0);
+    ensemble.restart(0);
+    ensemble.member(0).wait_for_log(HEALED);
+    write(&ensemble, WRITES - NODES..WRITES);
+    ensemble.terminate(0);
+    std::fs::remove_dir_all(base(&ensemble, 0).join("damaged")).unwrap();
+    damage_one_member(&mut ensemble, &mut counts);
+
+    print(&counts);
+    for kind in ["segment", "snapshot"] {
+        assert!(counts.contains_key(&(kind.to_owned(), "fetched the state")), "{counts:?}");
+    }
+}
+
+/// The only intact member lacks an acknowledged write.
+#[test]
+fn damage_to_a_majority_never_loses_data_silently() {
+    let (mut ensemble, mut counts) = (filled(), Counts::new());
+    let images = [0, 1, 2].map(|index| Image::of(base(&ensemble, index)));
+    for (block, fault) in cases(&images[0]) {
+        images.iter().for_each(Image::restore);
+        if !images[0].damage(block, fault) || !images[1].damage(block, fault) {
+            continue;
+        }
+        let case = format!("{fault:?} in {block:?} of {}", images[0].kind(block));
+        let voters = [2, 0, 1].into_iter().filter(|index| start(&mut ensemble, *index).is_some()).count();
+        let outcome = if voters < 2 {
+            (0..3).for_each(|index| assert_not_serving(&ensemble, index));
+            "reported the damage and did not serve"
+        } else {
+            ensemble.wait_until_all_serve();
+            assert_has_all_writes(&ensemble, 2, &case);
+            "served all data"
+        };
+        *counts.entry((images[0].kind(block).to_owned(), outcome)).or_default() += 1;
+        (0..3).for_each(|index| ensemble.kill(index));
+    }
+    print(&counts);
+    assert!(counts.contains_key(&("segment".to_owned(), "reported the damage and did not serve")), "{counts:?}");
+}
