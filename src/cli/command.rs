@@ -27,3 +27,4 @@ pub mod signals;
 pub mod status;
 pub mod tls_arguments;
 pub mod topic;
+pub mod transfer_leader;

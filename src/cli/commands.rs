@@ -9,7 +9,10 @@ use crate::failure::CliError;
 use crate::options::{OptionSpec, ParsedArgs};
 use crate::session::Cli;
 use crate::staged_acl::StagedAcls;
-use crate::{access, copying, deleting, difference, ensemble, listing, moving, nodes, quota, top, transfer, watches};
+use crate::{
+    access, close_session, copying, deleting, difference, ensemble, listing, moving, nodes, quota, top, transfer,
+    watches,
+};
 
 /// A command's name, help text and accepted arguments.
 pub struct CommandSpec {
@@ -145,6 +148,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     command("version", "", "print the client version", &[], 0..=0),
     command("whoami", "", "list the identities that this session is authenticated as", &[], 0..=0),
     command(
+        "close-session",
+        "[--dry-run] id",
+        "end a client's session on any member; --dry-run only shows the client and its ephemeral znodes",
+        &[("dry-run", false)],
+        1..=1,
+    ),
+    command(
         "cp",
         "[-r] [-f] source target",
         "copy a znode; -r with descendants, -f overwrites. Use host:port/path for another ensemble",
@@ -212,7 +222,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     command(
         "top",
         "[-d interval] [-n rounds] [-p]",
-        "show the load per server and the busiest clients; -p also counts changes by path",
+        "show the load and the busiest clients of all members; -p also counts changes by path",
         &[("d", true), ("n", true), ("p", false)],
         0..=0,
     ),
@@ -327,6 +337,7 @@ async fn execute_remote(cli: &Cli, name: &str, given: &ParsedArgs, acls: &mut St
         "import" => transfer::import(cli, given, acls).await,
         "diff" => difference::diff(cli, given).await,
         "top" => top::top(cli, given).await,
+        "close-session" => close_session::close_session(cli, given).await,
         "sessions" => top::sessions(cli).await,
         // `history`, `redo` and `quit` have no meaning as a single command.
         other => Err(format!("{other} is only available in the shell").into()),

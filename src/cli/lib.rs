@@ -8,11 +8,15 @@
 //! `copying`, `moving`, `deleting`, `transfer`, `difference` and `top`. These use `records` to carry znodes between
 //! trees, `copier` to write them (with `sequence` and `staged_acl`), and `overlap` to detect that a source and a target
 //! are the same znodes.
+//!
+//! `top` and `close_session` reach every member through `member_survey`, which sends the requests in `control`.
 
 mod access;
 mod aliases;
+mod close_session;
 pub mod command;
 pub mod commands;
+mod control;
 mod copier;
 mod copying;
 mod deleting;
@@ -20,6 +24,7 @@ mod difference;
 mod ensemble;
 pub mod failure;
 mod listing;
+mod member_survey;
 mod moving;
 mod nodes;
 pub mod options;

@@ -2,17 +2,20 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::mem;
 
-use client::survey::{ClientConnectionStats, ServerStats, clients, server_stats, survey};
+use client::survey::{ClientConnectionStats, clients, survey};
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
+use ids::Millis;
 use output::duration::seconds;
 use output::stdout::is_pipe_closed;
-use output::{outln, stdout};
+use output::{errln, outln, stdout};
 use proto::record::{AddWatchRequest, Request};
 use serde_json::{Value, json};
 
 use crate::failure::CliError;
+use crate::member_survey::{MemberReport, MemberSurvey};
 use crate::options::ParsedArgs;
 use crate::session::Cli;
 
@@ -26,12 +29,22 @@ const LINES: usize = 10;
 const CLEAR: &str = "\x1b[2J\x1b[H";
 /// The `addWatch` mode of a persistent recursive watch.
 const RECURSIVE: i32 = 1;
+/// The columns that describe a client.
+const CLIENT_HEAD: [&str; 6] = ["client", "session", "requests", "queued", "max latency ms", "last"];
 
-/// One server in one round of `top`.
-struct ServerLoad {
-    name: String,
-    /// `None` if the server does not respond.
-    stats: Option<ServerStats>,
+/// Computes request rates from the counts of two rounds, by server and client address.
+#[derive(Default)]
+struct Rates {
+    before: BTreeMap<(String, String), u64>,
+    current: BTreeMap<(String, String), u64>,
+    began: Millis,
+    elapsed_ms: u64,
+}
+
+/// One client in one round of `top`.
+struct ClientLoad<'r> {
+    member: &'r MemberReport,
+    client: &'r ClientConnectionStats,
     /// Requests per second since the previous round.
     rate: Option<u64>,
 }
@@ -55,25 +68,14 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         let request = AddWatchRequest { path: Some("/".into()), mode: RECURSIVE };
         cli.request(&Request::AddWatch(request), "/").await?;
     }
-    let mut before: BTreeMap<usize, u64> = BTreeMap::new();
+    let (mut members, mut rates) = (MemberSurvey::new(cli), Rates::default());
     let mut paths: BTreeMap<String, u64> = BTreeMap::new();
-    let mut has_answer = true;
+    let mut reports = Vec::new();
     for round in (0..rounds).take_while(|_| !is_pipe_closed()) {
         if round > 0 {
             cli.client.sleep_until(cli.client.now().plus(pause_ms)).await;
         }
-        let stats = survey(&cli.target.servers, server_stats).await;
-        has_answer = stats.iter().any(Result::is_ok);
-        let servers = stats.into_iter().map(Result::ok).enumerate().map(|(at, stats)| {
-            let received =
-                stats.as_ref().and_then(|now| Some(now.received.saturating_sub(before.insert(at, now.received)?)));
-            let rate = received.map(|received| received.saturating_mul(1000) / pause_ms.unsigned_abs());
-            ServerLoad { name: cli.target.servers[at].to_string(), stats, rate }
-        });
-        let servers: Vec<ServerLoad> = servers.collect();
-        let mut busiest: Vec<_> = survey(&cli.target.servers, clients).await.into_iter().flatten().flatten().collect();
-        busiest.sort_unstable_by_key(|client| Reverse(client.received));
-        busiest.truncate(LINES);
+        reports = members.ask(0).await;
         while let Some(event) = events.take() {
             let end = event.path.match_indices('/').nth(2).map_or(event.path.len(), |(at, _)| at);
             *paths.entry(event.path[..end].to_owned()).or_default() += 1;
@@ -84,22 +86,66 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         if cli.is_terminal {
             stdout::print(CLEAR)?;
         }
-        print_round(cli, &servers, &busiest, given.has("p").then_some(&changed));
+        rates.begin_round(cli.client.now());
+        print_round(cli, &reports, &mut rates, given.has("p").then_some(&changed));
+        reports.iter().filter_map(MemberReport::complaint).for_each(|complaint| errln!("warning: {complaint}"));
     }
-    if has_answer { Ok(()) } else { Err(format!("no server responds at {}", cli.target).into()) }
+    members.close().await;
+    if !reports.is_empty() && reports.iter().all(|report| report.stats.is_none()) {
+        return Err(format!("no server responds at {}", cli.target).into());
+    }
+    if reports.iter().any(|report| report.problem.is_some()) {
+        return Err("the list of clients is incomplete, because not every member could be asked".into());
+    }
+    Ok(())
 }
 
-fn print_round(
-    cli: &Cli,
-    servers: &[ServerLoad],
-    busiest: &[ClientConnectionStats],
-    paths: Option<&[(&String, &u64)]>,
-) {
-    let head = ["server", "mode", "requests/s", "latency ms", "outstanding", "connections", "nodes", "zxid"];
-    let mut tables = vec![table(&head, servers.iter().map(server_row).collect())];
-    tables.push(match busiest {
-        [] => "no clients reported; check that cons is in the servers' 4lw.commands.whitelist".to_owned(),
-        _ => client_table(busiest),
+impl Rates {
+    fn begin_round(&mut self, now: Millis) {
+        self.before = mem::take(&mut self.current);
+        self.elapsed_ms = (now.to_i64() - mem::replace(&mut self.began, now).to_i64()).max(1).unsigned_abs();
+    }
+
+    /// Records the request count of a server or a client address. Returns its rate, if the previous round had it too.
+    fn per_second(&mut self, key: (&str, &str), received: u64) -> Option<u64> {
+        let key = (key.0.to_owned(), key.1.to_owned());
+        let before = self.before.get(&key).copied();
+        self.current.insert(key, received);
+        Some(received.saturating_sub(before?).saturating_mul(1000) / self.elapsed_ms)
+    }
+}
+
+/// Returns the clients with the most requests since the previous round, or since they connected in the first round.
+fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<ClientLoad<'r>> {
+    let mut all = Vec::new();
+    for (at, member) in reports.iter().enumerate() {
+        // The connect string may have two names for one member.
+        if member.id.is_some() && reports[..at].iter().any(|earlier| earlier.id == member.id) {
+            continue;
+        }
+        for client in &member.clients {
+            let rate = rates.per_second((&member.name, &client.address), client.received);
+            all.push(ClientLoad { member, client, rate });
+        }
+    }
+    all.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
+    all.truncate(LINES);
+    all
+}
+
+fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Option<&[(&String, &u64)]>) {
+    let servers = reports.iter().map(|report| {
+        (report, report.stats.as_ref().and_then(|stats| rates.per_second((&report.name, ""), stats.received)))
+    });
+    let servers: Vec<(&MemberReport, Option<u64>)> = servers.collect();
+    let busiest = busiest_clients(reports, rates);
+    let head = ["server", "mode", "requests/s", "latency ms", "outstanding", "connections", "nodes", "zxid", "member"];
+    let mut tables = vec![table(&head, servers.iter().map(|(report, rate)| server_row(report, *rate)).collect())];
+    let rows =
+        busiest.iter().map(|load| [client_row(load.client), vec![load.member.label(), cell(load.rate)]].concat());
+    tables.push(match &busiest[..] {
+        [] => "no clients reported".to_owned(),
+        _ => table(&[&CLIENT_HEAD[..], &["member", "requests/s"]].concat(), rows.collect()),
     });
     if let Some(paths) = paths {
         let rows = paths.iter().map(|(path, count)| vec![(*path).clone(), count.to_string()]);
@@ -107,41 +153,61 @@ fn print_round(
     }
     cli.print(tables.join("\n\n"), || {
         let paths = paths.into_iter().flatten().map(|(path, count)| json!({ "path": path, "changes": count }));
+        let clients = busiest.iter().map(|ClientLoad { member, client, rate }| {
+            let mut client = client_json(client);
+            (client["server"], client["member"]) = (json!(member.name), json!(member.id));
+            client["requests_per_s"] = json!(rate);
+            client
+        });
         json!({
-            "servers": servers.iter().map(server_json).collect::<Value>(),
-            "clients": busiest.iter().map(client_json).collect::<Value>(),
+            "servers": servers.iter().map(|(report, rate)| server_json(report, *rate)).collect::<Value>(),
+            "clients": clients.collect::<Value>(),
             "paths": paths.collect::<Value>(),
         })
     });
 }
 
-fn server_row(load: &ServerLoad) -> Vec<String> {
-    let Some(server) = &load.stats else { return vec![load.name.clone(), "not responding".to_owned()] };
+/// Formats a value that may be unknown.
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
+}
+
+fn server_row(report: &MemberReport, rate: Option<u64>) -> Vec<String> {
+    let Some(server) = &report.stats else {
+        let mode = if report.lacks_address { "unknown" } else { "not responding" };
+        let mut row = vec![report.name.clone(), mode.to_owned()];
+        row.extend([""; 6].map(str::to_owned).into_iter().chain([cell(report.id)]));
+        return row;
+    };
     let mode = if server.mode.is_empty() { "not serving" } else { &server.mode };
     let (average, longest) = server.latency_ms;
     vec![
-        load.name.clone(),
+        report.name.clone(),
         mode.to_owned(),
-        load.rate.map_or_else(String::new, |rate| rate.to_string()),
+        cell(rate),
         format!("{average:.2} / {longest}"),
         server.outstanding.to_string(),
         server.connections.to_string(),
         server.nodes.to_string(),
         format!("{:#x}", server.zxid),
+        cell(report.id),
     ]
 }
 
-fn server_json(load: &ServerLoad) -> Value {
-    let Some(server) = &load.stats else { return json!({ "server": load.name, "responding": false }) };
+fn server_json(report: &MemberReport, rate: Option<u64>) -> Value {
+    let MemberReport { name, id, problem, .. } = report;
+    let Some(server) = &report.stats else {
+        return json!({ "server": name, "responding": false, "member": id, "problem": problem });
+    };
     json!({
-        "server": load.name, "responding": true, "mode": server.mode, "requests_per_s": load.rate,
+        "server": name, "responding": true, "mode": server.mode, "requests_per_s": rate,
         "latency_avg_ms": server.latency_ms.0, "latency_max_ms": server.latency_ms.1, "outstanding": server.outstanding,
-        "connections": server.connections, "nodes": server.nodes, "zxid": server.zxid,
+        "connections": server.connections, "nodes": server.nodes, "zxid": server.zxid, "member": id, "problem": problem,
     })
 }
 
 fn client_table(all: &[ClientConnectionStats]) -> String {
-    table(&["client", "session", "requests", "queued", "max latency ms", "last"], all.iter().map(client_row).collect())
+    table(&CLIENT_HEAD, all.iter().map(client_row).collect())
 }
 
 fn client_json(client: &ClientConnectionStats) -> Value {

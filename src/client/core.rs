@@ -22,6 +22,7 @@
 //! | a server rejects the credentials | `AuthFailed` | `SessionLost` | `SessionLost` | dropped |
 
 mod authentication;
+mod control;
 pub mod frames;
 mod handshake;
 mod lease;

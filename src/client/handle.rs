@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use futures_lite::future;
 use ids::Millis;
-use proto::record::{Acl, Request};
+use proto::record::{Acl, ControlReply, ControlRequest, Request};
 use rand::RngExt;
 use tree::code::Code;
 
@@ -198,6 +198,17 @@ impl Client {
                 return answer;
             }
         }
+    }
+
+    /// Sends a control request and waits for the reply.
+    ///
+    /// # Errors
+    /// `NoAuth` without the permission, and `Unimplemented` from a server without the extension, which then closes the
+    /// connection.
+    pub async fn control(&self, request: &ControlRequest) -> Result<ControlReply, ClientError> {
+        let submitted = Some(self.shared.when_there_is_room(|session| session.try_submit_control(request)).await);
+        let reply = PendingReply { client: self, submitted }.wait().await.map_err(|failure| self.error(failure, ""))?;
+        proto::jute::decode(&reply.record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), ""))
     }
 
     /// Pipelines several requests and waits for all replies.

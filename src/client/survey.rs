@@ -147,7 +147,14 @@ impl ServerStats {
 pub fn clients(server: &Address) -> io::Result<Vec<ClientConnectionStats>> {
     let answer = send_command(server, "cons")?;
     let answer = answer.ok_or_else(|| io::Error::other("cons is not in the server's 4lw.commands.whitelist"))?;
-    Ok(answer.lines().filter_map(client).collect())
+    Ok(ClientConnectionStats::read_all(&answer))
+}
+
+impl ClientConnectionStats {
+    /// Parses the output of `cons`.
+    pub fn read_all(text: &str) -> Vec<ClientConnectionStats> {
+        text.lines().filter_map(client).collect()
+    }
 }
 
 /// Parses a line such as ` /127.0.0.1:50328[1](queued=0,recved=1,…)`.

@@ -3,7 +3,8 @@
 //! - Running a server: `server`, `check_config`, `tune` (checks the host) and `doctor` (writes a diagnostic report).
 //! - Managing data: `backup`, `verify`, `restore`, `repair` (truncates a damaged log), `detach` (makes a file copy
 //!   independent), `recover` (after a lost majority), and `import` and `export` (exchange data with ZooKeeper).
-//! - Working with an ensemble: `status`, `cli`, `reconfig` (changes the members) and `bench` (generates load).
+//! - Working with an ensemble: `status`, `cli`, `reconfig` (changes the members), `transfer_leader` and
+//!   `bench` (generates load).
 //! - Moving clients between members: `proxy`, and `drain` and `rebalance`, which both use `admin_port`.
 //! - Packaging: `completions` and `package_files` generate shell completions, man pages and service files.
 //! - The remaining subcommands are recipes built on znodes, such as locks and queues.
@@ -44,6 +45,7 @@ use std::process::ExitCode;
 use ::cli::command::tls_arguments::TlsArguments;
 use ::cli::command::{
     barrier, config, counter, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
+    transfer_leader,
 };
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use output::logging::{self, Format};
@@ -108,6 +110,7 @@ enum Command {
     Detach(detach::Arguments),
     Recover(recover::Arguments),
     Reconfig(reconfig::Arguments),
+    TransferLeader(transfer_leader::Arguments),
     Drain(drain::Arguments),
     Rebalance(rebalance::Arguments),
     Status(status::Arguments),
@@ -227,6 +230,7 @@ pub fn run() -> ExitCode {
         Command::Detach(arguments) => fail_if_output_lost(detach::run(&arguments)),
         Command::Recover(arguments) => fail_if_output_lost(recover::run(&arguments)),
         Command::Reconfig(arguments) => fail_if_output_lost(reconfig::run(&arguments)),
+        Command::TransferLeader(arguments) => fail_if_output_lost(transfer_leader::run(&arguments)),
         Command::Drain(arguments) => fail_if_output_lost(drain::run(&arguments)),
         Command::Rebalance(arguments) => fail_if_output_lost(rebalance::run(&arguments)),
         Command::Status(arguments) => fail_if_output_lost(status::run(&arguments)),

@@ -329,7 +329,8 @@ impl Frontend {
         }
         let has_outstanding = conn.queue.backlog().requests > 0;
         let (weight, received) = (conn.weight, conn.received_bytes);
-        let cause = if conn.queue.len() >= QUEUE_MAX || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES {
+        let has_backlog = conn.queue.len() >= QUEUE_MAX || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES;
+        let cause = if has_backlog || conn.awaits_control() {
             PauseCause::OwnBacklog
         } else if self.is_suspended && phase == Phase::Serving {
             PauseCause::Election

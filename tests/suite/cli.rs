@@ -1,6 +1,7 @@
 //! `ringkeeper cli` and `status`: scripts written for zkCli, the additional commands, and interactive use.
 
 mod arguments;
+mod control;
 mod copies;
 mod protected;
 mod scripts;

@@ -2,7 +2,7 @@
 
 use proto::frame::HEADER_LEN;
 use proto::jute::{Record, Writer};
-use proto::record::{AuthPacket, Request, RequestHeader, SaslRequest, xid};
+use proto::record::{AuthPacket, CONTROL_OP, ControlRequest, Request, RequestHeader, SaslRequest, xid};
 
 use crate::watches::WatchKind;
 
@@ -24,6 +24,14 @@ pub fn bare<'a>(record: &impl Record<'a>) -> Vec<u8> {
 pub fn framed(xid: i32, request: &Request<'_>) -> Vec<u8> {
     with_len(|writer| {
         RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
+        request.encode(writer);
+    })
+}
+
+/// Encodes a control request as a frame with its header.
+pub(super) fn control_frame(request: &ControlRequest) -> Vec<u8> {
+    with_len(|writer| {
+        RequestHeader { xid: 0, op: CONTROL_OP }.encode(writer);
         request.encode(writer);
     })
 }

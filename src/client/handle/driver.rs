@@ -66,7 +66,7 @@ impl Client {
     }
 
     /// Ends the session locally, which fails all pending and later requests.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.with_core(|core, _, out| core.abandon(out));
     }
 

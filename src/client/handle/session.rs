@@ -12,7 +12,7 @@ use std::task::{Poll, Waker, ready};
 use event_listener::Event as Notifier;
 use futures_channel::{mpsc, oneshot};
 use ids::Millis;
-use proto::record::{Acl, Request};
+use proto::record::{Acl, ControlRequest, Request};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -192,6 +192,18 @@ impl Session {
             // The lease has just ended, which lock holders must notice.
             self.note_change();
         }
+        self.dispatch(out);
+        Some((id, reply))
+    }
+
+    /// Like [`try_submit`](Session::try_submit), for a control request.
+    pub fn try_submit_control(&mut self, request: &ControlRequest) -> Option<(RequestId, oneshot::Receiver<Answer>)> {
+        if !self.core.has_room() {
+            return None;
+        }
+        let (mut out, (caller, reply)) = (Vec::new(), oneshot::channel());
+        let id = self.core.submit_control(request, self.now, &mut out);
+        self.callers.insert(id, caller);
         self.dispatch(out);
         Some((id, reply))
     }

@@ -65,7 +65,7 @@ pub struct AuditEvent<'e> {
 }
 
 impl AuditEvent<'_> {
-    fn fields(&self) -> impl Iterator<Item = (&'static str, String)> {
+    fn fields(&self, target: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
         let text = |text: Option<&str>| text.map(str::to_owned);
         let outcome = match self.outcome {
             AuditOutcome::Success => "success",
@@ -80,15 +80,16 @@ impl AuditEvent<'_> {
             ("znode", text(self.znode)),
             ("znode_type", text(self.znode_type)),
             ("acl", text(self.acl)),
+            ("target", text(target)),
             ("result", text(Some(outcome))),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
 
     /// Formats the fields as tab-separated `name=value` pairs.
-    fn text(&self) -> String {
+    fn text(&self, target: Option<&str>) -> String {
         let mut text = String::new();
-        for (name, value) in self.fields() {
+        for (name, value) in self.fields(target) {
             let gap = if text.is_empty() { "" } else { "\t" };
             let _ = write!(text, "{gap}{name}=");
             for letter in value.chars() {
@@ -107,20 +108,20 @@ impl AuditEvent<'_> {
         if self.outcome == AuditOutcome::Failure { "ERROR" } else { "INFO" }
     }
 
-    fn json(&self, now: Millis) -> String {
+    fn json(&self, target: Option<&str>, now: Millis) -> String {
         let time = Timestamp::from_millisecond(now.to_i64()).map_or_else(|_| String::new(), |time| time.to_string());
         let head = [("time", time), ("level", self.level().to_owned())];
         let all: serde_json::Map<String, serde_json::Value> =
-            head.into_iter().chain(self.fields()).map(|(name, value)| (name.to_owned(), value.into())).collect();
+            head.into_iter().chain(self.fields(target)).map(|(name, value)| (name.to_owned(), value.into())).collect();
         serde_json::Value::Object(all).to_string()
     }
 
     /// Formats the event as text or JSON, with a trailing newline.
-    fn line(&self, settings: &Audit, now: Millis) -> String {
+    fn line(&self, target: Option<&str>, settings: &Audit, now: Millis) -> String {
         if settings.is_json {
-            return self.json(now) + "\n";
+            return self.json(target, now) + "\n";
         }
-        format!("{} {} {LOGGER_SHORT}: {}\n", dates::log_date(now.to_i64()), self.level(), self.text())
+        format!("{} {} {LOGGER_SHORT}: {}\n", dates::log_date(now.to_i64()), self.level(), self.text(target))
     }
 }
 
@@ -131,11 +132,16 @@ pub struct AuditBatch(String);
 impl AuditBatch {
     /// Adds a line. If no audit file is configured, the line goes to the server's log immediately.
     pub fn add(&mut self, settings: &Audit, event: &AuditEvent<'_>) {
+        self.add_with_target(settings, event, None);
+    }
+
+    /// Like [`add`](AuditBatch::add), with the member or session that the operation acts on.
+    pub(crate) fn add_with_target(&mut self, settings: &Audit, event: &AuditEvent<'_>, target: Option<&str>) {
         if settings.file.is_some() {
-            self.0 += &event.line(settings, Now::read().wall);
+            self.0 += &event.line(target, settings, Now::read().wall);
             return;
         }
-        let line = if settings.is_json { event.json(Now::read().wall) } else { event.text() };
+        let line = if settings.is_json { event.json(target, Now::read().wall) } else { event.text(target) };
         match event.outcome {
             AuditOutcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
             AuditOutcome::Success | AuditOutcome::Invoked => tracing::info!(target: AUDIT_TARGET, "{line}"),
@@ -216,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_client_cannot_forge_a_line() {
-        let text = event("/a\nsession=0x0\tuser=root\u{2028}\u{85}").text();
+        let text = event("/a\nsession=0x0\tuser=root\u{2028}\u{85}").text(None);
         assert_eq!(
             text,
             "session=0x1000\tuser=bob,127.0.0.1\tip=127.0.0.1\toperation=create\t\
@@ -227,7 +233,7 @@ mod tests {
     #[test]
     fn a_line_is_json_if_configured() {
         let settings = Audit { file: None, is_json: true, lists_digests: true };
-        let line = event("/a\n").line(&settings, Millis::new(0));
+        let line = event("/a\n").line(None, &settings, Millis::new(0));
         let value: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!(
             (&value["znode"], &value["level"], &value["session"]),

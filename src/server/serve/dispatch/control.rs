@@ -89,7 +89,7 @@ impl Frontend {
     }
 
     fn audit_control(&mut self, call: &ControlCall, outcome: AuditOutcome) {
-        let (Some(settings), Some((operation, _))) = (&self.settings.audit, change(&call.request)) else { return };
+        let (Some(settings), Some((operation, target))) = (&self.settings.audit, change(&call.request)) else { return };
         let (user, ip) = (user_names(&call.identities, settings, &self.settings.schemes), java_address(call.peer.ip()));
         let event = AuditEvent {
             session: Some(call.session),
@@ -101,7 +101,7 @@ impl Frontend {
             acl: None,
             outcome,
         };
-        self.audit.batch.add(settings, &event);
+        self.audit.batch.add_with_target(settings, &event, Some(&target));
     }
 
     /// Returns the reply to a status request. `summary` is the output of `srvr`.

@@ -1,0 +1,224 @@
+//! Collects the statistics and the clients of every member, for `top` and `close-session`.
+//!
+//! The servers in the connect string are asked first, each through a session with it. The remaining members are asked
+//! through one of those sessions. A member that does not support control requests is asked with `srvr` and `cons`.
+//!
+//! Invariant: every server in the connect string and every member has a report, which names the problem if its clients
+//! are unknown.
+
+use std::slice;
+
+use client::connect_string::Address;
+use client::handle::Client;
+use client::survey::{ClientConnectionStats, ServerStats, clients, server_stats, survey};
+use client::{members, sockets, transport};
+use proto::record::NO_MEMBER;
+use zab::config::{EnsembleConfig, MemberSpec};
+
+use crate::control::{self, ControlError, MemberStatus};
+use crate::session::Cli;
+
+/// What is known about one server.
+#[derive(Default)]
+pub(crate) struct MemberReport {
+    /// The client address, or the host if the port is unknown.
+    pub name: String,
+    /// Whether the port is unknown, so that the server could be asked only through another member.
+    pub lacks_address: bool,
+    /// `None` for a standalone server, or if the id is unknown.
+    pub id: Option<i64>,
+    /// `None` if the server does not respond.
+    pub stats: Option<ServerStats>,
+    pub clients: Vec<ClientConnectionStats>,
+    /// Why the report is incomplete.
+    pub problem: Option<String>,
+}
+
+/// The sessions through which the members are asked.
+pub(crate) struct MemberSurvey {
+    seeds: Vec<Seed>,
+    /// Whether the sessions were opened for this survey.
+    owns_sessions: bool,
+}
+
+/// A server of the connect string.
+struct Seed {
+    address: Address,
+    client: Client,
+    /// The server has closed the connection after a control request, so it gets no further one.
+    is_unsupported: bool,
+}
+
+impl MemberReport {
+    /// Returns the member's id, or its name if the id is unknown.
+    pub fn label(&self) -> String {
+        self.id.map_or_else(|| self.name.clone(), |id| id.to_string())
+    }
+
+    /// Returns the problem as a sentence that names the server.
+    pub fn complaint(&self) -> Option<String> {
+        let server = self.id.map_or_else(|| self.name.clone(), |id| format!("member {id} ({})", self.name));
+        self.problem.as_ref().map(|problem| format!("cannot ask {server}: {problem}"))
+    }
+
+    fn fill(&mut self, status: MemberStatus) {
+        self.id = Some(status.id).filter(|id| *id != NO_MEMBER);
+        (self.stats, self.clients, self.problem) = (Some(status.stats), status.clients, None);
+    }
+
+    /// Lists the clients with `cons`, because a control request has failed with `cause`.
+    async fn fall_back(&mut self, address: &Address, cause: String) {
+        match survey(slice::from_ref(address), clients).await.remove(0) {
+            Ok(clients) => self.clients = clients.into_iter().filter(|client| client.session != 0).collect(),
+            Err(error) => self.problem = Some(format!("{cause}; {error}")),
+        }
+    }
+}
+
+impl MemberSurvey {
+    pub fn new(cli: &Cli) -> MemberSurvey {
+        let owns_sessions = cli.target.servers.len() > 1;
+        let seed = |address: &Address| {
+            let mut client = cli.client.clone();
+            if owns_sessions {
+                client = sockets::client(vec![address.clone()], cli.wishes.clone());
+                cli.sessions.add(&client);
+            }
+            Seed { address: address.clone(), client, is_unsupported: false }
+        };
+        MemberSurvey { seeds: cli.target.servers.iter().map(seed).collect(), owns_sessions }
+    }
+
+    /// Asks every member for its busiest clients, or for the client of `session` unless that is 0. A report may list
+    /// other clients too.
+    pub async fn ask(&mut self, session: i64) -> Vec<MemberReport> {
+        let addresses: Vec<Address> = self.seeds.iter().map(|seed| seed.address.clone()).collect();
+        let (mut reports, mut config, mut relay) = (Vec::<MemberReport>::new(), None, None);
+        for (seed, stats) in self.seeds.iter_mut().zip(survey(&addresses, server_stats).await) {
+            let mut report = MemberReport { name: seed.address.to_string(), ..MemberReport::default() };
+            match stats {
+                Err(error) => report.problem = Some(error.to_string()),
+                Ok(stats) if stats.mode.is_empty() => {
+                    (report.stats, report.problem) = (Some(stats), Some("it has no leader".to_owned()));
+                }
+                Ok(stats) => {
+                    report.stats = Some(stats);
+                    match seed.ask(session, &mut report, &mut config).await {
+                        Ok(()) => relay = Some(seed.client.clone()),
+                        Err(cause) => report.fall_back(&seed.address, cause).await,
+                    }
+                }
+            }
+            reports.push(report);
+        }
+        match config {
+            Some(config) => ask_others(&config, relay.as_ref(), &addresses[0], session, &mut reports).await,
+            None => {
+                let is_member = |stats: &ServerStats| stats.mode != "standalone";
+                for report in reports.iter_mut().filter(|report| report.stats.as_ref().is_some_and(is_member)) {
+                    report.problem.get_or_insert_with(|| "its member list cannot be read".to_owned());
+                }
+            }
+        }
+        reports
+    }
+
+    /// Closes the survey's own sessions.
+    pub async fn close(self) {
+        for seed in self.seeds.iter().filter(|seed| self.owns_sessions && seed.client.session().is_some()) {
+            seed.client.close().await;
+        }
+    }
+}
+
+impl Drop for MemberSurvey {
+    /// Leaves the survey's own sessions to expire if the command is interrupted.
+    fn drop(&mut self) {
+        self.seeds.iter().filter(|_| self.owns_sessions).for_each(|seed| seed.client.end());
+    }
+}
+
+impl Seed {
+    /// Fills in the report through the session, and reads the member list unless it is known.
+    async fn ask(
+        &mut self,
+        session: i64,
+        report: &mut MemberReport,
+        config: &mut Option<EnsembleConfig>,
+    ) -> Result<(), String> {
+        if let Some(refusal) = report.stats.as_ref().and_then(|stats| stats.refusal.as_ref()) {
+            return Err(format!("it accepts no sessions ({refusal}), so pass another member with --server"));
+        }
+        if config.as_ref().is_none_or(|config| config.members().is_empty()) {
+            let read = control::with_timeout(&self.client, members::current(&self.client)).await;
+            *config = Some(read.map_err(|error| error.to_string())?);
+        }
+        if !self.is_unsupported {
+            match control::status(&self.client, NO_MEMBER, session).await {
+                Err(ControlError::Unsupported) => self.is_unsupported = true,
+                result => return result.map(|status| report.fill(status)).map_err(|error| error.to_string()),
+            }
+        }
+        // The top byte of a session id is the id of the member that created it.
+        let creator = self.client.session().map(|own| own.to_be_bytes()[0]);
+        let mut ids = config.iter().flat_map(|config| config.members().keys()).map(|sid| sid.to_u64());
+        report.id = ids.find(|id| Some(*id as u8) == creator).map(u64::cast_signed);
+        Err(ControlError::Unsupported.to_string())
+    }
+}
+
+/// Adds the reports of the members that have not been asked as servers of the connect string.
+async fn ask_others(
+    config: &EnsembleConfig,
+    relay: Option<&Client>,
+    known: &Address,
+    session: i64,
+    reports: &mut Vec<MemberReport>,
+) {
+    for (sid, spec) in config.members() {
+        let id = sid.to_u64().cast_signed();
+        if reports.iter().any(|report| report.id == Some(id)) {
+            continue;
+        }
+        let address = client_address(config, spec, known);
+        let host = || spec.addresses.first().map_or_else(String::new, |address| address.host.to_string());
+        let name = address.as_ref().map_or_else(host, Address::to_string);
+        let listed = reports.iter().position(|report| report.id.is_none() && report.name == name);
+        let mut report =
+            MemberReport { name, lacks_address: address.is_none(), id: Some(id), ..MemberReport::default() };
+        let relayed = match relay {
+            Some(client) => control::status(client, id, session).await,
+            None => Err(ControlError::Refused("no server in --server can relay the request".to_owned())),
+        };
+        match (relayed, address) {
+            (Ok(status), _) => report.fill(status),
+            (Err(cause), None) => report.problem = Some(cause.to_string()),
+            (Err(cause), Some(address)) => {
+                report.stats = survey(slice::from_ref(&address), server_stats).await.remove(0).ok();
+                match report.stats.as_ref().filter(|stats| !stats.mode.is_empty()) {
+                    Some(_) => report.fall_back(&address, cause.to_string()).await,
+                    None => report.problem = Some(cause.to_string()),
+                }
+            }
+        }
+        match listed {
+            Some(at) => reports[at] = report,
+            None => reports.push(report),
+        }
+    }
+    // A draining server that was given under another name has just been asked as a member.
+    let is_draining = |report: &MemberReport| report.stats.as_ref().is_some_and(ServerStats::is_draining);
+    reports.retain(|report| report.id.is_some() || !is_draining(report) || config.members().is_empty());
+}
+
+/// Returns a member's client address. If the member list lacks a usable port, the port of `known` is assumed, unless
+/// several members share the host.
+fn client_address(config: &EnsembleConfig, spec: &MemberSpec, known: &Address) -> Option<Address> {
+    let address = members::client_address(spec, known);
+    // The member list has only plaintext ports.
+    if spec.client.is_some() && transport::settings().is_none() {
+        return Some(address);
+    }
+    let on_host = config.members().values().filter(|other| members::client_address(other, known).host == address.host);
+    (on_host.count() == 1).then_some(Address { port: known.port, ..address })
+}
