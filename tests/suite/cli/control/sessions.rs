@@ -1,10 +1,13 @@
 //! `cli top` and `cli close-session`, and the server's handling of control requests.
 
+use std::fs;
+
 use serde_json::{Value, json};
+use support::certificates::{Authority, LOOPBACK};
 use support::client::Session;
 use support::ensemble::Ensemble;
 use support::proxy::Proxy;
-use support::server;
+use support::server::{self, free_address};
 use support::transcript::Transcript;
 use support::wire::{Writer, code, opcode};
 
@@ -148,4 +151,28 @@ fn the_documented_search_for_a_noisy_client_works() {
     transcript.repeat_next();
     transcript.finish();
     assert_expired(&ensemble, 1, noisy);
+}
+
+#[test]
+fn a_sasl_user_or_a_certificate_can_have_the_permission() {
+    let (authority, secure) = (Authority::new(), free_address());
+    authority.issue("server", "/CN=server", LOOPBACK);
+    let path = |name: &str| authority.path(name).display().to_string();
+    fs::write(path("logins"), "Server { a.DigestLoginModule required user_bob=\"pw\"; };\n").unwrap();
+    let settings = server::Settings::new()
+        .line("secureClientPort", secure.port())
+        .line("secureClientPortAddress", secure.ip())
+        .line("ringkeeper.loginFile", path("logins"))
+        .property("zookeeper.DigestAuthenticationProvider.superDigest", super::SUPER_DIGEST);
+    let server = start(authority.settings("ssl.", "server").fold(settings, |all, (key, value)| all.line(&key, value)));
+    let set_acl = "cli setAcl /zookeeper/config sasl:bob:rw,x509:CN=server:rw --auth digest:super:secret";
+    anonymous(server.address(), set_acl).expect_success("setAcl");
+    let certificate = format!("--tls {} --tls-key {}", path("ca.pem"), path("server.pem"));
+    for (address, credentials) in [(server.address(), "--auth sasl:bob:pw"), (secure, &*certificate)] {
+        let mut session = Session::open(server.address());
+        let top = anonymous(address, &format!("cli top {credentials}")).expect_success("top");
+        assert!(top.stdout.contains(&format!("{:#x}", session.id())), "{top:?}");
+        anonymous(address, &format!("{} {credentials}", close_line(&session))).expect_success("close-session");
+        assert!(session.connection().closes());
+    }
 }
