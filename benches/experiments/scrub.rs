@@ -1,6 +1,9 @@
 //! The scrubber's effect on writes: the latency at 2,000 sets per second with the scrubber off, and while it reads without
 //! a pause at its default rate. The two take turns on new servers, and each round reports their ratio.
 //!
+//! Each server first fills one log segment, which takes the scrubber about a minute to read. At this write rate, a server
+//! with the default pause also reads only closed segments and snapshots.
+//!
 //! One iteration is one set. Sets follow a Poisson process over 16 sessions and are timed from their intended send time.
 
 use std::cell::RefCell;
@@ -10,6 +13,7 @@ use std::time::{Duration, Instant};
 use load::outcome::MixResult;
 use load::plan::Load;
 use load::workload::Pace;
+use support::client::Session;
 use support::four_letter;
 
 use crate::server::{LIMIT, Server};
@@ -18,6 +22,9 @@ use crate::trial::Trial;
 /// Sets per second.
 const RATE: f64 = 2_000.0;
 const SESSIONS: usize = 16;
+/// This many values of this length exceed a segment of the default size.
+const FILL_COUNT: usize = 70;
+const FILL_LEN: usize = 1_000_000;
 const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99)];
 
 /// Runs one round for one Ringkeeper program.
@@ -41,6 +48,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
     let (name, pause_ms) = if is_on { ("scrubber on", 1) } else { ("scrubber off", 0) };
     let servers = trial.start(&format!("ringkeeper.scrub.pauseMs={pause_ms}\n"))?;
+    fill_segment(&servers[0])?;
     let deadline = Instant::now() + LIMIT;
     while is_on && bytes_read(&servers)?.contains(&0.0) {
         if Instant::now() > deadline {
@@ -57,6 +65,15 @@ fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
     trial.add_latencies(name, &outcome, QUANTILES);
     trial.add(&format!("{name}: KiB/s read"), least / 1024.0 / began.elapsed().as_secs_f64());
     Ok(outcome)
+}
+
+fn fill_segment(server: &Server) -> io::Result<()> {
+    let (mut session, value) = (Session::open(server.address()), vec![7; FILL_LEN]);
+    let refused = |code| io::Error::other(format!("cannot fill a log segment: error {code:?}"));
+    session.create("/fill", b"", 0).map_err(refused)?;
+    (0..FILL_COUNT).try_for_each(|_| session.set("/fill", &value, -1).map(drop)).map_err(refused)?;
+    session.close();
+    Ok(())
 }
 
 /// Returns the bytes that each server's scrubber has read.
