@@ -1,9 +1,8 @@
 //! The error type of a server run.
 
 use std::path::PathBuf;
-use std::{error, io};
+use std::{error, io, iter};
 
-use output::cause::with_cause;
 use runtime::RuntimeError;
 
 use crate::start::port;
@@ -50,9 +49,11 @@ impl RunError {
         use io::ErrorKind::{NotFound, PermissionDenied, ReadOnlyFilesystem};
         match self {
             RunError::DataDirectory(_) => true,
-            // A system call can succeed later, but damaged data stays damaged. The text is searched because errors with advice
-            // keep their cause only as text.
-            RunError::Recovery(_) => !with_cause(self).contains("(os error "),
+            // A system call can succeed later, but damaged data stays damaged.
+            RunError::Recovery(_) => {
+                let mut causes = iter::successors(error::Error::source(self), |cause| cause.source());
+                !causes.any(|cause| cause.is::<io::Error>())
+            }
             RunError::Listen { source, .. } | RunError::Audit { source, .. } => {
                 matches!(source.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem)
             }
@@ -72,9 +73,17 @@ mod tests {
     use std::io;
     use std::path::PathBuf;
 
+    use output::cause::with_cause;
     use storage::{OpenError, TruncateError};
 
     use super::*;
+
+    #[test]
+    fn damage_is_permanent_and_a_failed_system_call_is_not() {
+        let (path, source) = (PathBuf::from("/data/1"), io::Error::from(io::ErrorKind::OutOfMemory));
+        assert!(RunError::Recovery(OpenError::Missing { path: path.clone() }.into()).is_permanent());
+        assert!(!RunError::Recovery(OpenError::Io { doing: "map", path, source }.into()).is_permanent());
+    }
 
     #[test]
     fn each_cause_appears_once() {

@@ -34,7 +34,7 @@ pub async fn take_marker(config: &Config, keeper: &MemberStore<OsDisk>, epochs: 
     let is_founder = config.membership.is_some() && epochs.are_blank();
     let epochs = if is_founder { Epochs { origin: DataOrigin::Founder, ..epochs } } else { epochs };
     if is_founder {
-        keeper.save(epochs, false).await.map_err(|error| RunError::Recovery(with_cause(&error).into()))?;
+        keeper.save(epochs, false).await.map_err(|error| RunError::Fatal(with_cause(&error)))?;
         tracing::info!("found the initialize file: this member votes although it has no data");
     }
     for marker in markers {

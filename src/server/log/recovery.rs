@@ -263,7 +263,7 @@ async fn skip_to(keeper: &MemberStore<OsDisk>, tree: &mut Tree, zxid: Zxid) -> R
         log.prepare_next().await.map_err(|error| fail(error.into()))?;
     }
     log.append(zxid.to_u64(), &entry).map_err(|error| fail(error.into()))?;
-    log.sync().await.map_err(|error| fail(error.to_string().into()))?;
+    log.sync().await.map_err(|error| RunError::Fatal(error.to_string()))?;
     tree.apply(&txn, &mut Effects::without_changes());
     tracing::info!(%zxid, "after a restore or repair, zxids continue in an unused range");
     Ok(())
