@@ -117,8 +117,8 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<(Response, bool)> {
             // A server that rejects the client's certificate may close without an alert.
             Some((exchange(stream, PROBE).ok().filter(|response| *response != Response::Closed)?, true))
         }
-        // A slow handshake must not be taken for a port without TLS.
-        (Response::Silent, _) => Some((Response::Silent, false)),
+        // A slow handshake must not be taken for a port without TLS. A quorum port may wait for more bytes.
+        (Response::Silent, _) if plain != Response::Closed => Some((Response::Silent, false)),
         _ => (plain != Response::Tls).then_some((plain, false)),
     }
 }

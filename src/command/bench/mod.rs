@@ -4,6 +4,7 @@ mod options;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -13,6 +14,9 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use cli::command::credentials::Credentials;
 use cli::command::exit::Exit;
+use client::connect_string::Address;
+use client::transport;
+use client::wrong_port::{Diagnosis, Port, diagnose};
 use indicatif::{ProgressBar, ProgressStyle};
 use load::generator::Progress;
 use load::hdr::HdrLog;
@@ -213,11 +217,19 @@ fn access(options: &Options, Credentials(credentials): Credentials) -> Result<Ac
 fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> String {
     match error {
         LoadError::NoChroot => format!("{chroot}: {error}"),
+        LoadError::Session { server, .. } if let Some(diagnosis) = diagnose_port(*server) => {
+            format!("{server}: {diagnosis}")
+        }
         _ => {
             let parent = load.parent();
             format!("{}; the benchmark's znodes in {chroot}{parent} may not have been deleted", with_cause(error))
         }
     }
+}
+
+fn diagnose_port(server: SocketAddr) -> Option<Diagnosis> {
+    let server = Address { host: server.ip().to_string().into(), port: server.port() };
+    diagnose(&server, Port::Client, transport::process_wide())
 }
 
 /// Installs signal handlers. The first signal stops the benchmark, which still deletes its znodes. The second exits
