@@ -1,6 +1,7 @@
 //! The `ringkeeper` command line. Each subcommand is implemented by the module of the same name.
 //!
-//! - Running a server: `server`, `check_config`, `tune` (checks the host) and `doctor` (writes a diagnostic report).
+//! - Running a server: `server`, `dev` (a temporary ensemble), `check_config`, `tune` (checks the host) and `doctor`
+//!   (writes a diagnostic report).
 //! - Managing data: `backup`, `verify`, `restore`, `repair` (truncates a damaged log), `detach` (makes a file copy
 //!   independent), `recover` (after a lost majority), and `import` and `export` (exchange data with ZooKeeper).
 //! - Working with an ensemble: `status`, `cli`, `reconfig` (changes the members), `transfer_leader` and
@@ -44,7 +45,7 @@ use std::process::ExitCode;
 
 use ::cli::command::tls_arguments::TlsArguments;
 use ::cli::command::{
-    barrier, config, counter, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
+    barrier, config, counter, dev, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
     transfer_leader,
 };
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
@@ -63,6 +64,8 @@ Examples:
       Start a standalone server on port 2181, with its data in ./ringkeeper-data
   ringkeeper server -Dzookeeper.snapCount=50000 /etc/zookeeper/zoo.cfg
       Start a server with an existing ZooKeeper configuration
+  ringkeeper dev
+      Try a temporary ensemble of three members on this host
   ringkeeper check-config /etc/zookeeper/zoo.cfg
       Show every setting and its origin; exit with 2 if one is invalid
   ringkeeper repair /etc/zookeeper/zoo.cfg
@@ -99,6 +102,7 @@ struct CommandLine {
 #[derive(Debug, Subcommand)]
 enum Command {
     Server(server::Arguments),
+    Dev(dev::Arguments),
     Proxy(proxy::Arguments),
     CheckConfig(check_config::Arguments),
     Repair(repair::Arguments),
@@ -219,6 +223,7 @@ pub fn run() -> ExitCode {
     let exit = match command {
         // A failure to print the startup banner does not affect the server's exit code.
         Command::Server(arguments) => server::run(&arguments),
+        Command::Dev(arguments) => dev::run(&arguments),
         Command::Proxy(arguments) => proxy::run(arguments),
         Command::CheckConfig(arguments) => fail_if_output_lost(check_config::run(&arguments)),
         Command::Repair(arguments) => fail_if_output_lost(repair::run(&arguments)),

@@ -7,8 +7,9 @@ use clap::{Arg, ArgMatches, Args, Command};
 use cli::command::tls_arguments::TlsArguments;
 
 /// The commands that open no client connection. `proxy` has TLS options of its own.
-const NOT_CLIENTS: [&str; 13] = [
+const NOT_CLIENTS: [&str; 14] = [
     "server",
+    "dev",
     "proxy",
     "check-config",
     "repair",

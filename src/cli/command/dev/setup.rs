@@ -30,7 +30,7 @@ reconfigEnabled=true
 4lw.commands.whitelist=*
 admin.serverAddress=127.0.0.1
 ringkeeper.layout=single
-ringkeeper.log.segmentSizeKb=8192
+ringkeeper.log.segmentSizeKb=20480
 ";
 
 /// The ports of one member.
