@@ -205,7 +205,12 @@ fn monitoring_made_for_zookeeper_finds_what_it_reads() {
         });
     }
     // Some tools read the servers' per-client statistics.
-    let _sessions: Vec<Session> = everybody.iter().map(|asked| Session::open(asked.clients)).collect();
+    let mut sessions: Vec<Session> = everybody.iter().map(|asked| Session::open(asked.clients)).collect();
+    // The metrics of a namespace exist only after a read or a write in it.
+    for (index, session) in sessions.iter_mut().enumerate() {
+        let path = session.create(&format!("/app{index}"), b"", 0).expect("it is new");
+        session.exists(&path, false).expect("it was just created");
+    }
     let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.problems(asked));
     let complaints: Vec<String> = everybody.iter().flat_map(complaints_at).collect();
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
