@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -272,4 +272,23 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     let owner = home.metadata().expect("it exists").uid().to_string();
     let others = run(Command::new("find").arg(home).args(["!", "-uid", &owner]), LIMIT).expect_success("find");
     assert_eq!(others.stdout, "");
+}
+
+#[test]
+fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_step() {
+    let mut ensemble = start(3, settings());
+    (0..3).for_each(|index| ensemble.terminate(index));
+    let segment = state_dir(&ensemble, 1).join("log/segment.0000000000000001");
+    let file = fs::File::options().write(true).open(segment).expect("the member has a log");
+    file.write_all_at(&[0; 4096], 4096).expect("the file is ours");
+    ensemble.wipe(2);
+    spawn_until_looking(&mut ensemble, 1);
+    dry_run_until(&ensemble, 0, &[], "member 2   has no usable data").expect_success("a dry run");
+    ensemble.terminate(1);
+    assert!(!recover(&ensemble, 1, &["--yes"]).status.success());
+
+    recover(&ensemble, 0, &["--yes"]).expect_success("recover");
+    [0, 1, 2].into_iter().for_each(|index| spawn_until_looking(&mut ensemble, index));
+    rejoin_after_refusal(&mut ensemble, 1);
+    assert!(has(&ensemble, 1, "/kept"));
 }
