@@ -41,7 +41,16 @@ pub(super) struct Arguments {
 
 /// Runs the repair. Exits with 0 if the log is intact afterwards, and with 1 if it cannot be repaired.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    let repair = async |config: &Config| repair::repair(config, |loss| confirm_loss(arguments, loss)).await;
+    let repair = async |config: &Config| {
+        let outcome = repair::repair(config, |loss| confirm_loss(arguments, loss)).await;
+        if config.membership.is_some() && matches!(outcome, Ok(RepairOutcome::Cut { .. })) {
+            tracing::warn!(
+                "this member now lacks writes that it may have acknowledged, and could erase them from its ensemble by winning \
+                 an election. Start it only while the others have a leader, unless their data is lost too"
+            );
+        }
+        outcome
+    };
     offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| print_outcome(&outcome))
 }
 

@@ -50,15 +50,22 @@ impl RunError {
         match self {
             RunError::DataDirectory(_) => true,
             // A system call can succeed later, but damaged data stays damaged.
-            RunError::Recovery(_) => {
-                let mut causes = iter::successors(error::Error::source(self), |cause| cause.source());
-                !causes.any(|cause| cause.is::<io::Error>())
-            }
+            RunError::Recovery(_) => self.io_cause().is_none(),
             RunError::Listen { source, .. } | RunError::Audit { source, .. } => {
                 matches!(source.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem)
             }
             RunError::Runtime(_) | RunError::Fatal(_) => false,
         }
+    }
+
+    /// Returns whether the cause is a full disk or quota.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.io_cause()
+            .is_some_and(|cause| matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+    }
+
+    fn io_cause(&self) -> Option<&io::Error> {
+        iter::successors(error::Error::source(self), |cause| cause.source()).find_map(|cause| cause.downcast_ref())
     }
 }
 

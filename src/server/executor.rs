@@ -124,6 +124,7 @@ struct ExecutorState {
 /// The state of the log role, on the executor that runs it.
 struct LogRole {
     log: Rc<ServerLog>,
+    store: Rc<MemberStore<OsDisk>>,
     /// Notified when the replica has sent `End`.
     ended: Rc<Notify>,
     _locks: Vec<DirLock>,
@@ -142,7 +143,7 @@ impl ExecutorState {
             recovery::recover_or_heal(config, &self.paths, strategy).await?;
         let epochs = founder::take_marker(config, &keeper, epochs).await?;
         if keeper.is_damaged() {
-            self.common.shared.starts_damaged.store(true, Ordering::Relaxed);
+            self.common.shared.set_damaged(true);
         } else {
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
             let superseded = member_list::apply_edits(config, &self.paths, &mut tree)?;
@@ -163,8 +164,9 @@ impl ExecutorState {
         let (positions, held_mib) = (self.common.copies.positions.clone(), config.local.storage.backup_log_max_mib);
         runtime::spawn(retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
         Scrubber::start(config.local.storage.scrub, Rc::clone(&pipeline.keeper), Arc::clone(&self.common.shared));
+        let store = Rc::clone(&pipeline.keeper);
         runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
-        self.log = Some(LogRole { log, ended, _locks: locks });
+        self.log = Some(LogRole { log, store, ended, _locks: locks });
         Ok(())
     }
 

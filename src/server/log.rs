@@ -42,6 +42,9 @@ use wait::WaitRule;
 /// How long the log must be idle before its last batch is confirmed by `Log::mark`.
 const IDLE_BEFORE_MARK: Duration = Duration::from_secs(1);
 
+/// A busy member records the end of its log after this many times [`IDLE_BEFORE_MARK`]. Each record takes two syncs.
+const BUSY_ROUNDS_PER_RECORD: u64 = 10;
+
 /// Delay between attempts to create a segment on a full disk, and between checks of the free space.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -188,15 +191,19 @@ where
         }
     }
 
-    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`].
+    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`]. A member then records
+    /// the end of its log, and also does so periodically while it is busy.
     async fn mark_when_idle(self) {
         let mut before = self.log.taken();
-        loop {
+        for round in 1_u64.. {
             self.runtime.sleep(IDLE_BEFORE_MARK).await;
             let taken = self.log.taken();
-            if std::mem::replace(&mut before, taken) == taken
-                && let Err(error) = self.log.mark().await
-            {
+            let is_idle = std::mem::replace(&mut before, taken) == taken;
+            if is_idle && let Err(error) = self.log.mark().await {
+                return self.stop_on_error(&error);
+            }
+            let records = is_idle || round.is_multiple_of(BUSY_ROUNDS_PER_RECORD);
+            if records && let Err(error) = self.keeper.record_durable_end().await {
                 return self.stop_on_error(&error);
             }
         }

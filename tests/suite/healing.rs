@@ -5,6 +5,8 @@ mod image;
 mod matrix;
 
 use std::fs;
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -58,6 +60,16 @@ fn stopped_with_one_behind(settings: Settings) -> Ensemble {
     ensemble
 }
 
+/// Starts a member, and waits until it has found damage.
+fn spawn_damaged(ensemble: &mut Ensemble, index: usize) {
+    let before = ensemble.member(index).log().len();
+    ensemble.spawn(index);
+    ensemble.wait_for("election", |ensemble| {
+        ensemble.member(index).log()[before..].contains("looking for a leader").then_some(())
+    });
+    assert!(ensemble.member(index).log()[before..].contains(DAMAGED), "{}", ensemble.logs());
+}
+
 fn assert_not_serving(ensemble: &Ensemble, index: usize) {
     let answer = ask(ensemble.address(index), "srvr").expect("it listens");
     assert!(answer.contains("not currently serving"), "member {index}: {answer}");
@@ -66,7 +78,7 @@ fn assert_not_serving(ensemble: &Ensemble, index: usize) {
 /// All records are in the one damaged block. Its loss used to look like an empty log, with which the member voted.
 #[test]
 fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
-    let mut ensemble = stopped_with_one_behind(settings());
+    let mut ensemble = stopped_with_one_behind(settings().admin_port());
     let damaged = damage_log(&ensemble, 0);
     let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     export.arg("export").arg(ensemble.member(0).config_path()).arg(ensemble.member(0).directory().join("export"));
@@ -78,6 +90,13 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
         [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
         ensemble
             .wait_for(WAITING, |ensemble| (ensemble.member(0).log().matches(WAITING).count() > waits).then_some(()));
+        let get = |path: &str| {
+            let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+            let mut stream = TcpStream::connect(ensemble.admin_address(0)).unwrap();
+            stream.write_all(request.as_bytes()).unwrap();
+            io::read_to_string(stream).unwrap()
+        };
+        assert!(get("/ready").contains("data is damaged") && get("/metrics").contains("\nself_heal_waiting 1"));
         for index in [0, 2] {
             assert_not_serving(&ensemble, index);
             ensemble.kill(index);
@@ -93,6 +112,36 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     ensemble.kill(0);
     ensemble.restart(0);
     assert!(ensemble.session(0).exists("/kept", false).is_ok(), "it has the data, and votes again");
+}
+
+/// Such a log is valid, but shorter. The member used to win the election with it, because its epoch is the latest, and the
+/// others then truncated theirs.
+#[test]
+fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
+    let mut ensemble = stopped_with_one_behind(settings());
+    let image = image::Image::of(base(&ensemble, 0));
+    let segment = first_segment(&base(&ensemble, 0).join("log"));
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[4096..].fill(0);
+    fs::write(&segment, bytes).unwrap();
+    spawn_damaged(&mut ensemble, 0);
+    ensemble.kill(0);
+
+    image.restore();
+    fs::remove_file(base(&ensemble, 0).join("epochs")).unwrap();
+    ensemble.spawn(0);
+    assert_eq!(ensemble.wait_for_exit(0), Some(3));
+    ensemble.member(0).wait_for_log("epochs is missing");
+    ensemble.kill(0);
+
+    image.restore();
+    let prepared = segment.with_file_name("new.0000000000000002");
+    let _ = fs::remove_file(segment.with_file_name("segment.0000000000000002"));
+    fs::rename(&segment, prepared).unwrap();
+    spawn_damaged(&mut ensemble, 0);
+    [2, 1].into_iter().for_each(|index| ensemble.spawn(index));
+    ensemble.wait_until_all_serve();
+    assert!(ensemble.check_equal().nodes.contains_key("/kept"));
 }
 
 #[test]

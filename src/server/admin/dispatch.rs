@@ -162,6 +162,10 @@ async fn ready(office: &AdminState) -> AdminResponse {
     if office.shared.shedding.is_draining() {
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this server is draining");
     }
+    if office.shared.is_damaged() {
+        let reason = "this member's data is damaged, and it waits for a leader's state";
+        return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
+    }
     match query_status(office, FourLetterCommand::Ruok).await.map(|report| report.mode) {
         Some(Mode::Idle | Mode::ReadOnly) => {
             AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader")

@@ -54,8 +54,8 @@ pub struct Shared {
     /// The newest version of the member list in the data that an edited configuration file has replaced, or 0. It is set
     /// before the replica starts.
     pub(crate) superseded_config: AtomicU64,
-    /// Whether this member could not load its state. It is set before the replica starts.
-    pub(crate) starts_damaged: AtomicBool,
+    /// Whether this member waits to replace its damaged state. Recovery sets it before the replica starts.
+    is_damaged: AtomicBool,
     /// The sum of the differences between each frontend's digest and the leader's, modulo 2^64.
     pub(crate) digest_difference: AtomicU64,
     /// The state of draining and rebalancing.
@@ -122,10 +122,19 @@ impl Shared {
             plain: Default::default(),
             admin_counters: Default::default(),
             superseded_config: AtomicU64::new(0),
-            starts_damaged: AtomicBool::new(false),
+            is_damaged: AtomicBool::new(false),
             digest_difference: AtomicU64::new(0),
             shedding: Shedding::new(serve_cores),
         }
+    }
+
+    /// Returns whether this member waits to replace its damaged state.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_damaged(&self, is_damaged: bool) {
+        self.is_damaged.store(is_damaged, Ordering::Relaxed);
     }
 
     /// Returns the number of TLS handshakes in progress.

@@ -101,7 +101,7 @@ impl ExecutorState {
         if let Some(Err(error)) = timeout(drain_max, log.log.mark()).await {
             return Err(RunError::Fatal(error.to_string()));
         }
-        Ok(())
+        timeout(drain_max, log.store.record_durable_end()).await.unwrap_or(Ok(()))
     }
 
     /// Waits until the replica has sent `End` and all connections are closed.

@@ -13,6 +13,7 @@
 //! access locks the mutexes of `ServerLog`.
 
 mod damaged;
+mod reached;
 mod reading;
 mod stage;
 #[cfg(test)]
@@ -33,6 +34,7 @@ use zab::outbox::Epochs;
 use super::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
 use super::recovery::epochs::{EpochRecord, open_register};
 use super::recovery::generation::{self, RecoveryStats, StoreOptions};
+use super::recovery::identity::IdentityFile;
 use super::server_log::ServerLog;
 use crate::error::RunError;
 use crate::task::mutex::{Mutex, MutexGuard};
@@ -56,6 +58,10 @@ pub struct MemberStore<D: Disk> {
     register: RefCell<Option<Rc<Register<D>>>>,
     record: Cell<EpochRecord>,
     is_damaged: Cell<bool>,
+    /// Where the end of the log is recorded.
+    identity: RefCell<Option<IdentityFile<D>>>,
+    /// Held while `identity` is written, and during a truncation.
+    recording: Mutex,
     /// A state received from another member, stored next to the current one.
     staged: RefCell<Option<Staged<D>>>,
     /// The current state's log while entries go to the staged state. It is not written to.
@@ -130,6 +136,8 @@ where
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
             is_damaged: Cell::new(false),
+            identity: RefCell::default(),
+            recording: Mutex::default(),
             staged: RefCell::default(),
             parked: RefCell::default(),
             stale: RefCell::new(stale),

@@ -22,7 +22,7 @@ pub mod epochs;
 pub mod export;
 mod foreign;
 pub mod generation;
-mod identity;
+pub(super) mod identity;
 pub mod import;
 pub mod load;
 pub mod read_ahead;
@@ -143,19 +143,27 @@ async fn recover_with(
     on_damage: OnDamage,
 ) -> Result<Recovery, RunError> {
     let disk = OsDisk::new();
-    let dir_check::DirCheck { paths, mut kept, is_new, .. } = check_directories(&disk, config, paths).await?;
+    let dir_check::DirCheck { paths, mut kept, is_new, misfit } = dir_check::check(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
+    let refuse = |misfit| Err(RunError::DataDirectory(advice.on(&misfit).into()));
+    let heals = on_damage == OnDamage::Heal && damage::can_heal(config, &paths);
+    match misfit {
+        // The log's directory would be missing too if its disk were not mounted.
+        Some(DirMismatch::LogGone) if heals && paths.log().is_dir() => {
+            return start_empty(advice, kept, strategy, &format!("{} has no log segment", paths.log().display())).await;
+        }
+        Some(misfit) => return refuse(misfit),
+        None => {}
+    }
     if is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         kept.save(&disk, Identity::default()).await?;
     }
     let (keeper, mut tree, cost) = match open(&disk, advice, &mut kept, strategy).await {
         Ok(opened) => opened,
-        Err(error) => match damage::describe(&error) {
-            Some(damage) if on_damage == OnDamage::Heal && damage::can_heal(config, &paths) => {
-                return start_empty(disk, advice, strategy, &damage).await;
-            }
-            _ => return Err(with_repair_advice(error, advice)),
+        Err(error) => match damage::describe(&error).filter(|_| heals) {
+            Some(damage) => return start_empty(advice, kept, strategy, &damage).await,
+            None => return Err(with_repair_advice(error, advice)),
         },
     };
     let known = kept.identity.clone().unwrap_or_default();
@@ -165,18 +173,33 @@ async fn recover_with(
     } else if let Some(members) = copy::members_to_dial(config, &tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
-    let ends = tree.last_zxid();
-    if is_alone && ends < known.reached {
-        let misfit = DirMismatch::OldLog { ends, reached: known.reached };
-        return Err(RunError::DataDirectory(advice.on(&misfit).into()));
+    let (ends, reached) = (tree.last_zxid(), dir_check::required_zxid(config, &paths, &kept));
+    if ends < reached {
+        if !heals {
+            return refuse(DirMismatch::OldLog { ends, reached });
+        }
+        drop((keeper, tree));
+        let damage = format!("the log in {} ends at zxid {ends}, but had reached {reached}", paths.log().display());
+        return start_empty(advice, kept, strategy, &damage).await;
     }
     if is_alone && ends < known.skip_to {
         skip_to(&keeper, &mut tree, known.skip_to).await?;
     }
+    record_identity(advice, &mut kept, tree.last_zxid()).await?;
+    if !is_alone {
+        keeper.keep_identity(kept);
+    }
+    Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
+}
+
+/// Records what the next start must find. The log ends at `last`.
+async fn record_identity(advice: DirAdvice<'_>, kept: &mut IdentityFile<OsDisk>, last: Zxid) -> Result<(), RunError> {
+    let (disk, DirAdvice { config, paths }) = (OsDisk::new(), advice);
+    let member = config.membership.as_ref().map(|membership| membership.my_id);
     let identity = Identity {
-        member: config.membership.as_ref().map(|membership| membership.my_id),
-        log: dir_check::log_id(&disk, &paths).await?,
-        reached: if is_alone { tree.last_zxid() } else { Zxid::ZERO },
+        member,
+        log: dir_check::log_id(&disk, paths).await?,
+        reached: if member.is_none() || paths.register().exists() { last } else { Zxid::ZERO },
         skip_to: Zxid::ZERO,
         other_dir: config.local.data_log_dir.clone(),
     };
@@ -185,8 +208,8 @@ async fn recover_with(
         IdentityFile::open(&disk, paths.owner()).await?.save(&disk, owner).await?;
     }
     kept.save(&disk, identity).await?;
-    copy::stamp(&paths);
-    Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
+    copy::stamp(paths);
+    Ok(())
 }
 
 /// Loads the state and opens its log.
@@ -220,8 +243,8 @@ async fn open(
 
 /// Opens the store of a damaged member.
 async fn start_empty(
-    disk: OsDisk,
     advice: DirAdvice<'_>,
+    kept: IdentityFile<OsDisk>,
     strategy: Strategy,
     damage: &str,
 ) -> Result<Recovery, RunError> {
@@ -230,7 +253,8 @@ async fn start_empty(
          not vote or serve until then"
     );
     let (paths, options) = (advice.paths.with_generation(0), StoreOptions::new(advice.config, strategy));
-    let (keeper, tree, cost) = MemberStore::open_damaged(disk, paths, options).await?;
+    let (keeper, tree, cost) = MemberStore::open_damaged(OsDisk::new(), paths, options).await?;
+    keeper.keep_identity(kept);
     Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
 }
 

@@ -51,6 +51,10 @@ pub const SERVER: &[Gauge] = &[
     number("result_buffer_bytes", "The memory that holds recent results for sessions that a proxy moves."),
     number("connections_not_read", "Connections that are paused by backpressure."),
     number("draining", "1 if the server is being drained and refuses clients, otherwise 0."),
+    number(
+        "self_heal_waiting",
+        "1 while this member's data is damaged and it waits for a leader's state, otherwise 0.",
+    ),
     number("longest_turn_ms", "The longest turn of any executor since the start or `srst`, in milliseconds."),
     number("log_messages_dropped", "Lines of log output that were dropped."),
     number("scrub_last_pass_time_seconds", "When the scrubber completed its last pass, since the Unix epoch, or 0."),

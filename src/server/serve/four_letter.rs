@@ -251,7 +251,7 @@ impl Frontend {
         mntr::states(&mut out, self.mode, replica.ensemble.as_ref());
         let (requests, responses) = (&metrics.requests, metrics.responses);
         let [plain_from_here, plain_from_afar] = self.shared.plain_connections();
-        let gauges: [(&str, i64); 31] = [
+        let gauges: [(&str, i64); 32] = [
             ("min_latency", requests.min_ms as i64),
             ("max_latency", requests.max_ms as i64),
             ("packets_received", metrics.packets_received as i64),
@@ -281,6 +281,7 @@ impl Frontend {
             ("result_buffer_bytes", sum(survey, |core| core.result_bytes) as i64),
             ("connections_not_read", sum(survey, |core| core.not_read) as i64),
             ("draining", i64::from(self.shared.shedding.is_draining())),
+            ("self_heal_waiting", i64::from(self.shared.is_damaged())),
             ("longest_turn_ms", metrics.longest_turn_ms() as i64),
             ("log_messages_dropped", logging::dropped() as i64),
         ];

@@ -15,6 +15,8 @@ pub enum Fault {
     Garbage,
     /// One bit changes, in a byte that is not zero if there is one.
     BitFlip,
+    /// The block and all after it become zeros.
+    ZerosToEnd,
 }
 
 /// A block, by the position of its file among the sorted paths. Members have the same kinds of files, under other names.
@@ -71,12 +73,18 @@ impl Image {
 
     /// Damages a block of the restored files. Returns false if that changes nothing.
     pub fn damage(&self, block: Block, fault: Fault) -> bool {
+        // This would destroy both copies in a register.
+        if matches!(fault, Fault::ZerosToEnd) && block.offset == 0 && ["epochs", "identity"].contains(&self.kind(block))
+        {
+            return false;
+        }
         let Some((path, original)) = self.files.iter().nth(block.file) else { return false };
         let mut bytes = original.clone();
         let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else { return false };
         let mut random = Random::new((block.offset + block.file) as u64);
         match fault {
             Fault::Zeros => target.fill(0),
+            Fault::ZerosToEnd => bytes[block.offset..].fill(0),
             Fault::Garbage => target.fill_with(|| random.bits() as u8),
             Fault::BitFlip => {
                 let written: Vec<usize> = (0..target.len()).filter(|at| target[*at] != 0).collect();

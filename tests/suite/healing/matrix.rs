@@ -12,7 +12,7 @@ use super::image::{Block, Fault, Image};
 use super::{DAMAGED, HEALED, assert_not_serving, base, damage_log, settings, three};
 use crate::number;
 
-const FAULTS: [Fault; 3] = [Fault::Zeros, Fault::Garbage, Fault::BitFlip];
+const FAULTS: [Fault; 4] = [Fault::Zeros, Fault::Garbage, Fault::BitFlip, Fault::ZerosToEnd];
 const NODES: usize = 10;
 /// Enough writes of [`value`] to fill more than a segment.
 const WRITES: usize = 220;

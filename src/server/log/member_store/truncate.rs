@@ -17,6 +17,7 @@ use storage::{Disk, DiskMap, LoadError, Log, ReadError, SnapshotError, SnapshotR
 use tree::tree::Tree;
 
 use super::{MemberStore, MemberStoreError, YIELD_PAUSE};
+use crate::error::RunError;
 use crate::log::recovery::load;
 use crate::log::recovery::replay::{CatchUpError, catch_up};
 
@@ -58,6 +59,8 @@ pub(super) enum CannotTruncate {
     Io { doing: &'static str, path: PathBuf, source: io::Error },
     #[error(transparent)]
     Log(TruncateError),
+    #[error(transparent)]
+    Identity(RunError),
 }
 
 impl<D: Disk> MemberStore<D>
@@ -97,6 +100,8 @@ where
         }
         let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
+        let recording = self.recording.lock().await;
+        self.record_reached(last, &recording).await.map_err(CannotTruncate::Identity)?;
         // A requested purge relied on a snapshot that may be removed now.
         self.log.cancel_purges();
         self.readers.clear();

@@ -7,6 +7,7 @@ use std::path::Path;
 use config::Config;
 use tuning::shell::quoted;
 
+use super::damage;
 use super::data_paths::{DataPaths, is_same_dir};
 use super::dir_check::DirMismatch;
 
@@ -73,10 +74,15 @@ impl DirAdvice<'_> {
                     self.or_fetch()
                 )
             }
+            DirMismatch::EpochsGone => format!(
+                "{} is missing, so this member does not know what it has promised. Restore the file{}",
+                self.paths.register().display(),
+                self.or_fetch()
+            ),
             DirMismatch::OldLog { ends, reached } => format!(
                 "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log \
-                     is an older copy. Restore the newer one. If that is lost, this command reports what is missing \
-                     and, after you confirm, lets the server start: {repair}"
+                     is an older copy, or its end was overwritten. Restore the newer one. If that is lost, this command \
+                     reports what is missing and, after you confirm, lets the server start: {repair}"
             ),
         }
     }
@@ -85,6 +91,12 @@ impl DirAdvice<'_> {
     /// that it has acknowledged.
     pub fn on_damage(self) -> String {
         let repair = self.repair_command();
+        if damage::can_heal(self.config, self.paths) {
+            return format!(
+                "Recommended: start this member, which then fetches its state from the others; only if their data is lost \
+                 too, repair it: {repair}"
+            );
+        }
         match self.fetch_from_others() {
             Some(fetch) => format!("Recommended: {fetch}; only if their data is lost too, repair it: {repair}"),
             None => format!("To repair it: {repair}"),

@@ -54,7 +54,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let mut tree = load(&disk, advice, &kept).await?;
     let last = tree.last_zxid();
     let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
-    if last < known.reached {
+    if last < known.reached_as_standalone() {
         let misfit = DirMismatch::OldLog { ends: last, reached: known.reached };
         return Err(RunError::DataDirectory(advice.on(&misfit).into()));
     }

@@ -17,6 +17,7 @@
 //! present   none                                      LogGone, unless it was never created or its loss was accepted
 //! none      present                                   Elsewhere or DataGone
 //! of another member                                   OtherMember
+//! of a member, without its epochs                     EpochsGone
 //! ```
 //!
 //! Data is present if the `identity` file records a log, or if the `epochs` file or the snapshot directory exists.
@@ -69,7 +70,9 @@ pub enum DirMismatch {
     OtherLog,
     /// The data belongs to another member.
     OtherMember { member: Sid, me: Sid },
-    /// The log ends earlier than it did at the last start.
+    /// The data of a member exists, but not the file with its epochs.
+    EpochsGone,
+    /// The log ends earlier than it once did.
     OldLog { ends: Zxid, reached: Zxid },
 }
 
@@ -85,6 +88,14 @@ pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<
     let misfit = search.mismatch().await?;
     let is_new = kept.identity.is_none() && misfit.is_none() && !search.has_data();
     Ok(DirCheck { kept, is_new, misfit, paths })
+}
+
+/// Returns the zxid that the log in `paths` must reach.
+pub fn required_zxid(config: &Config, paths: &DataPaths, kept: &IdentityFile<OsDisk>) -> Zxid {
+    kept.identity.as_ref().map_or(Zxid::ZERO, |identity| match config.membership {
+        Some(_) => identity.reached_as_member(paths.generation),
+        None => identity.reached_as_standalone(),
+    })
 }
 
 struct Search<'a> {
@@ -107,6 +118,12 @@ impl Search<'_> {
         if let Some((member, me)) = member.zip(me).filter(|(member, me)| member != me) {
             return Ok(Some(DirMismatch::OtherMember { member, me }));
         }
+        // A member records a zxid only while it has epochs.
+        let had_epochs =
+            self.identity.is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
+        if had_epochs && me.is_some() && !self.paths.register().exists() {
+            return Ok(Some(DirMismatch::EpochsGone));
+        }
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
             return Ok(None);
         }
@@ -114,7 +131,7 @@ impl Search<'_> {
             (true, LogPresence::Log(sign)) if !self.is_ours(sign) => Ok(Some(DirMismatch::OtherLog)),
             (true, LogPresence::Log(sign)) => self.longer_log(sign).await,
             // A version without `identity` crashed during its first start, while creating the log.
-            (true, LogPresence::Unfinished) if !self.has_snapshot() => Ok(None),
+            (true, LogPresence::Unfinished) if self.identity.is_none() && !self.has_snapshot() => Ok(None),
             (true, LogPresence::Unfinished | LogPresence::Nothing) => self.find_log().await.map(Some),
             (false, _) => self.find_data().await,
         }

@@ -37,7 +37,8 @@ pub struct Identity {
     /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
     /// accepted its loss.
     pub log: Option<LogId>,
-    /// Standalone only: the log's last zxid at the last start. The log must never end earlier.
+    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it starts.
+    /// A member also records it while it runs, and lowers it before a truncation.
     pub reached: Zxid,
     /// Standalone only: zxids below this may belong to lost transactions, and are not reused.
     pub skip_to: Zxid,
@@ -49,6 +50,18 @@ impl Identity {
     /// Reads the identity of another server, which may be running. Returns `None` if there is none that can be read.
     pub fn peek<D: Disk>(disk: &D, path: &Path) -> Option<Identity> {
         Identity::decode(&storage::register::peek(disk, path).ok()??)
+    }
+
+    /// Returns the zxid that the log of `generation` must reach if it is that of a member.
+    pub fn reached_as_member(&self, generation: u64) -> Zxid {
+        let applies = self.member.is_some() && self.log.is_some_and(|log| log.generation == generation);
+        if applies { self.reached } else { Zxid::ZERO }
+    }
+
+    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a copy
+    /// of its files, because it changes while they are copied.
+    pub fn reached_as_standalone(&self) -> Zxid {
+        if self.member.is_none() { self.reached } else { Zxid::ZERO }
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -111,13 +124,11 @@ impl<D: Disk> IdentityFile<D> {
     /// If the file cannot be written.
     pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
         if self.identity.as_ref().is_some_and(|known| known.encode() == identity.encode()) {
-            // A server must also start on a full disk.
-            if let Some(register) = &self.register
-                && let Err(error) = register.restore_redundancy().await
-            {
-                tracing::warn!("{error}; the file has only one intact copy of its value");
-            }
-            return Ok(());
+            let Some(register) = &self.register else { return Ok(()) };
+            let restored = register.restore_redundancy().await.map_err(|error| explain(error, &self.path));
+            // The register is closed after an error. A server must also start on a full disk.
+            self.register.take_if(|_| restored.is_err());
+            return restored.or_else(|error| if error.is_out_of_space() { Ok(()) } else { Err(error) });
         }
         let register = match self.register.take() {
             Some(register) => register,

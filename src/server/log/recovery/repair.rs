@@ -126,7 +126,7 @@ pub(super) async fn snapshot_of_copy(
     let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else { return Ok(None) };
     // An error means that the last segment is full, and the next one was not copied.
     let ends = inspect::last_seq(disk, &dir, sign.prev_seq).await.map_or(tree.last_zxid(), Zxid::from_u64);
-    Ok(kept.identity.as_ref().is_none_or(|identity| ends >= identity.reached).then_some(tree))
+    Ok(kept.identity.as_ref().is_none_or(|identity| ends >= identity.reached_as_standalone()).then_some(tree))
 }
 
 /// Sets aside a log that ends before the newest snapshot, and begins a new one there. The caller holds the locks.
@@ -155,9 +155,9 @@ impl DirRepair<'_> {
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
-        let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
+        let reached = dir_check::required_zxid(self.advice.config, paths, kept);
         match inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
-            Ok(ends) if self.is_standalone() && ends < reached => {
+            Ok(ends) if ends < reached => {
                 return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;
             }
             // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
@@ -258,7 +258,7 @@ impl DirRepair<'_> {
     fn old_log(&self, ends: Zxid, reached: Zxid) -> DataLoss {
         DataLoss {
             reason: format!(
-                "the end of the log in {}: this log is an older copy",
+                "the end of the log in {}: it was overwritten, or this log is an older copy",
                 self.advice.config.local.data_log_dir.display()
             ),
             missing: format!("every transaction after zxid {ends}; the server had reached at least {reached}"),

@@ -16,7 +16,7 @@ use zab::outbox::Epochs;
 
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
-use super::dir_check::DirCheck;
+use super::dir_check::{self, DirCheck, DirMismatch};
 use super::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
 use crate::error::RunError;
 use crate::log::member_store::MemberStore;
@@ -51,6 +51,10 @@ impl Survivor {
         let advice = DirAdvice { config, paths: &paths };
         let opened = open_unchanged(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
         let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
+        let (ends, reached) = (tree.last_zxid(), dir_check::required_zxid(config, &paths, &kept));
+        if ends < reached {
+            return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
+        }
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));
         }

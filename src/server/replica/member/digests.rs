@@ -158,6 +158,7 @@ impl Replica {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );
+        self.shared.set_damaged(true);
         self.log.post(ToLog::Damaged);
         self.drive_peer(now, |peer, clock, out| peer.on_damage(clock, out));
     }

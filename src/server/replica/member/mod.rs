@@ -35,7 +35,6 @@ mod transfer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -241,7 +240,7 @@ impl Member {
 
     /// Applies what recovery has published about the stored state.
     pub(super) fn with_state_of(mut self, shared: &Shared) -> Member {
-        if shared.starts_damaged.load(Ordering::Relaxed) {
+        if shared.is_damaged() {
             self.peer.start_damaged();
         }
         self

@@ -120,7 +120,10 @@ impl Replica {
                     self.metrics.record(Summary::Election, ms_between(since, now));
                 }
             }
-            ZabEvent::Healed => self.metrics.count(Counter::Heals, 1),
+            ZabEvent::Healed => {
+                self.shared.set_damaged(false);
+                self.metrics.count(Counter::Heals, 1);
+            }
             ZabEvent::Syncing { learner, by, .. } => {
                 let is_snap = *by == "SNAP";
                 record.syncing.insert(*learner, is_snap);
