@@ -122,10 +122,16 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     let image = image::Image::of(base(&ensemble, 0));
     let segment = first_segment(&base(&ensemble, 0).join("log"));
     let mut bytes = fs::read(&segment).unwrap();
-    bytes[4096..].fill(0);
-    fs::write(&segment, bytes).unwrap();
+    let value_at = bytes.windows(5).position(|window| window == b"value").unwrap();
+    bytes[value_at..].fill(0);
+    fs::write(&segment, &bytes).unwrap();
     spawn_damaged(&mut ensemble, 0);
     ensemble.kill(0);
+    for command in [&["recover", "--dry-run"][..], &["detach"]] {
+        let refused = crate::commands::ringkeeper(command, Some(&ensemble.member(0).config_path()));
+        assert!(refused.status.code() == Some(3) && refused.stderr.contains("had already reached"), "{refused:?}");
+    }
+    assert!(fs::read(&segment).unwrap() == bytes, "the damaged file was changed");
 
     image.restore();
     fs::remove_file(base(&ensemble, 0).join("epochs")).unwrap();
@@ -137,6 +143,9 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     image.restore();
     let prepared = segment.with_file_name("new.0000000000000002");
     let _ = fs::remove_file(segment.with_file_name("segment.0000000000000002"));
+    // A crash during an earlier attempt to heal has left a log of the next generation.
+    fs::create_dir(base(&ensemble, 0).join("history-1")).unwrap();
+    fs::copy(&segment, first_segment(&base(&ensemble, 0).join("history-1"))).unwrap();
     fs::rename(&segment, prepared).unwrap();
     spawn_damaged(&mut ensemble, 0);
     [2, 1].into_iter().for_each(|index| ensemble.spawn(index));

@@ -159,6 +159,14 @@ async fn recover_with(
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         kept.save(&disk, Identity::default()).await?;
     }
+    let is_alone = config.membership.is_none();
+    if !is_alone && let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+        if !heals {
+            return refuse(DirMismatch::OldLog { ends, reached });
+        }
+        let damage = format!("the log in {} ends at zxid {ends}, but had reached {reached}", paths.log().display());
+        return start_empty(advice, kept, strategy, &damage).await;
+    }
     let (keeper, mut tree, cost) = match open(&disk, advice, &mut kept, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error).filter(|_| heals) {
@@ -167,20 +175,14 @@ async fn recover_with(
         },
     };
     let known = kept.identity.clone().unwrap_or_default();
-    let is_alone = config.membership.is_none();
     if is_alone {
         copy::clear_members(&mut tree);
     } else if let Some(members) = copy::members_to_dial(config, &tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
-    let (ends, reached) = (tree.last_zxid(), dir_check::required_zxid(config, &paths, &kept));
-    if ends < reached {
-        if !heals {
-            return refuse(DirMismatch::OldLog { ends, reached });
-        }
-        drop((keeper, tree));
-        let damage = format!("the log in {} ends at zxid {ends}, but had reached {reached}", paths.log().display());
-        return start_empty(advice, kept, strategy, &damage).await;
+    let (ends, reached) = (tree.last_zxid(), known.reached_as_standalone());
+    if is_alone && ends < reached {
+        return refuse(DirMismatch::OldLog { ends, reached });
     }
     if is_alone && ends < known.skip_to {
         skip_to(&keeper, &mut tree, known.skip_to).await?;

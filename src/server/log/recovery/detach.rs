@@ -18,7 +18,7 @@ use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch};
 use super::identity::IdentityFile;
 use super::{
-    ends_before_snapshot, epochs, import, lock, open_unchanged, repair, restored, strategy, with_repair_advice,
+    copy, ends_before_snapshot, epochs, import, lock, open_unchanged, repair, restored, strategy, with_repair_advice,
 };
 use crate::error::RunError;
 
@@ -51,6 +51,13 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let _locks = lock(&DataPaths::new(config), config)?;
     let DirCheck { paths, kept, .. } = check(&disk, config).await?;
     let (advice, known) = (DirAdvice { config, paths: &paths }, kept.identity.clone().unwrap_or_default());
+    if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+        // In a copy of a running member, the log can be older than the record of its end.
+        if !copy::is_copied(&paths) {
+            return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
+        }
+        tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
+    }
     let mut tree = load(&disk, advice, &kept).await?;
     let last = tree.last_zxid();
     let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);

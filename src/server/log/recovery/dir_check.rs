@@ -90,12 +90,17 @@ pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<
     Ok(DirCheck { kept, is_new, misfit, paths })
 }
 
-/// Returns the zxid that the log in `paths` must reach.
-pub fn required_zxid(config: &Config, paths: &DataPaths, kept: &IdentityFile<OsDisk>) -> Zxid {
-    kept.identity.as_ref().map_or(Zxid::ZERO, |identity| match config.membership {
-        Some(_) => identity.reached_as_member(paths.generation),
-        None => identity.reached_as_standalone(),
-    })
+/// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
+/// opened, which would wipe the remains of a damaged end.
+pub async fn shortened_log(disk: &OsDisk, paths: &DataPaths, kept: &IdentityFile<OsDisk>) -> Option<(Zxid, Zxid)> {
+    let reached = kept.identity.as_ref()?.reached_as_member(paths.generation);
+    let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else { return None };
+    if newest.prev_seq >= reached.to_u64() {
+        return None;
+    }
+    // An unreadable log is reported when it is opened.
+    let ends = Zxid::from_u64(inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?);
+    (ends < reached).then_some((ends, reached))
 }
 
 struct Search<'a> {
@@ -224,7 +229,9 @@ impl Search<'_> {
                 });
             }
         }
-        Ok(if has_any_log(self.disk, self.paths).await? {
+        // If the log's own directory exists, other generations are the leftovers of an interrupted transfer.
+        let has_own_dir = self.paths.log().is_dir() && self.identity.is_some_and(|identity| identity.member.is_some());
+        Ok(if !has_own_dir && has_any_log(self.disk, self.paths).await? {
             DirMismatch::DifferentGeneration
         } else {
             DirMismatch::LogGone

@@ -155,7 +155,10 @@ impl DirRepair<'_> {
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
-        let reached = dir_check::required_zxid(self.advice.config, paths, kept);
+        let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| match self.is_standalone() {
+            true => identity.reached_as_standalone(),
+            false => identity.reached_as_member(paths.generation),
+        });
         match inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
             Ok(ends) if ends < reached => {
                 return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;

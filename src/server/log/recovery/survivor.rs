@@ -49,12 +49,11 @@ impl Survivor {
         let locks = lock(&paths, config)?;
         let DirCheck { paths, kept, .. } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
-        let opened = open_unchanged(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
-        let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
-        let (ends, reached) = (tree.last_zxid(), dir_check::required_zxid(config, &paths, &kept));
-        if ends < reached {
+        if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
             return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
         }
+        let opened = open_unchanged(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
+        let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));
         }
