@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
 use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::{
     Cartesian2d, ChartBuilder, ChartContext, DashedLineSeries, EmptyElement, IntoDrawingArea, LineSeries, PathElement,
@@ -28,6 +29,9 @@ const LARGEST: f64 = 1e15;
 
 /// The number of marks whose labels fit above the lines, one below the other. With more, no label is drawn.
 const LABELS_MAX: usize = 3;
+
+/// The maximum number of evenly spaced ticks on the y axis.
+const Y_TICKS: usize = 6;
 
 /// A named series of points.
 pub type Series<'n> = (&'n str, Vec<(f64, f64)>);
@@ -57,7 +61,56 @@ pub(super) struct Mark {
     pub label: Option<String>,
 }
 
-type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
+/// What the y values of a chart are.
+#[derive(Clone, Copy)]
+pub(super) enum Scale {
+    Linear,
+    /// Base-10 logarithms. The ticks are at the logarithms of round numbers.
+    Log,
+}
+
+/// The y axis.
+struct Axis(RangedCoordf64, Scale);
+
+impl Ranged for Axis {
+    type FormatOption = DefaultFormatting;
+    type ValueType = f64;
+
+    fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
+        self.0.map(value, limit)
+    }
+
+    fn key_points<Hint: KeyPointHint>(&self, hint: Hint) -> Vec<f64> {
+        match self.1 {
+            Scale::Log if hint.max_num_points() > 0 => log_ticks(&self.range()),
+            _ => self.0.key_points(hint),
+        }
+    }
+
+    fn range(&self) -> Range<f64> {
+        self.0.range()
+    }
+}
+
+/// Returns the ticks of a logarithmic axis: at 1, 2 and 5 in each decade, with fewer in a wide range and more in a narrow one.
+fn log_ticks(range: &Range<f64>) -> Vec<f64> {
+    let at = |digits: &[f64]| -> Vec<f64> {
+        let decades = range.start.floor() as i32..=range.end.floor() as i32;
+        let ticks = decades.flat_map(|decade| digits.iter().map(move |digit| f64::from(decade) + digit.log10()));
+        ticks.filter(|tick| range.contains(tick)).collect()
+    };
+    let ticks = at(&[1.0, 2.0, 5.0]);
+    match ticks.len() {
+        0..3 => {
+            let linear = RangedCoordf64::from(10_f64.powf(range.start)..10_f64.powf(range.end));
+            linear.key_points(Y_TICKS).into_iter().map(f64::log10).collect()
+        }
+        3..10 => ticks,
+        _ => at(&[1.0]),
+    }
+}
+
+type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<RangedCoordf64, Axis>>;
 
 /// Formats a label on a logarithmic axis, given the value's base-10 logarithm.
 pub fn decade(log: &f64) -> String {
@@ -87,22 +140,22 @@ impl Chart<'_> {
     /// # Panics
     /// Never, because drawing into a string cannot fail.
     pub fn svg(self) -> String {
-        self.svg_with_marks(Vec::new())
+        self.svg_with(Scale::Linear, Vec::new())
     }
 
-    pub(super) fn svg_with_marks(mut self, mut marks: Vec<Mark>) -> String {
+    pub(super) fn svg_with(mut self, scale: Scale, mut marks: Vec<Mark>) -> String {
         marks.retain(|mark| mark.x.abs() < LARGEST);
         let mut svg = String::new();
         for (_, line) in &mut self.lines {
             line.retain(|(x, y)| x.abs() < LARGEST && y.abs() < LARGEST);
         }
         if self.lines.iter().any(|(_, line)| !line.is_empty()) {
-            self.draw(&marks, &mut svg).expect("drawing into a string cannot fail");
+            self.draw(scale, &marks, &mut svg).expect("drawing into a string cannot fail");
         }
         svg
     }
 
-    fn draw(self, marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+    fn draw(self, scale: Scale, marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
         let x = range(points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x)), self.from);
         let mut y = range(points.map(|(_, y)| *y), self.from);
@@ -115,11 +168,11 @@ impl Chart<'_> {
             .margin_right(35)
             .x_label_area_size(25)
             .y_label_area_size(60)
-            .build_cartesian_2d(x, y)?;
+            .build_cartesian_2d(x, Axis(y.into(), scale))?;
         chart
             .configure_mesh()
             .x_labels(7)
-            .y_labels(6)
+            .y_labels(Y_TICKS)
             .x_label_formatter(&self.x_label)
             .y_label_formatter(&self.y_label)
             .max_light_lines(0)

@@ -3,7 +3,7 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::chart::{Chart, Mark, Series, decade, rounded};
+use crate::chart::{Chart, Mark, Scale, Series, rounded};
 use crate::report::{
     Comparison, Measurement, OperationStats, Outages, QUANTILES, Report, TimelinePoint, millis, unique,
 };
@@ -26,7 +26,7 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
                 h1 { "ringkeeper bench" }
                 @for (name, run) in runs {
                     @if !name.is_empty() { h3 { (name) } }
-                    p.quiet { code { (run.command) } br; (run.host) }
+                    p.quiet { code { (run.command) } br; (with_micro_sign(&run.host.to_string())) }
                 }
                 @for mix in all.mixes() { (section(mix, &all.of(mix))) }
             }
@@ -43,13 +43,13 @@ fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
         h2 { (mix) }
         p.quiet { (unique(seen.iter().map(|(_, one)| one.pace.as_str())).join("; ")) }
         @for (name, one) in seen {
-            @if let Some(doubt) = &one.generator.doubt { p.doubt { "Warning" (suffix(name)) ": " (doubt) "." } }
+            @if let Some(doubt) = &one.generator.doubt { p.doubt { "Warning" (suffix(name)) ": " (with_micro_sign(doubt)) "." } }
         }
         div.wide { table {
             tr {
                 th.name { "operation" } @if has_names { th.name { "run" } }
-                th { "answers/s" } th { "refused" } th { "lost" }
-                @for (quantile, _) in QUANTILES { th { (quantile) ", ms" } }
+                th { "answers/s" } th.minor { "refused" } th { "lost" }
+                @for (quantile, _) in QUANTILES { th.minor[is_minor(quantile)] { (quantile) ", ms" } }
             }
             @for operation in &operations { @for (name, one) in seen {
                 @if let Some(figures) = one.operations.get(*operation) {
@@ -74,11 +74,23 @@ fn suffix(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(" in {name}") }
 }
 
+/// Replaces the unit "us", which suits a terminal, with "µs".
+fn with_micro_sign(text: &str) -> String {
+    let is_unit = |word: &str| word.trim_end_matches([',', ':', ';']) == "us";
+    let words = text.split(' ').map(|word| if is_unit(word) { word.replace('u', "µ") } else { word.to_owned() });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Whether a narrow screen hides a quantile's column, to make room for p99.
+fn is_minor(quantile: &str) -> bool {
+    quantile == "p90"
+}
+
 fn cells(figures: &OperationStats) -> Markup {
     html! {
-        td { (format!("{:.0}", figures.per_second)) } td { (figures.refused) } td { (figures.lost) }
+        td { (format!("{:.0}", figures.per_second)) } td.minor { (figures.refused) } td { (figures.lost) }
         @for (quantile, _) in QUANTILES {
-            td { (format!("{:.3}", millis(figures.latency_ns.get(quantile).copied().unwrap_or_default()))) }
+            td.minor[is_minor(quantile)] { (format!("{:.3}", millis(figures.latency_ns.get(quantile).copied().unwrap_or_default()))) }
         }
     }
 }
@@ -116,7 +128,9 @@ fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     let lines = seen.iter().filter_map(|(name, one)| Some((*name, line(one.operations.get(operation)?))));
     let title = format!("{operation}: latency by percentile, ms");
     let nines = |nines: &f64| format!("{}%", rounded(&(100.0 - 100.0 / 10_f64.powf(*nines))));
-    Chart { title: &title, lines: lines.collect(), from: None, x_label: &nines, y_label: &decade }.svg()
+    let y_label = |log: &f64| rounded(&10_f64.powf(*log));
+    Chart { title: &title, lines: lines.collect(), from: None, x_label: &nines, y_label: &y_label }
+        .svg_with(Scale::Log, Vec::new())
 }
 
 fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> Option<f64>) -> String {
@@ -132,7 +146,7 @@ fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint
         }));
     }
     let x_label = |second: &f64| format!("{} s", rounded(second));
-    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg_with_marks(marks)
+    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg_with(Scale::Linear, marks)
 }
 
 #[cfg(test)]

@@ -56,6 +56,30 @@ fn a_browser_shows_tables_and_charts_without_clipping() {
     assert!(told.stdout.contains("rows 4 charts 4 cut []"), "{}", told.stdout);
 }
 
+/// Regression: the ticks were round logarithms, such as those of 32 and 316.
+#[test]
+fn the_latency_axis_has_round_ticks() {
+    let server = start(Settings::new());
+    let load =
+        Load { nodes: 10, warm_up: Duration::ZERO, time: Duration::from_secs(1), ..Load::of(vec![server.address()]) };
+    let mut report = Report {
+        command: String::new(),
+        host: Host::read(None, Duration::ZERO).unwrap(),
+        measurements: load.run(&|_| {}).unwrap().iter().map(Measurement::from).collect(),
+    };
+    for (from_us, to_us, ticks) in
+        [(9_000, 400_000, "10 20 50 100 200"), (9, 400_000, "0.01 0.1 1 10 100"), (1_050, 1_450, "1.1 1.2 1.3 1.4")]
+    {
+        for figures in report.measurements[0].operations.values_mut() {
+            figures.curve_ns = vec![(0.5, from_us * 1000), (0.99, to_us * 1000)];
+        }
+        let html = page(&[("", &report)]);
+        let chart = html.rsplit("<svg").next().unwrap();
+        let labels: Vec<&str> = chart.lines().filter(|line| line.parse::<f64>().is_ok()).collect();
+        assert_eq!(labels.join(" "), ticks);
+    }
+}
+
 /// Regressions: a single run was labelled "result", and the timelines did not show when connections were lost.
 #[test]
 fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
@@ -74,4 +98,11 @@ fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
     let phone = json!({ "width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", phone);
     browser.wait_for("innerWidth === 390 && document.documentElement.scrollWidth <= innerWidth");
+    let visible = "[...document.querySelectorAll('th')].filter((cell) => cell.offsetWidth && cell.getBoundingClientRect().right <= 375)";
+    let columns = browser.value(&format!("{visible}.slice(0, 5).map((cell) => cell.textContent).join(' ')"));
+    assert_eq!(columns, "operation answers/s lost p50, ms p99, ms");
+    assert_eq!(
+        browser.value("/\\d µs/.test(document.body.innerText) && !/\\d us\\b/.test(document.body.innerText)"),
+        true
+    );
 }
