@@ -1,6 +1,6 @@
 //! The charts and the member table of the admin web page, in a real browser.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -74,6 +74,28 @@ fn every_member_is_charted_or_has_a_note() {
     browser.value(&format!("{menu}.value = '3'"));
     browser.wait_for("document.querySelector('#stages .message').textContent.includes('server 3')");
     assert_eq!(browser.take_errors(), [""; 0]);
+}
+
+/// Regression: every member's charts began with a red band.
+#[test]
+fn the_first_election_is_not_drawn_as_an_outage() {
+    let mut ensemble = prepare_three();
+    ensemble.spawn(0);
+    let page = ensemble.admin_address(0);
+    ensemble.wait_for("the admin port", |_| TcpStream::connect(page).ok());
+    let mut browser = open(ensemble.member(0), page, "");
+    let band = "document.querySelector('#requests .outage').getAttribute('d')";
+    browser.wait_for("document.querySelector('#requests .time') !== null");
+    assert_eq!(browser.value(band), "");
+
+    ensemble.spawn(1);
+    ensemble.wait_for("a poll that finds the member serving", |_| {
+        let status = status(page);
+        let column = status["names"].as_array()?.iter().position(|name| name == "serves")?;
+        status["rows"].as_array()?.iter().any(|row| row[column] == 1.0).then_some(())
+    });
+    ensemble.kill(1);
+    browser.wait_for(&format!("{band} !== ''"));
 }
 
 /// Regressions: a fresh server's charts were almost empty, reads took "0 µs", and the page scrolled sideways on a phone.

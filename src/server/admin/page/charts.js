@@ -137,7 +137,8 @@ function periodOf(recording, lengthMs) {
   const start = at(recording.rows.length - 1, 'at_ms') - lengthMs;
   const samples = recording.rows.map((_, row) => ({ row, from: Math.max(start, at(row, 'at_ms') - at(row, 'took_ms')), to: at(row, 'at_ms') }))
     .filter(({ to }) => to > start);
-  const outages = samples.flatMap(({ row, from, to }) => {
+  // The first election after a start is not an outage.
+  const outages = samples.filter(({ row }) => at(row, 'has_served')).flatMap(({ row, from, to }) => {
     const began = recording.roleBegan(row);
     // `unserved_ms` is reported only after an outage ends.
     if (!at(row, 'serves')) return { from: Math.max(from, began), to };

@@ -50,6 +50,8 @@ struct PollInterval<'r> {
     report: &'r StatusReport,
     before: &'r Metrics,
     seconds: f64,
+    /// Whether an earlier poll found the server serving.
+    has_served: bool,
 }
 
 impl PollInterval<'_> {
@@ -80,10 +82,11 @@ const P50: fn(Interval) -> u64 = |interval| interval.p50_us;
 const P99: fn(Interval) -> u64 = |interval| interval.p99_us;
 
 /// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
-const COLUMNS: [(&str, Column); 34] = [
+const COLUMNS: [(&str, Column); 35] = [
     ("leader", |look| look.report.replica.ensemble.as_ref()?.leader.map(|leader| leader.to_u64() as f64)),
     ("epoch", |look| look.report.replica.ensemble.as_ref().map(|ensemble| f64::from(ensemble.epoch))),
-    ("serves", |look| Some(f64::from(u8::from(!matches!(look.report.mode, Mode::Idle | Mode::ReadOnly))))),
+    ("serves", |look| Some(f64::from(u8::from(serves(look.report))))),
+    ("has_served", |look| Some(f64::from(u8::from(look.has_served)))),
     ("unserved_ms", |look| Some(look.report.metrics.sum_since(look.before, Summary::Unavailable) as f64)),
     ("reads", |look| look.requests(Latency::Read)),
     ("writes", |look| look.requests(Latency::Update)),
@@ -139,6 +142,8 @@ struct State {
     uptime: Duration,
     /// When the server stopped responding to polls (wall clock, ms).
     silent_since_ms: Option<i64>,
+    /// Whether any poll has found the server serving.
+    has_served: bool,
     last_request: Option<Instant>,
     members: PolledMembers,
     top: TopWindow,
@@ -220,6 +225,10 @@ impl PageHistory {
     }
 }
 
+fn serves(report: &StatusReport) -> bool {
+    !matches!(report.mode, Mode::Idle | Mode::ReadOnly)
+}
+
 fn server(report: &StatusReport, uptime: Duration) -> Value {
     let ensemble = report.replica.ensemble.as_ref();
     json!({
@@ -259,6 +268,7 @@ pub async fn poll_server(office: Arc<AdminState>) {
                         state.add(&report, metrics, members, now.instant - *then, now.wall.to_i64());
                     }
                     before = Some((now.instant, report.metrics.clone()));
+                    state.has_served |= serves(&report);
                     state.uptime = now.instant - started;
                     state.silent_since_ms = None;
                     state.report = Some(report);
@@ -273,7 +283,7 @@ pub async fn poll_server(office: Arc<AdminState>) {
 
 impl State {
     fn add(&mut self, report: &StatusReport, before: &Metrics, members: Vec<MemberRow>, took: Duration, at_ms: i64) {
-        let look = PollInterval { report, before, seconds: took.as_secs_f64() };
+        let look = PollInterval { report, before, seconds: took.as_secs_f64(), has_served: self.has_served };
         let values = COLUMNS.iter().map(|(_, figure)| figure(&look)).collect();
         self.last += 1;
         self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, values, members });
