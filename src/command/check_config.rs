@@ -12,7 +12,7 @@ use output::cause::with_cause;
 use output::errln;
 use rustix::process::{Pid, Signal, kill_process};
 use tuning::Plan;
-use tuning::host::Severity;
+use tuning::host::{Finding, Severity};
 
 use super::defines::Defines;
 use super::preflight;
@@ -31,8 +31,8 @@ use super::preflight;
 pub(super) struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// Make the server with this process id reload the file, and check only the settings, without printing them. If one is
-    /// invalid, the server keeps its current settings, and the exit code is 2.
+    /// Make the server with this process id reload the file, and print only the errors. The checks and exit codes are the same,
+    /// so the command fails if the server could not start again with this file.
     #[arg(long, value_name = "PID", value_parser = value_parser!(i32).range(1..))]
     reload: Option<i32>,
     /// Configuration file to check.
@@ -44,14 +44,15 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
+    let planned = loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded)));
     if let Some(pid) = arguments.reload.and_then(Pid::from_raw) {
-        return reload(pid, loaded.err()).into();
+        return reload(pid, planned).err().unwrap_or(Exit::Success).into();
     }
-    match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
+    match planned {
         Ok((plan, LoadedConfig { config, warnings, effective })) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             let shown = show(&effective);
-            let would_start = check_startup(&config, &plan);
+            let would_start = check_startup(&config, &preflight::unmet_requirements(&config, &plan));
             // A failed check takes precedence over a failure to print the settings.
             would_start.and(shown).map_or_else(ExitCode::from, |()| Exit::Success.into())
         }
@@ -65,30 +66,33 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 
 /// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent in either case, because it also reopens
 /// the audit log.
-fn reload(pid: Pid, invalid: Option<LoadError>) -> Exit {
+fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<(), Exit> {
     if let Err(error) = kill_process(pid, Signal::HUP) {
         errln!("error: cannot send SIGHUP to process {pid}: {error}; check that the server runs, and as which user");
-        return Exit::Unexpected;
+        return Err(Exit::Unexpected);
     }
-    let Some(LoadError { problems, .. }) = invalid else { return Exit::Success };
-    problems.iter().for_each(|problem| errln!("error: {problem}"));
-    Exit::Configuration
+    let (plan, LoadedConfig { config, .. }) = planned.map_err(|LoadError { problems, .. }| {
+        problems.iter().for_each(|problem| errln!("error: {problem}"));
+        Exit::Configuration
+    })?;
+    let mut findings = preflight::unmet_requirements(&config, &plan);
+    findings.retain(|finding| finding.severity == Severity::Stops);
+    check_startup(&config, &findings)
 }
 
-/// Checks whether a server would start on this host, and prints the errors and warnings that it would log.
-fn check_startup(config: &Config, plan: &Plan) -> Result<(), Exit> {
-    let findings = preflight::unmet_requirements(config, plan);
-    for finding in &findings {
+/// Prints the findings about the host, and checks whether a server would start.
+fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
+    for finding in findings {
         match finding.severity {
             Severity::Stops => errln!("error: {finding}"),
             Severity::Warns => errln!("warning: {finding}"),
             Severity::Slows => errln!("note: {finding}"),
         }
     }
-    if let Some(exit) = preflight::exit_for(&findings) {
+    if let Some(exit) = preflight::exit_for(findings) {
         return Err(exit);
     }
-    preflight::inspect(config).map_err(|error| {
+    preflight::check_audit_file(config).and_then(|()| preflight::inspect(config)).map_err(|error| {
         errln!("error: {}", with_cause(&error));
         preflight::exit_for_error(&error)
     })

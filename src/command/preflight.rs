@@ -4,8 +4,12 @@
 //! The ports and directory locks are not checked, because a running server may hold them. Damage within the data is not
 //! detected either, because that requires reading all of it.
 
+use std::io;
+
 use cli::command::exit::Exit;
 use config::Config;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use server::error::RunError;
 use server::log::recovery;
 use server::log::recovery::data_paths::DataPaths;
@@ -50,6 +54,20 @@ pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
 /// The same errors as when the server starts.
 pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
     runtime::run_with_files(recovery::inspect(config)).map_err(RunError::from).flatten()
+}
+
+/// Checks that the server could open or create its audit log.
+///
+/// # Errors
+/// The same error as when the server starts.
+pub(super) fn check_audit_file(config: &Config) -> Result<(), RunError> {
+    let Some(file) = config.local.audit.as_ref().and_then(|audit| audit.file.as_ref()) else { return Ok(()) };
+    let checked = match access(file, Access::WRITE_OK) {
+        Ok(()) if file.is_dir() => Err(Errno::ISDIR),
+        Err(Errno::NOENT) => access(file.with_file_name("."), Access::WRITE_OK),
+        other => other,
+    };
+    checked.map_err(|errno| RunError::Audit { file: file.clone(), source: io::Error::from(errno) })
 }
 
 /// Returns the exit status for a server that failed to start, or stopped with an error.

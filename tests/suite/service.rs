@@ -92,6 +92,26 @@ fn a_reload_fails_if_the_file_is_invalid() {
     assert_eq!((reloaded.stdout.as_str(), reloaded.stderr.as_str()), ("", ""));
     server.wait_for_log("maxClientCnxns: 77");
 
+    // The server ignores these settings until its next start, which would fail.
+    let (valid, missing) = (fs::read(server.config_path()).unwrap(), server.directory().join("none/audit"));
+    for (lines, code, error) in [
+        ("ringkeeper.layout=serve=999".to_owned(), 2, "ringkeeper.layout"),
+        (format!("audit.enable=true\nringkeeper.audit.file={}", missing.display()), 1, "cannot open the audit log"),
+        (format!("dataLogDir={}", server.config_path().display()), 3, "is not a directory"),
+    ] {
+        append(&server, &lines);
+        for refused in
+            [unit.run("ExecReload", server.process_id()), ringkeeper(&["check-config"], Some(&server.config_path()))]
+        {
+            assert!(refused.status.code() == Some(code) && refused.stderr.contains(error), "{refused:?}");
+        }
+        fs::write(server.config_path(), &valid).unwrap();
+    }
+    let audit = server.directory().join("audit");
+    append(&server, &format!("audit.enable=true\nringkeeper.audit.file={}", audit.display()));
+    unit.run("ExecReload", server.process_id()).expect_success("reload");
+    assert!(!audit.exists());
+
     append(&server, "tickTime=soon");
     let refused = unit.run("ExecReload", server.process_id());
     assert!(refused.status.code() == Some(2) && refused.stderr.contains("tickTime"), "{refused:?}");
