@@ -38,14 +38,17 @@ pub(super) fn run<T>(
         return fail(&config, &error);
     }
     if let Err(exit) = super::server::check_host(&config, &plan) {
+        advise(&config);
         return exit.into();
     }
+    let warning = owner::foreign_directory_warning(&config).or_else(|| owner::new_data_warning(&config));
     // Finish any interrupted restore or `detach` first: it has already superseded the data that is still in the
     // directories.
     let done = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
     match done {
         Ok(done) => {
             tell(done);
+            warning.inspect(|warning| tracing::warn!("{warning}"));
             Exit::Success.into()
         }
         Err(error) => fail(&config, &error),
@@ -54,6 +57,10 @@ pub(super) fn run<T>(
 
 fn fail(config: &Config, error: &RunError) -> ExitCode {
     tracing::error!("{}", with_cause(error));
-    owner::advice(config).iter().for_each(|advice| tracing::warn!("{advice}"));
+    advise(config);
     super::preflight::exit_for_error(error).into()
+}
+
+fn advise(config: &Config) {
+    owner::advice(config).iter().for_each(|advice| tracing::warn!("{advice}"));
 }

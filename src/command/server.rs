@@ -16,6 +16,7 @@ use config::{Config, ConfigDiagnostic, EffectiveSetting, LoadError, LoadedConfig
 use output::cause::with_cause;
 use output::logging;
 use server::error::RunError;
+use server::process::owner;
 use server::process::reload::Reloader;
 use server::start::{self, Ended};
 use tuning::claim::{self, Claims};
@@ -62,6 +63,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     };
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     warn_of_contested_cpus(&claims);
+    owner::foreign_directory_warning(&loaded.config).inspect(|warning| tracing::warn!("{warning}"));
     if let Err(exit) = check_host(&loaded.config, &plan) {
         return exit.into();
     }

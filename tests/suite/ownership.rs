@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use support::client::Session;
 use support::command::{Finished, run};
+use support::ensemble::{self, Ensemble};
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
 use tempfile::TempDir;
@@ -68,13 +69,40 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let mut install = Command::new("install");
     run(install.args(["-d", "-o", &uid.to_string()]).arg(version_dir.join("ringkeeper")), LIMIT)
         .expect_success("install");
-    let refused = sudo(&server, &restore);
-    assert_eq!(refused.status.code(), Some(3), "{refused:?}");
-    assert!(refused.stderr.contains(&format!("sudo chown {uid} {}\n", version_dir.display())), "{refused:?}");
+    let assert_refused = || {
+        let refused = sudo(&server, &restore);
+        assert_eq!(refused.status.code(), Some(3), "{refused:?}");
+        assert!(refused.stderr.contains(&format!("sudo chown {uid} {}\n", version_dir.display())), "{refused:?}");
+    };
+    assert_refused();
+    // Only the owner of dataDir reveals the server's user.
+    remove(&version_dir.join("ringkeeper"));
+    assert_refused();
     chown(&version_dir, Some(uid), None).expect("the tests run as root");
     assert_keeps_the_owner(&server, &restore);
     server.restart();
     assert!(Session::open(server.address()).exists("/99", false).is_ok());
+
+    // Nothing reveals the server's user.
+    let zoo_cfg = folder.path().join("zoo.cfg");
+    fs::write(&zoo_cfg, format!("dataDir={private}/new\nclientPort={}\n", free_address().port())).unwrap();
+    let restored = sudo(&server, &format!("restore {private}/backup {private}/zoo.cfg")).expect_success("restore");
+    assert!(restored.stderr.contains(&format!("sudo chown -R USER {private}/new\n")), "{restored:?}");
+}
+
+#[test]
+fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
+    let slow = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
+    let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], slow);
+    // A survivor needs data, and opening a session is a write.
+    let _session = ensemble.session(0);
+    (0..3).for_each(|index| ensemble.kill(index));
+    run(Command::new("chown").args(["-R", "65534"]).arg(ensemble.member(0).directory()), LIMIT).expect_success("chown");
+    assert_keeps_the_owner(ensemble.member(0), "recover --yes CFG");
+
+    ensemble.spawn(0);
+    let version_dir = ensemble.member(0).data_dir().join("version-2");
+    ensemble.member(0).wait_for_log(&format!("sudo chown -R 65534 {}", version_dir.display()));
 }
 
 #[test]

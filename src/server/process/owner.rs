@@ -7,7 +7,7 @@
 
 use std::ffi::CString;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use config::Config;
 use nix::unistd::{self, AccessFlags, Gid, Uid, User};
@@ -18,14 +18,17 @@ use crate::log::recovery::data_paths::DataPaths;
 
 const ROOT: (Uid, Gid) = (Uid::from_raw(0), Gid::from_raw(0));
 
-/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the owner of
-/// the nearest existing directory on its path.
+/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the nearest
+/// owner other than root up to `dataDir`, or the owner of the directory in which `dataDir` will be created.
 ///
 /// # Errors
 /// The process may not change its user, as in a container without capabilities.
 pub fn switch(config: &Config) -> Result<(), RunError> {
     let base = DataPaths::new(config).base;
-    let nearest = base.ancestors().find_map(|dir| Some((dir, dir.metadata().ok()?)));
+    let skips_root = !base.exists();
+    let is_skipped = |dir: &Path, uid| uid == 0 && skips_root && is_inside(dir, &config.local.data_dir);
+    let mut existing = base.ancestors().filter_map(|dir| Some((dir, dir.metadata().ok()?)));
+    let nearest = existing.find(|(dir, metadata)| !is_skipped(dir, metadata.uid()));
     let Some((dir, metadata)) = nearest.filter(|(_, metadata)| Uid::effective().is_root() && metadata.uid() != 0)
     else {
         return Ok(());
@@ -72,6 +75,42 @@ pub fn advice(config: &Config) -> Vec<String> {
         format!("user {uid} cannot write to {}; to allow it, run: sudo chown {uid} {}", dir.display(), quoted(dir))
     };
     parents.iter().map(fix).collect()
+}
+
+/// Returns a warning if the process runs as root in a data directory that another user owns.
+pub fn foreign_directory_warning(config: &Config) -> Option<String> {
+    directories(config).into_iter().filter(|_| Uid::effective().is_root()).find_map(|(configured, base)| {
+        let mut path = base.ancestors().take_while(|dir| dir.starts_with(configured));
+        let (dir, uid) = path.find_map(|dir| Some((dir, dir.metadata().ok()?.uid())).filter(|(_, uid)| *uid != 0))?;
+        Some(format!(
+            "user {uid} owns {}, but new files belong to root; before a server runs as that user, run: sudo chown -R {uid} {}",
+            dir.display(),
+            quoted(base.parent()?)
+        ))
+    })
+}
+
+/// Returns a warning if there is no data yet, and the process would create it as root.
+pub fn new_data_warning(config: &Config) -> Option<String> {
+    let missing = directories(config).into_iter().filter(|(_, base)| Uid::effective().is_root() && !base.exists());
+    // An existing directory may contain other programs' files.
+    let top = |(configured, base): (&Path, PathBuf)| {
+        Some(quoted(if configured.exists() { base.parent()? } else { configured }).to_string())
+    };
+    let mut dirs: Vec<String> = missing.filter_map(top).collect();
+    dirs.dedup();
+    let fix = format!("sudo chown -R USER {}", dirs.join(" "));
+    (!dirs.is_empty()).then(|| format!("the new data belongs to root; if the server runs as another user, run: {fix}"))
+}
+
+/// Returns `dataDir` and `dataLogDir`, each with the server's own directory in it.
+fn directories(config: &Config) -> [(&Path, PathBuf); 2] {
+    let DataPaths { base, log_base, .. } = DataPaths::new(config);
+    [(&config.local.data_dir, base), (&config.local.data_log_dir, log_base)]
+}
+
+fn is_inside(dir: &Path, parent: &Path) -> bool {
+    dir != parent && dir.starts_with(parent)
 }
 
 /// Switches to `uid` with the groups of its account, or with only `fallback` if it has no account.
