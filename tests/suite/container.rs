@@ -14,6 +14,7 @@ use std::time::Duration;
 use support::certificates::Authority;
 use support::client::Session;
 use support::command::{Finished, run, without_host_env};
+use support::namespace::{Kind, Namespace};
 use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
@@ -212,7 +213,10 @@ fn the_configuration_file_may_be_named() {
     assert_eq!(started(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
     assert_eq!(started(&["ringkeeper", "server", "--log-level", "warn"]), format!("--log-level warn {zoo_cfg}\n"));
     let admin = "-Dzookeeper.admin.serverAddress";
-    assert_eq!(started(&["zkServer.sh", "start-foreground", "other.cfg"]), format!("{admin}=0.0.0.0 {other}\n"));
+    assert_eq!(
+        started(&["zkServer.sh", "start-foreground", "other.cfg"]),
+        format!("{admin}=0.0.0.0 -Dringkeeper.admin.loopbackOnly=true {other}\n")
+    );
     let chosen = format!("{admin}=127.0.0.1");
     assert_eq!(started(&["ringkeeper", "server", &chosen, other]), format!("{chosen} {other}\n"));
     assert!(!Path::new(other).exists(), "only the default file is generated");
@@ -248,6 +252,45 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     let down = exec("bin/zkServer.sh", &["status"]);
     assert_eq!(down.stdout, format!("{found}Error contacting service. It is probably not running.\n"));
     assert_eq!(down.status.code(), Some(1));
+}
+
+/// Regression: any host could download or replace the data.
+#[test]
+fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
+    // The network namespace has only its loopback interface. A caller with the second address counts as another host.
+    let network = Namespace::hold(Kind::Net, "ip link set lo up && ip address add 192.0.2.1/32 dev lo", &[]);
+    let (container, port) = (Container::new(), free_address().port());
+    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    fs::create_dir(container.path("conf")).unwrap();
+    let text = format!("dataDir={}\nclientPort=2181\nadmin.serverPort={port}\n", container.path("data").display());
+    fs::write(container.path("conf/zoo.cfg"), text).unwrap();
+    let mut entry = network.inside(&container.command(&[], &["ringkeeper", "server"]));
+    let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+    let request = |source: &str, route: &str| {
+        let (method, path) = route.split_once(' ').unwrap();
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}", "-H", "Authorization: ip", "-X", method]);
+        curl.args(["--interface", source, &format!("http://127.0.0.1:{port}{path}")]);
+        run(&mut network.inside(&curl), LIMIT)
+    };
+    until("it is ready", || request("192.0.2.1", "GET /ready").stderr == "200");
+    for route in server::admin::routes("/commands") {
+        let response = request("192.0.2.1", &route);
+        let is_public = ["GET /live", "GET /ready", "GET /metrics", "GET /commands/ruok"].contains(&&*route);
+        assert_eq!(response.stderr, if is_public { "200" } else { "403" }, "{route}");
+        assert!(is_public || response.stdout.contains("ringkeeper.admin.loopbackOnly"), "{response:?}");
+    }
+    for route in ["GET /", "GET /commands/dump", "POST /commands/undrain"] {
+        assert_eq!(request("127.0.0.1", route).stderr, "200", "{route}");
+    }
+}
+
+#[test]
+fn the_generated_file_does_not_override_an_admin_address_in_jvm_flags() {
+    let (container, flag) = (Container::new(), "-Dzookeeper.admin.serverAddress=127.0.0.1");
+    let said = container.run_with_stub(&[("JVMFLAGS", flag)], &["ringkeeper", "server"]);
+    assert_eq!(said.stdout, format!("{USER}\nserver {flag} {}\n", container.path("conf/zoo.cfg").display()));
+    assert!(!container.text("conf/zoo.cfg").contains("admin.serverAddress"));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use support::command::{Finished, run};
+use support::four_letter;
 use support::namespace::{Kind, Namespace};
 use support::peers;
 use support::server::free_address;
@@ -179,6 +180,10 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
     assert_eq!(cluster.status(0).status.code(), Some(1));
     cluster.publish_names();
     cluster.wait_until_ready();
+    let settings =
+        run(&mut cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]), LIMIT).stdout;
+    assert!(settings.contains("\nringkeeper.admin.loopbackOnly=true "), "{settings}");
+    assert!(four_letter::ask(cluster.addresses[0][2], "mntr").is_ok_and(|text| !text.contains("whitelist")));
     until("a pod leads", || (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n")));
 
     for (pod, running) in pods.iter_mut().enumerate().rev() {

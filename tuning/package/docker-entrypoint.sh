@@ -165,6 +165,12 @@ if [ "$(id -u)" = 0 ]; then
     exec setpriv --reuid "$ZOO_USER" --regid "$(id -g "$ZOO_USER")" --init-groups "$0" "$@"
 fi
 shift 2
+options=$*
+
+# Succeeds if a -D option sets the address of the admin port.
+has_admin_address_option() {
+    case "$options ${SERVER_JVMFLAGS:-} ${JVMFLAGS:-}" in *zookeeper.admin.serverAddress=*) ;; *) return 1 ;; esac
+}
 
 # Succeeds if ZOO_CFG_EXTRA or a -D option sets this port to something other than 0. ZOO_CFG_EXTRA takes precedence.
 has_port() {
@@ -196,8 +202,9 @@ autopurge.snapRetainCount=${ZOO_AUTOPURGE_SNAPRETAINCOUNT:-3}
 maxClientCnxns=${ZOO_MAX_CLIENT_CNXNS:-60}
 standaloneEnabled=${ZOO_STANDALONE_ENABLED:-true}
 admin.enableServer=${ZOO_ADMINSERVER_ENABLED:-true}
-admin.serverAddress=0.0.0.0
 END
+    # A line in the file would override the option.
+    has_admin_address_option || echo admin.serverAddress=0.0.0.0
     # The official image defaults to 0, which never purges old data. If the setting is omitted, Ringkeeper purges after each snapshot.
     if [ -n "${ZOO_AUTOPURGE_PURGEINTERVAL:-}" ]; then
         echo "autopurge.purgeInterval=$ZOO_AUTOPURGE_PURGEINTERVAL"
@@ -217,7 +224,6 @@ fi
 
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
 if [ "$configuration" = "$ZOO_CONF_DIR/zoo.cfg" ] && [ ! -f "$configuration" ]; then
-    options=$*
     # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
     write_configuration >"$configuration.new"
     mv "$configuration.new" "$configuration"
@@ -228,11 +234,10 @@ fi
 
 # shellcheck disable=SC2046 # one word for each option
 [ "$action" = server ] || exec ringkeeper import $(jvm_options) "$@"
-# Probes come from outside the container, so the admin port listens on all addresses unless the operator has chosen one.
-case "$* ${SERVER_JVMFLAGS:-} ${JVMFLAGS:-}" in
-*admin.serverAddress=*) ;;
-*) grep -qs '^[[:space:]]*admin\.serverAddress' "$configuration" || set -- -Dzookeeper.admin.serverAddress=0.0.0.0 "$@" ;;
-esac
+# Probes come from outside the container. Unless the operator has chosen an address, other hosts get health checks and metrics only.
+if ! has_admin_address_option && ! grep -qs '^[[:space:]]*admin\.serverAddress' "$configuration"; then
+    set -- -Dzookeeper.admin.serverAddress=0.0.0.0 -Dringkeeper.admin.loopbackOnly=true "$@"
+fi
 # shellcheck disable=SC2046 # one word for each option
 set -- "$@" $(jvm_options)
 [ -n "$named" ] || set -- "$@" "$configuration"

@@ -95,8 +95,11 @@ spec:
             - { name: ZOO_DATA_LOG_DIR, value: /data }
             - { name: ZOO_INIT_LIMIT, value: "10" }
             - { name: ZOO_SYNC_LIMIT, value: "5" }
+            # The web page reads the other members' latencies with mntr.
+            - { name: ZOO_4LW_COMMANDS_WHITELIST, value: "srvr,mntr" }
             # When a pod starts, DNS may not know its name yet, or may return its previous address.
-            - { name: ZOO_CFG_EXTRA, value: quorumListenOnAllIPs=true }
+            # On the admin port, other pods get only health checks and metrics. Use `kubectl port-forward` for the rest.
+            - { name: ZOO_CFG_EXTRA, value: quorumListenOnAllIPs=true ringkeeper.admin.loopbackOnly=true }
           ports:
             - { name: client, containerPort: 2181 }
             - { name: quorum, containerPort: 2888 }

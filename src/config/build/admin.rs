@@ -29,6 +29,7 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
         needs_certificate: admin && needs_certificate(settings),
         host_names: host_names(settings),
         admin: admin.then(|| address(settings, "admin.serverAddress", "admin.serverPort")).flatten(),
+        is_loopback_only: settings.bool("ringkeeper.admin.loopbackOnly"),
         tls,
         metrics: (&*provider == PROMETHEUS)
             .then(|| address(settings, "metricsProvider.httpHost", "metricsProvider.httpPort"))

@@ -37,6 +37,8 @@ pub(super) const KEYS: &[Key] = &[
         .about("Accepts only HTTPS on the admin port, using the `ssl.quorum.` stores."),
     key("admin.needClientAuth", Property, ValueKind::Bool, "false")
         .about("Requires a client certificate for requests for data on the admin port."),
+    key("ringkeeper.admin.loopbackOnly", Own, ValueKind::Bool, "false")
+        .about("Serves only health checks and metrics to callers of the admin port that have no loopback address."),
     unset("ringkeeper.admin.hostNames", Own, ValueKind::Text)
         .about("Further host names that the admin port accepts in a request's `Host` header."),
     unset("ringkeeper.admin.balance.enabled", Own, ValueKind::Bool).about(

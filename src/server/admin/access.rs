@@ -51,6 +51,11 @@ pub(super) enum Denied {
          ringkeeper.admin.hostNames"
     )]
     UnknownHost,
+    #[error(
+        "ringkeeper.admin.loopbackOnly=true allows only health checks and metrics from other hosts: connect through \
+         127.0.0.1, or restrict the ACL of / and set it to false"
+    )]
+    NotLoopback,
     #[error("cross-site requests cannot make changes: enter the URL directly")]
     CrossSite,
     #[error("admin.needClientAuth=true requires a client certificate for this request: use HTTPS with one")]
@@ -72,7 +77,7 @@ pub(super) enum Denied {
 impl Denied {
     pub(super) fn status(&self, access: Access) -> StatusCode {
         match self {
-            Denied::NoRootPermission | Denied::CrossSite => StatusCode::FORBIDDEN,
+            Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite => StatusCode::FORBIDDEN,
             // On root routes, an administrator's password overrides this check, so those return 401.
             Denied::UnknownHost if access != Access::Root => StatusCode::FORBIDDEN,
             Denied::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -91,6 +96,8 @@ pub(super) struct AccessRequest<'r> {
     pub peer: &'r Peer,
     pub caller: &'r Caller,
     pub headers: &'r HeaderMap,
+    /// Whether the request is the command `ruok`, which health checks written for ZooKeeper use.
+    pub is_ruok: bool,
 }
 
 /// Checks a request against the current configuration.
@@ -100,9 +107,11 @@ pub(super) async fn authorize(
     attempt: &AccessRequest<'_>,
     access: Access,
 ) -> Result<(), Denied> {
-    let AccessRequest { peer, caller, headers } = *attempt;
+    let AccessRequest { peer, caller, headers, is_ruok } = *attempt;
+    let is_restricted = config.local.operators.is_loopback_only && !is_loopback(peer.address);
     match (access, caller.header) {
         (Access::Public, _) => return Ok(()),
+        _ if is_restricted && !is_ruok => return Err(Denied::NotLoopback),
         (Access::Root, Header::Missing) => return Err(Denied::MissingHeader),
         (Access::Root, Header::Invalid | Header::Basic) => return Err(Denied::InvalidHeader),
         _ => {}
@@ -148,7 +157,7 @@ pub(super) async fn warn_if_exposed(office: Arc<AdminState>) {
     let operators = &office.config.local.operators;
     let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else { return };
     let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
-    if !(has_data_routes || operators.balance_enabled) || operators.needs_certificate {
+    if !(has_data_routes || operators.balance_enabled) || operators.needs_certificate || operators.is_loopback_only {
         return;
     }
     let root_acl = loop {

@@ -46,7 +46,8 @@ impl Connection {
             return no_route(&request);
         };
         let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
-        let attempt = AccessRequest { peer: &self.peer, caller: &caller, headers: request.headers() };
+        let is_ruok = name(route) == "ruok";
+        let attempt = AccessRequest { peer: &self.peer, caller: &caller, headers: request.headers(), is_ruok };
         match authorize(office, config, &attempt, access).await {
             Ok(()) => self.run(office, config, route, &caller, request).await,
             Err(denied) => reject(config, (route, access), &caller, &denied),
