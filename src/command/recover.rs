@@ -16,10 +16,11 @@ use super::repair::is_yes;
 /// Recover an ensemble from one stopped survivor, after a majority of its members is lost for good.
 ///
 /// The command asks the other members what they have, so leave the other survivors running. It refuses if a quorum is
-/// alive or another member is further ahead. Otherwise it reports what is lost, and asks for confirmation.
+/// alive, another member is further ahead, or a member accepts the connection but does not answer. Otherwise it reports
+/// what is lost, and asks for confirmation.
 ///
-/// The survivor keeps its data, and gets a new ensemble id and unused epochs. Start it first, and then start all other
-/// members without data.
+/// Recover exactly one member. It keeps its data, and gets a new ensemble id and unused epochs. Start it first, and then
+/// start all other members without data.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper recover --dry-run /etc/ringkeeper/zoo.cfg
@@ -36,6 +37,10 @@ pub(super) struct Arguments {
     /// Run all checks and report what would be lost, without changing anything.
     #[arg(long)]
     dry_run: bool,
+    /// Treat these members as lost if they accept the connection but do not answer, as a proxy in front of a lost member
+    /// does. Separate the ids with commas.
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    assume_lost: Vec<u64>,
     #[command(flatten)]
     defines: Defines,
 }
@@ -43,7 +48,7 @@ pub(super) struct Arguments {
 /// Exits with 0 if the member is recovered or a dry run found no objection, with 1 if the recovery is refused or not
 /// confirmed, and with 3 if the member is running or has no usable data.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    let work = async |config: &Config| recover(config, |plan| decide(arguments, plan)).await;
+    let work = async |config: &Config| recover(config, &arguments.assume_lost, |plan| decide(arguments, plan)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), work, print_outcome)
 }
 
@@ -59,7 +64,7 @@ fn decide(arguments: &Arguments, plan: &Plan) -> Decision {
         return Decision::Declined("there is no terminal to ask for confirmation; pass --yes to accept the loss");
     }
     outln!("To accept the loss and recover, type yes:");
-    if is_yes(&mut io::stdin().lock()) { Decision::Proceed } else { Decision::Declined("the answer was not yes") }
+    if is_yes(&mut io::stdin().lock()) { Decision::Recheck } else { Decision::Declined("the answer was not yes") }
 }
 
 fn print_plan(Plan { survivor, last, nodes, others }: &Plan) {
@@ -68,10 +73,8 @@ fn print_plan(Plan { survivor, last, nodes, others }: &Plan) {
         outln!("{:<10} {report}", format!("member {}", sid.to_u64()));
     }
     outln!("lost       every write after zxid {last}, even if it was acknowledged, and the sessions created since");
-    if others.iter().any(|(_, report)| matches!(report, Report::Unknown(_))) {
-        outln!(
-            "warning    members that could not be asked may have later writes, and must not start with their old data"
-        );
+    if others.iter().any(|(_, report)| matches!(report, Report::Unknown(_) | Report::Unresponsive(_))) {
+        outln!("warning    members that did not answer may have later writes, and must not start with their old data");
     }
 }
 
@@ -83,5 +86,5 @@ fn print_outcome(outcome: Option<Recovered>) {
         outln!("unchanged  this member has already been recovered");
     }
     outln!("recovered  as ensemble {seed}, from epoch {}", first_epoch.to_u32());
-    outln!("next       start this member, and then all other members without data");
+    outln!("next       recover no other member: start this one, and then all others without data");
 }

@@ -2,18 +2,18 @@
 //!
 //! 1. Lock and load the survivor's data (`log::recovery::survivor`).
 //! 2. Ask the other voters what they have (`survey`), and refuse if that shows a better way (`report`).
-//! 3. Let the operator confirm the loss.
+//! 3. Let the operator confirm the loss. After a prompt, repeat step 2, because members may have started meanwhile.
 //! 4. Save a recovery seed and unused epochs (`zab::restored`). Empty members then elect the survivor.
 //!
 //! Invariant: nothing is changed before step 4, which is atomic. A second run before the survivor has led changes
 //! nothing.
 //!
-//! A member that does not answer is assumed to be lost. Only the operator can know that.
+//! An unreachable member is assumed to be lost. One that may be running is lost only if the operator states that.
 
 mod report;
 mod survey;
 
-use config::Config;
+use config::{Config, Membership};
 use ids::{Epoch, Sid, Zxid};
 use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
@@ -40,8 +40,10 @@ pub struct Plan {
 /// Whether to go ahead with a [`Plan`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// Recover.
+    /// Recover. The decision was immediate, so the plan is current.
     Proceed,
+    /// Ask the other members again, and recover if there is still no objection.
+    Recheck,
     /// Change nothing, and succeed.
     DryRun,
     /// Change nothing, and fail for this reason.
@@ -61,9 +63,15 @@ pub struct Recovered {
 
 /// Recovers the member with this configuration, if `decide` agrees to the plan. Returns `None` after a dry run.
 ///
+/// Members whose ids are in `assumed_lost` may be [`Report::Unresponsive`]. If they answer, the answer is still used.
+///
 /// # Errors
 /// The member is running or has no usable data, the other members offer a better way, or `decide` declines.
-pub async fn recover(config: &Config, decide: impl FnOnce(&Plan) -> Decision) -> Result<Option<Recovered>, RunError> {
+pub async fn recover(
+    config: &Config,
+    assumed_lost: &[u64],
+    decide: impl FnOnce(&Plan) -> Decision,
+) -> Result<Option<Recovered>, RunError> {
     let Some(membership) = &config.membership else {
         return Err(refused("this configuration is that of a standalone server, which needs no majority: start it"));
     };
@@ -72,20 +80,15 @@ pub async fn recover(config: &Config, decide: impl FnOnce(&Plan) -> Decision) ->
     if let Some(recovered) = outcome(epochs, true) {
         return Ok(Some(recovered));
     }
-    let lists = &survivor.electorate;
-    if !lists.may_lead(me) {
+    if !survivor.electorate.may_lead(me) {
         return Err(refused(
             "this member cannot lead, because it has no vote: list it as a participant on every member, and run recover again",
         ));
     }
-    let (holds, position) = (epochs.holds(survivor.last), Position::new(epochs.current, survivor.last));
-    let answers = survey::ask(membership, lists).await?;
-    let others: Vec<_> = answers.into_iter().map(|(sid, answer)| (sid, Report::new(answer, holds, position))).collect();
-    if let Some(objection) = report::objection(me, lists, &others) {
-        return Err(refused(&objection));
-    }
+    let others = check_others(membership, &survivor, assumed_lost).await?;
     match decide(&Plan { survivor: me, last: survivor.last, nodes: survivor.nodes, others }) {
         Decision::Proceed => {}
+        Decision::Recheck => drop(check_others(membership, &survivor, assumed_lost).await?),
         Decision::DryRun => return Ok(None),
         Decision::Declined(reason) => return Err(refused(reason)),
     }
@@ -93,6 +96,22 @@ pub async fn recover(config: &Config, decide: impl FnOnce(&Plan) -> Decision) ->
     let used = Zxid::from_u64(membership.version).epoch().max(survivor.last.epoch());
     save(config, &survivor, epochs.recovered(used, random::bits() as u32)).await?;
     Ok(outcome(survivor.epochs(), false))
+}
+
+/// Asks the other members, and returns what they have unless that is a reason not to recover.
+async fn check_others(
+    membership: &Membership,
+    survivor: &Survivor,
+    assumed_lost: &[u64],
+) -> Result<Vec<(Sid, Report)>, RunError> {
+    let (lists, epochs) = (&survivor.electorate, survivor.epochs());
+    let (holds, position) = (epochs.holds(survivor.last), Position::new(epochs.current, survivor.last));
+    let answers = survey::ask(membership, lists).await?;
+    let others: Vec<_> = answers.into_iter().map(|(sid, answer)| (sid, Report::new(answer, holds, position))).collect();
+    match report::objection(membership.my_id, lists, &others).or_else(|| report::doubt(&others, assumed_lost)) {
+        Some(objection) => Err(refused(&objection)),
+        None => Ok(others),
+    }
 }
 
 /// Saves the epochs. The audit log records the attempt first, so that a crash cannot hide a recovery.

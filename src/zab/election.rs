@@ -43,6 +43,7 @@ use crate::outbox::Epochs;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
 
 mod counting;
+mod survivors;
 
 /// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
 /// non-voter would reply to each other forever. It is enough for a few hundred observers that lose their leader at
@@ -165,8 +166,8 @@ pub struct Election {
     epochs: Epochs,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign: BTreeSet<Sid>,
-    /// If this server is empty: the voters that last reported a recovery seed. It votes for them although it abstains.
-    survivors: BTreeSet<Sid>,
+    /// If this server is empty: the voters that last reported a recovery seed, with that seed.
+    survivors: BTreeMap<Sid, HeldData>,
     /// The version of the newest configuration reported to the caller.
     reported_config_version: u64,
     non_voter_replies: u32,
@@ -205,7 +206,7 @@ impl Election {
             holds: HeldData::default(),
             epochs: Epochs::default(),
             foreign: BTreeSet::new(),
-            survivors: BTreeSet::new(),
+            survivors: BTreeMap::new(),
             reported_config_version: 0,
             non_voter_replies: 0,
             non_voter_window_end: Millis::default(),
@@ -259,10 +260,7 @@ impl Election {
         if is_foreign && self.electorate.is_voter(from) {
             self.foreign.insert(from);
         }
-        self.survivors.remove(&from);
-        if notification.holds.is_recovery_seed() && self.epochs.are_blank() && self.electorate.is_voter(from) {
-            self.survivors.insert(from);
-        }
+        self.note_survivor(from, notification.holds, now, out);
         // Never adopt another ensemble's member list. A member that is restored late does need the list of those
         // restored earlier.
         let shares_members = if self.epochs.seed().is_some() { !is_unrelated } else { !is_foreign };
@@ -358,7 +356,7 @@ impl Election {
         self.early.retain(|sid, _| electorate.is_voter(*sid));
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
         self.foreign.retain(|sid| electorate.is_voter(*sid));
-        self.survivors.retain(|sid| electorate.is_voter(*sid));
+        self.survivors.retain(|sid, _| electorate.is_voter(*sid));
         if let Some(candidacy) = self.running.as_ref().filter(|_| changes).map(|running| running.candidacy) {
             self.start(candidacy, now, out);
         }

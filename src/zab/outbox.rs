@@ -284,6 +284,13 @@ pub enum ZabEvent {
         /// A member known to have data. `None` if none is known, and this member is not allowed to start empty.
         because: Option<Sid>,
     },
+    /// This empty member votes for neither of two members that were recovered separately. Repeated periodically.
+    RivalSurvivors {
+        /// The survivor with the lower id.
+        first: Sid,
+        /// The other survivor.
+        second: Sid,
+    },
     /// This member is damaged, and has had no leader for a while. Repeated periodically.
     WaitsToHeal,
     /// This member has replaced its damaged state with the leader's.

@@ -1,10 +1,12 @@
 //! `ringkeeper recover` after a lost majority: its refusals, the documented steps, and members that return.
 
 use std::fs;
+use std::io::{self, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use support::command::{Finished, run, run_with_stdin};
@@ -144,7 +146,7 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     let logins = format!(
         "QuorumServer {{ {module} user_m=\"p\"; }};\nQuorumLearner {{ {module} username=\"m\" password=\"p\"; }};\n"
     );
-    fs::write(authority.path("members.conf"), logins).expect("the directory is ours");
+    fs::write(authority.path("members.conf"), &logins).expect("the directory is ours");
     let login_file = authority.path("members.conf").display().to_string();
     let switches =
         ["sslQuorum", "quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
@@ -161,6 +163,13 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
 
     [1, 4].into_iter().for_each(|index| stop(&mut ensemble, index));
     write(&ensemble, 2, "/later");
+    // Neither a rejected login nor a TLS handshake that times out shows that a member is lost.
+    let plain = TcpListener::bind(ensemble.election_address(4)).expect("that member is stopped");
+    let wrong_login = authority.path("wrong.conf");
+    fs::write(&wrong_login, logins.replace("\"p\"", "\"wrong\"")).expect("the directory is ours");
+    let wrong_login = format!("-Djava.security.auth.login.config={}", wrong_login.display());
+    assert_fails(&recover(&ensemble, 1, &[&wrong_login, "--yes"]), EXIT_REFUSED, "--assume-lost 1,3,4,5");
+    drop(plain);
     refuses(&ensemble, 1, "has a leader");
     ensemble.kill(3);
     refuses(&ensemble, 1, "running members that have data (1, 3)");
@@ -214,6 +223,66 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
     run_with_stdin(Command::new("script").args(["-qec", &line, "/dev/null"]), typed, LIMIT)
 }
 
+/// The members' kernels accept the connections, which was once treated like a refused connection.
+#[test]
+fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() {
+    let mut ensemble = start(3, settings());
+    stop(&mut ensemble, 0);
+    [1, 2].into_iter().for_each(|index| ensemble.stop(index));
+    let before = epochs(&ensemble, 0);
+    assert_fails(&recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]), EXIT_REFUSED, "pass --assume-lost 3");
+    assert_eq!(epochs(&ensemble, 0), before);
+    [1, 2].into_iter().for_each(|index| ensemble.cont(index));
+    // The option does not override an answer.
+    let answered = dry_run_until(&ensemble, 0, &["--assume-lost", "2,3"], "a quorum is alive");
+    assert_eq!(answered.status.code(), Some(EXIT_REFUSED));
+}
+
+#[test]
+fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
+    let mut ensemble = start(3, settings());
+    (0..3).for_each(|index| ensemble.terminate(index));
+    let before = epochs(&ensemble, 0);
+    let screen = ensemble.member(0).directory().join("screen");
+    let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
+    let mut script = Command::new("script");
+    script.args(["-qefc", &line]).arg(&screen);
+    let (typed, mut keyboard) = io::pipe().unwrap();
+    let command = thread::spawn(move || run_with_stdin(&mut script, typed, LIMIT));
+    ensemble.wait_for("the prompt", |_| fs::read_to_string(&screen).ok()?.contains("type yes").then_some(()));
+    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    ensemble.wait_for_leader();
+    keyboard.write_all(b"yes\n").unwrap();
+    let finished = command.join().unwrap();
+    assert_eq!(finished.status.code(), Some(EXIT_REFUSED), "{finished:?}");
+    assert!(finished.stdout.contains("nothing was changed") && epochs(&ensemble, 0) == before, "{finished:?}");
+}
+
+/// Empty members once elected the survivor with the higher id, even if it was behind.
+#[test]
+fn empty_members_vote_for_neither_of_two_recovered_survivors() {
+    let mut ensemble = start(4, settings());
+    stop(&mut ensemble, 1);
+    write(&ensemble, 0, "/later");
+    [0, 2, 3].into_iter().for_each(|index| ensemble.terminate(index));
+    for index in [0, 1] {
+        let done = recover(&ensemble, index, &["--yes"]).expect_success("recover");
+        assert!(done.stdout.contains("recover no other member"), "{}", done.stdout);
+    }
+    [0, 1].into_iter().for_each(|index| spawn_until_looking(&mut ensemble, index));
+    // A survivor needs both empty members, so it cannot win before the first of them has heard its rival.
+    for index in [2, 3] {
+        ensemble.wipe(index);
+        ensemble.spawn(index);
+        ensemble.member(index).wait_for_log("two members were recovered separately");
+    }
+    assert_eq!(ensemble.leader(), None);
+    ensemble.terminate(1);
+    ensemble.wipe(1);
+    ensemble.restart(1);
+    (0..4).for_each(|index| assert!(has(&ensemble, index, "/later")));
+}
+
 #[test]
 fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
     let mut ensemble = start(3, settings().line("reconfigEnabled", true));
@@ -263,10 +332,11 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     }
     let file = home.join("audit.log");
     let _frozen = TcpListener::bind(ensemble.election_address(1)).expect("that member is stopped");
-    let done = recover(&ensemble, 0, &["--yes", &format!("-Dringkeeper.audit.file={}", file.display())]);
+    let audit = format!("-Dringkeeper.audit.file={}", file.display());
+    let done = recover(&ensemble, 0, &["--yes", "--assume-lost", "2", &audit]);
     let done = done.expect_success("recover");
     assert!(done.stdout.contains("member 3   could not be asked: an observer"), "{}", done.stdout);
-    assert!(done.stdout.contains("member 2   could not be asked: timed out; it may be running"), "{}", done.stdout);
+    assert!(done.stdout.contains("member 2   may be running, but did not answer"), "{}", done.stdout);
     let audited = fs::read_to_string(&file).expect("the audit log exists");
     assert!(audited.trim_end().ends_with("operation=recover\tresult=success"), "{audited}");
     let owner = home.metadata().expect("it exists").uid().to_string();

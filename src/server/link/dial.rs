@@ -68,7 +68,7 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 pub(super) async fn with_handshake_timeout<T>(work: impl Future<Output = Result<T, Box<str>>>) -> Result<T, Box<str>> {
     future::or(work, async {
         sleep(HANDSHAKE_TIMEOUT).await;
-        Err(reason::TIMED_OUT.into())
+        Err(reason::HANDSHAKE_TIMED_OUT.into())
     })
     .await
 }

@@ -35,6 +35,7 @@ mod tls;
 
 use std::fmt;
 
+pub(crate) use reason::is_unreachable;
 pub use tls::LinkTls;
 
 use config::MemberLogin;

@@ -8,16 +8,28 @@ pub(super) const CLOSED_BY_PEER: &str = "closed by the peer";
 /// The peer did not respond in time.
 pub(super) const TIMED_OUT: &str = "timed out";
 
+/// A TLS handshake or a login did not end in time.
+pub(super) const HANDSHAKE_TIMED_OUT: &str = "the handshake timed out";
+
+const REFUSED: &str = "refused";
+const NO_ROUTE: &str = "no route to the host";
+
 /// The resolver has reported that a name does not exist, as opposed to failing to answer.
 pub(super) const NO_SUCH_HOST: &str = "no such host name";
+
+/// Returns whether a connection attempt that failed for `reason` found nothing that listens at the address. A failure of
+/// TLS, Kerberos or the resolver does not show that.
+pub(crate) fn is_unreachable(reason: &str) -> bool {
+    [REFUSED, TIMED_OUT, NO_ROUTE].contains(&reason) || reason.starts_with(NO_SUCH_HOST)
+}
 
 /// Describes an I/O error.
 pub(super) fn of(error: &io::Error) -> Box<str> {
     match error.kind() {
-        ErrorKind::ConnectionRefused => "refused".into(),
+        ErrorKind::ConnectionRefused => REFUSED.into(),
         ErrorKind::TimedOut => TIMED_OUT.into(),
         ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => "reset by the peer".into(),
-        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => "no route to the host".into(),
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => NO_ROUTE.into(),
         _ => error.to_string().into(),
     }
 }

@@ -19,7 +19,7 @@ use sasl::packet::Status;
 use super::dial::with_handshake_timeout;
 use super::links::Links;
 use super::login::{SaslConnection, SaslInput};
-use super::reason::TIMED_OUT;
+use super::reason::HANDSHAKE_TIMED_OUT;
 use crate::task::clock;
 
 /// The interval between checks of our tickets. A check takes less than a millisecond unless a ticket has to be renewed.
@@ -55,7 +55,7 @@ impl Links {
         });
         let asked = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
         with_handshake_timeout(asked).await.map_err(|reason| match &*reason {
-            TIMED_OUT => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
+            HANDSHAKE_TIMED_OUT => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
             _ => reason,
         })
     }

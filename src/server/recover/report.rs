@@ -23,8 +23,10 @@ impl Position {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Report {
-    /// It could not be asked, for this reason.
+    /// It is unreachable or an observer, as this reason states.
     Unknown(Box<str>),
+    /// It may be running, but gave no valid answer, for this reason.
+    Unresponsive(Box<str>),
     /// It leads or follows.
     HasLeader,
     /// It is empty, or waits for a leader to replace its damaged data.
@@ -46,11 +48,11 @@ pub enum Report {
 
 impl Report {
     /// Compares an answer with the survivor's data, which is `holds` up to `own`.
-    pub(super) fn new(answer: Result<Notification, Box<str>>, holds: HeldData, own: Position) -> Report {
+    pub(super) fn new(answer: Result<Notification, Report>, holds: HeldData, own: Position) -> Report {
         let notification = match answer {
             Ok(notification) if notification.state == PeerState::Looking => notification,
             Ok(_) => return Report::HasLeader,
-            Err(reason) => return Report::Unknown(reason),
+            Err(report) => return report,
         };
         let vote = notification.vote;
         let epoch = u32::try_from(vote.epoch).ok().filter(|_| !has_no_data(&notification));
@@ -76,6 +78,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Report::Unknown(reason) => write!(f, "could not be asked: {reason}"),
+            Report::Unresponsive(reason) => write!(f, "may be running, but did not answer: {reason}"),
             Report::HasLeader => f.write_str("has a leader"),
             Report::NoData => f.write_str("has no usable data"),
             Report::NotAhead => f.write_str("has nothing that the survivor lacks"),
@@ -89,6 +92,24 @@ impl fmt::Display for Report {
 /// Returns whether the sender abstains or is empty. ZooKeeper shows the latter only by its vote.
 pub(super) fn has_no_data(notification: &Notification) -> bool {
     notification.vote.zxid <= 0 || (notification.is_ringkeeper && notification.holds == HeldData::Nothing)
+}
+
+/// Returns an objection if a member may be running and is not in `assumed_lost`. Even one that completes no quorum may be
+/// further ahead.
+pub(super) fn doubt(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<String> {
+    let (ids, reports): (Vec<String>, Vec<String>) = others
+        .iter()
+        .filter(|(sid, report)| matches!(report, Report::Unresponsive(_)) && !assumed_lost.contains(&sid.to_u64()))
+        .map(|(sid, report)| (sid.to_u64().to_string(), format!("member {} {report}", sid.to_u64())))
+        .unzip();
+    (!ids.is_empty()).then(|| {
+        format!(
+            "{}. Such a member may belong to a live quorum or be further ahead. Check it, and this command's settings for \
+             TLS and SASL. If it is lost, for example because only a proxy accepts its connections, pass --assume-lost {}",
+            reports.join("; "),
+            ids.join(",")
+        )
+    })
 }
 
 /// Returns why member `me` must not be recovered, with the next step.

@@ -24,12 +24,12 @@ use zab::electorate::Electorate;
 use zab::origin::HeldData;
 use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
 
-use super::report::has_no_data;
+use super::report::{Report, has_no_data};
 use crate::error::RunError;
 use crate::executor::wiring::LinkEnds;
-use crate::link::LinkSettings;
 use crate::link::links::Links;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
+use crate::link::{LinkSettings, is_unreachable};
 use crate::mailbox::near;
 use crate::process::signals::{Stop, StopReason};
 use crate::start::link_settings;
@@ -43,8 +43,8 @@ const DIAL_TIMEOUT_MS: u32 = 5_000;
 const REPEAT_INTERVAL_MS: i64 = 500;
 const TICK: Duration = Duration::from_millis(25);
 
-/// A member's last notification, or why it could not be asked.
-type Answer = Result<Notification, Box<str>>;
+/// A member's last notification, or the report of why there is none.
+type Answer = Result<Notification, Report>;
 
 /// Returns the answer of each other member in `lists`.
 ///
@@ -82,6 +82,8 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
         future::or(inlet.receive(), tick).await.into_iter().flatten().for_each(|message| survey.on_link(message));
     }
     links.take([ToLink::End].into_iter());
+    // Let the link's tasks close the election port, because a prompt blocks this thread.
+    runtime::sleep(TICK).await;
     let others = members().map(|(sid, _)| *sid).filter(|sid| *sid != membership.my_id);
     Ok(others.map(|sid| (sid, survey.answer_of(sid))).collect())
 }
@@ -92,8 +94,31 @@ struct Voter {
     /// The round in which it is asked: 0 until it has reported its own.
     round: i64,
     answer: Option<Answer>,
-    /// Why its last connection was closed.
+    /// The number of consecutive connection attempts that found it unreachable.
+    misses: usize,
+    /// Why its last connection was closed or could not be established.
     closed: Option<Box<str>>,
+}
+
+impl Voter {
+    /// Records a failed connection attempt. The voter is unreachable once each of its `addresses` is.
+    fn on_dial_failed(&mut self, reason: Box<str>, addresses: usize) {
+        if !is_unreachable(&reason) {
+            return self.note_may_be_running(Some(reason));
+        }
+        self.misses += 1;
+        if self.misses >= addresses {
+            let text = format!("cannot connect to its election port ({reason})");
+            self.answer.get_or_insert(Err(Report::Unknown(text.into())));
+        }
+    }
+
+    /// Forgets that earlier attempts found the voter unreachable. `problem` is why the latest one failed, if it did.
+    fn note_may_be_running(&mut self, problem: Option<Box<str>>) {
+        self.misses = 0;
+        self.answer.take_if(|answer| answer.is_err());
+        self.closed = problem.or(self.closed.take());
+    }
 }
 
 /// One connection between election ports.
@@ -128,12 +153,11 @@ impl<'l> Survey<'l> {
     }
 
     fn answer_of(&self, sid: Sid) -> Answer {
-        let Some(voter) = self.voters.get(&sid) else { return Err("an observer does not report its data".into()) };
-        voter.answer.clone().unwrap_or_else(|| {
-            let cause = voter.closed.as_deref().unwrap_or("timed out");
-            let text = format!("{cause}; it may be running, so check it, and its settings for TLS and SASL");
-            Err(text.into())
-        })
+        let Some(voter) = self.voters.get(&sid) else {
+            return Err(Report::Unknown("an observer does not report its data".into()));
+        };
+        let cause = voter.closed.as_deref().unwrap_or("timed out");
+        voter.answer.clone().unwrap_or_else(|| Err(Report::Unresponsive(cause.into())))
     }
 
     /// Sends the question to a voter that has not answered it.
@@ -168,8 +192,7 @@ impl<'l> Survey<'l> {
             FromLink::Accepted { socket, .. } => drop(self.connections.insert(socket, Connection::default())),
             FromLink::Opened(socket) => {
                 if let Some(sid) = self.connections.get_mut(&socket).and_then(|connection| connection.dialled.take()) {
-                    // An earlier attempt may have failed, but the member is evidently running.
-                    self.voters.entry(sid).and_modify(|voter| drop(voter.answer.take_if(|answer| answer.is_err())));
+                    self.voters.entry(sid).and_modify(|voter| voter.note_may_be_running(None));
                     self.drive(|conns, out| conns.on_dialled(sid, conn_of(socket), monotonic(), out));
                 }
             }
@@ -190,7 +213,9 @@ impl<'l> Survey<'l> {
         let Some(connection) = self.connections.remove(&socket) else { return };
         if let Some(sid) = connection.dialled {
             if let Some(voter) = self.voters.get_mut(&sid) {
-                voter.answer.get_or_insert(Err(format!("cannot connect to its election port ({reason})").into()));
+                let member = self.lists.proposed().and_then(|list| list.member(sid));
+                let member = member.or(self.lists.committed().member(sid));
+                voter.on_dial_failed(reason, member.map_or(1, |member| member.addresses.len()));
             }
             return self.drive(|conns, out| conns.on_dial_failed(sid, monotonic(), out));
         }

@@ -43,6 +43,7 @@ impl Election {
     }
 
     fn count_looking(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
+        let is_for_survivor = self.is_for_survivor(&notification.vote);
         let Some(running) = &mut self.running else { return };
         let initial = running.initial;
         if notification.vote.zxid == ABSTAINING {
@@ -67,7 +68,6 @@ impl Election {
             running.received.remove(&from);
             return;
         }
-        let is_for_survivor = self.survivors.iter().any(|sid| notification.vote.is_for(*sid));
         if (initial.zxid == ABSTAINING && !is_for_survivor) || notification.round < self.round {
             return;
         }

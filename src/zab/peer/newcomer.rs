@@ -33,6 +33,8 @@ pub(super) struct Newcomer {
     /// The first member known to have data. It is kept if that member disconnects, because its data still exists.
     data_holder: Option<Sid>,
     warn_at: Option<Millis>,
+    /// The separately recovered members that were known at the last tick.
+    rivals: Option<(Sid, Sid)>,
     /// Members with the data of another ensemble.
     foreign: BTreeSet<Sid>,
     /// If this member was just restored: the members whose last notification showed other data.
@@ -48,6 +50,7 @@ impl Newcomer {
             may_begin,
             data_holder: None,
             warn_at: None,
+            rivals: None,
             foreign: BTreeSet::new(),
             unrelated: BTreeSet::new(),
             late: None,
@@ -142,18 +145,26 @@ impl Peer {
         is_late(theirs, ours).then_some(other).or(is_late(ours, theirs).then_some(self.me))
     }
 
-    /// Reports why there is no leader, if the cause may be a member that has no data, is damaged or was restored late.
+    /// Reports why there is no leader, if the cause may be a member that has no data, is damaged, was restored late, or
+    /// was recovered in addition to another.
     pub(super) fn warn_if_leaderless(&mut self, now: Millis, out: &mut Outbox) {
         self.newcomer.late.take_if(|_| !matches!(self.mode, PeerMode::Looking));
         if let Some((late, at)) = self.newcomer.late.as_mut().filter(|(_, at)| now >= *at) {
             *at = now.plus(WARN_INTERVAL_MS);
             out.push(Action::Tell(ZabEvent::WaitsForEarlierMembers { late: *late }));
         }
+        let rivals = self.election.rival_survivors();
+        if core::mem::replace(&mut self.newcomer.rivals, rivals).is_none() && rivals.is_some() {
+            self.newcomer.warn_at = Some(now);
+        }
         let at = *self.newcomer.warn_at.get_or_insert(now.plus(WARN_AFTER_MS));
         if now >= at && matches!(self.mode, PeerMode::Looking) && self.abstains() {
             self.newcomer.warn_at = Some(now.plus(WARN_INTERVAL_MS));
-            let abstains = ZabEvent::Abstains { because: self.newcomer.data_holder };
-            out.push(Action::Tell(if self.is_damaged { ZabEvent::WaitsToHeal } else { abstains }));
+            out.push(Action::Tell(match rivals {
+                Some((first, second)) => ZabEvent::RivalSurvivors { first, second },
+                None if self.is_damaged => ZabEvent::WaitsToHeal,
+                None => ZabEvent::Abstains { because: self.newcomer.data_holder },
+            }));
         }
     }
 }

@@ -77,6 +77,13 @@ pub(super) fn log_event(news: &ZabEvent) {
             "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty file called \
              initialize in this member's dataDir and restart it"
         ),
+        ZabEvent::RivalSurvivors { first, second } => tracing::error!(
+            first = first.to_u64(),
+            second = second.to_u64(),
+            "two members were recovered separately, so this empty member votes for neither. Keep the one for which \
+             `ringkeeper recover` reported the higher zxid. Stop the other, move version-2 out of its dataDir and \
+             dataLogDir, and start it again"
+        ),
         ZabEvent::WaitsToHeal => tracing::error!(
             "this member's data is damaged, and the other members have not elected a leader from which it could fetch the \
              state. Start them. If too few of them have intact data, stop all members and run `ringkeeper recover` on the \

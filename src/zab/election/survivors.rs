@@ -1,0 +1,39 @@
+//! Tracks the recovered survivors that an empty member has heard of (`restored`).
+//!
+//! Invariant: an empty member votes for a survivor only while it knows of no survivor with a different seed. Their votes
+//! do not show which is further ahead, so an operator has to choose.
+
+use alloc::vec::Vec;
+
+use ids::{Millis, Sid};
+
+use super::{Election, ElectionAction};
+use crate::origin::HeldData;
+use crate::vote::Vote;
+
+impl Election {
+    /// Returns two voters that were recovered separately, if this member is empty and has heard both.
+    pub(crate) fn rival_survivors(&self) -> Option<(Sid, Sid)> {
+        let (first, seed) = self.survivors.first_key_value()?;
+        self.survivors.iter().find(|(_, other)| *other != seed).map(|(second, _)| (*first, *second))
+    }
+
+    /// Returns whether this member may adopt `vote` although it abstains.
+    pub(super) fn is_for_survivor(&self, vote: &Vote) -> bool {
+        self.rival_survivors().is_none() && self.survivors.keys().any(|sid| vote.is_for(*sid))
+    }
+
+    /// Records whether `from` is a survivor. When a rivalry begins or ends, a running election restarts: that withdraws
+    /// this member's vote, and makes the survivors repeat theirs.
+    pub(super) fn note_survivor(&mut self, from: Sid, holds: HeldData, now: Millis, out: &mut Vec<ElectionAction>) {
+        let had_rivals = self.rival_survivors().is_some();
+        self.survivors.remove(&from);
+        if holds.is_recovery_seed() && self.epochs.are_blank() && self.electorate.is_voter(from) {
+            self.survivors.insert(from, holds);
+        }
+        let has_changed = had_rivals != self.rival_survivors().is_some();
+        if let Some(candidacy) = self.running.as_ref().filter(|_| has_changed).map(|running| running.candidacy) {
+            self.start(candidacy, now, out);
+        }
+    }
+}
